@@ -10,8 +10,8 @@ mod rejoin;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::{Form, Report, Result};
-use alone::Alone;
+use crate::{Comparison, Report, Result};
+use alone::SingleCluster;
 use figures::Figures;
 use load::Load;
 use machine::Machine;
@@ -68,23 +68,27 @@ impl Size {
 /// Any one partition is assumed to hold at least `1 / SURE_SHARE` of all records.
 const SURE_SHARE: usize = 10;
 
-pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
+pub(crate) fn run(comparison: Comparison, report: &mut Report) -> Result<()> {
     let runtime = crate::runtime()?;
-    let size = if form.quick { Size::QUICK } else { Size::FULL };
-    report.checks_only_memory = form.quick;
-    let programs = &form.programs();
+    let size = if comparison.quick {
+        Size::QUICK
+    } else {
+        Size::FULL
+    };
+    report.checks_only_memory = comparison.quick;
+    let programs = &comparison.programs();
     let machine = Machine::new()?;
     let mut figures = Figures::default();
     for program in programs {
         let (cluster, took) = Cluster::start(program)?;
         figures.ready.add_time(cluster.is_klamm(), took);
-        let alone = Alone {
+        let single = SingleCluster {
             cluster,
             machine: &machine,
             runtime: &runtime,
             size,
         };
-        alone.measure(&mut figures)?;
+        single.measure(&mut figures)?;
     }
     for program in programs {
         for took in rejoin::measure(&runtime, program, SOME, size.samples)? {

@@ -31,7 +31,7 @@ impl Cluster {
                 Self::Klamm { up, _dir: dir }
             }
             Program::Apache => {
-                let spec = Spec::combined(3).heap_mib(HEAP_MIB).as_scripts_do();
+                let spec = Spec::combined(3).heap_mib(HEAP_MIB).script_options();
                 // Restores Apache Kafka's defaults, which `Spec` lowers.
                 let spec = spec.property("num.io.threads", "8");
                 Self::Apache(Box::new(spec.property("num.network.threads", "3").start()))

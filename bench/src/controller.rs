@@ -5,7 +5,7 @@ mod scale;
 mod scripted;
 mod server;
 
-use crate::{Form, Report, Result, Samples, Target, Unit};
+use crate::{Comparison, Report, Result, Samples, Target, Unit};
 use failover::Failover;
 use scripted::Size;
 
@@ -14,23 +14,27 @@ const FAILOVER_PARTITIONS: usize = 300;
 /// The number of broker kills.
 const FAILOVER_SAMPLES: usize = 5;
 
-pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
-    report.checks_only_memory = form.quick;
+pub(crate) fn run(comparison: Comparison, report: &mut Report) -> Result<()> {
+    report.checks_only_memory = comparison.quick;
     // The driver's brokers keep running while the main thread waits for a process.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()?;
-    let programs = form.programs();
-    let size = if form.quick { Size::QUICK } else { Size::FULL };
+    let programs = comparison.programs();
+    let size = if comparison.quick {
+        Size::QUICK
+    } else {
+        Size::FULL
+    };
     let scale_only = std::env::var_os("KLAMM_SCALE_ONLY").is_some();
     if !scale_only {
         runtime.block_on(scripted::measure(&programs, size, report))?;
     }
-    if scale_only || !form.quick {
+    if scale_only || !comparison.quick {
         runtime.block_on(scale::measure(&programs[0], report))?;
     }
-    if !scale_only && !form.quick {
+    if !scale_only && !comparison.quick {
         let mut samples = Samples::default();
         for program in &programs {
             eprintln!("starting three Apache Kafka brokers");

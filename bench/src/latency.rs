@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
-use crate::{Form, Report, Result, Row, Samples, Target, Unit, topics};
+use crate::{Comparison, Report, Result, Row, Samples, Target, Unit, topics};
 use elections::Elections;
 
 const STARTS: usize = 3;
@@ -16,14 +16,14 @@ const STARTS: usize = 3;
 const WARM_UP_ROUNDS: usize = 3;
 const ROUNDS: usize = 7;
 
-pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
-    crate::runtime()?.block_on(measure(form, report))
+pub(crate) fn run(comparison: Comparison, report: &mut Report) -> Result<()> {
+    crate::runtime()?.block_on(measure(comparison, report))
 }
 
-async fn measure(form: Form, report: &mut Report) -> Result<()> {
+async fn measure(comparison: Comparison, report: &mut Report) -> Result<()> {
     let [mut consumed, mut visible, mut first_write, mut all_writes]: [Samples; 4] =
         Default::default();
-    for program in &form.programs() {
+    for program in &comparison.programs() {
         let is_klamm = program.is_klamm();
         let mut running = None;
         for _ in 0..STARTS {

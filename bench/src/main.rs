@@ -49,7 +49,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Benchmark {
     /// Throughput, CPU time and memory of three brokers
-    Broker(Form),
+    Broker(Comparison),
     /// `klamm explain` on a large packet capture, against reading the file and tshark
     Capture(capture::Options),
     /// klamm's codec against the kafka-protocol crate
@@ -57,11 +57,11 @@ enum Benchmark {
     /// Startup, elections and memory of one controller
     ///
     /// With KLAMM_SCALE_ONLY set, only the rows with 100 scripted brokers are measured.
-    Controller(Form),
+    Controller(Comparison),
     /// `klamm elect` against Apache Kafka's tool
     Elect(elect::Options),
     /// How soon clients see a cluster start, an election or a new topic
-    Latency(Form),
+    Latency(Comparison),
     /// The planners, and `klamm drain` against Apache Kafka's tools
     Plan(plan::Options),
     /// Failover with three controllers
@@ -70,13 +70,13 @@ enum Benchmark {
 
 /// The options of a benchmark that compares klamm's nodes with Apache Kafka's.
 #[derive(Args, Clone, Copy)]
-struct Form {
+struct Comparison {
     /// Measure klamm alone. `broker` and `controller` also use less load, and check only memory
     #[arg(long)]
     quick: bool,
 }
 
-impl Form {
+impl Comparison {
     /// Returns the programs to measure, klamm first.
     fn programs(self) -> Vec<Program> {
         let apache = (!self.quick).then_some(Program::Apache);
@@ -91,12 +91,12 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let mut report = Report::new(cli.json);
     let result = match cli.benchmark {
-        Benchmark::Broker(form) => broker::run(form, &mut report),
+        Benchmark::Broker(comparison) => broker::run(comparison, &mut report),
         Benchmark::Capture(options) => capture::run(&options, &mut report),
         Benchmark::Codec(options) => codec::run(&options, &mut report),
-        Benchmark::Controller(form) => controller::run(form, &mut report),
+        Benchmark::Controller(comparison) => controller::run(comparison, &mut report),
         Benchmark::Elect(options) => elect::run(&options, &mut report),
-        Benchmark::Latency(form) => latency::run(form, &mut report),
+        Benchmark::Latency(comparison) => latency::run(comparison, &mut report),
         Benchmark::Plan(options) => plan::run(&options, &mut report),
         Benchmark::Quorum(options) => quorum::run(&options, &mut report),
     };

@@ -101,14 +101,14 @@ impl Topics {
         let requests: Vec<_> = self.names.chunks(at_once).map(election).collect();
         let mut elected = 0;
         let start = Instant::now();
-        let mut answers = Vec::with_capacity(requests.len());
+        let mut responses = Vec::with_capacity(requests.len());
         for request in &requests {
-            answers.push(client.try_call(request).await?);
+            responses.push(client.try_call(request).await?);
         }
         let took = start.elapsed();
-        for answer in answers {
-            check("ElectLeaders", answer.error_code, None)?;
-            let results = answer.replica_election_results.iter();
+        for response in responses {
+            check("ElectLeaders", response.error_code, None)?;
+            let results = response.replica_election_results.iter();
             for result in results.flat_map(|topic| &topic.partition_result) {
                 let text = result.error_message.as_deref();
                 check("ElectLeaders", result.error_code, text)?;

@@ -119,8 +119,9 @@ impl Row {
         if let Some(most) = most.filter(|&most| !self.klamm.is_some_and(|klamm| klamm <= most)) {
             return Some(format!("{name}: missed at most {}", self.unit.format(most)));
         }
-        let least = ratio.filter(|&least| !self.ratio.is_none_or(|ratio| ratio >= least))?;
-        Some(format!("{name}: missed at least {least}x"))
+        let min_ratio =
+            ratio.filter(|&min_ratio| !self.ratio.is_none_or(|ratio| ratio >= min_ratio))?;
+        Some(format!("{name}: missed at least {min_ratio}x"))
     }
 }
 

@@ -66,7 +66,7 @@ export async function served(harness, folder) {
 
   await harness.check("files of a log directory are decoded according to their format", async () => {
     const page = await harness.page("decode.html");
-    for (const [path, said] of [
+    for (const [path, expected] of [
       ["__cluster_metadata-0/00000000000000000000.log", /detected __cluster_metadata.*TopicRecord/s],
       ["__cluster_metadata-0/00000000000000000089.snapshot", /ProducerSnapshot/],
       ["__cluster_metadata-0/quorum-state", /leaderId/],
@@ -77,7 +77,7 @@ export async function served(harness, folder) {
       await page.setInputFiles("input[type=file]", fileURLToPath(new URL(path, LOGS)));
       await (await answer).finished();
       await page.locator("#result:not([aria-busy])").waitFor();
-      assert.match(await page.textContent("#result"), said, path);
+      assert.match(await page.textContent("#result"), expected, path);
       if (!path.endsWith(".log")) await harness.inspect(page, path);
     }
     await page.selectOption("[name=topic]", "other");
@@ -97,7 +97,7 @@ export async function served(harness, folder) {
     const head = `0012000300000007${hex(length, 4)}${name}00${hex(length + 1, 2)}${name}0100`;
     await decode(page, hex(head.length / 2, 8) + head);
     assert.match(await page.textContent("#result"), /onerror/);
-    for (const [text, said] of [
+    for (const [text, expected] of [
       [hostile, /is not valid hex, base64/],
       ["7fffffff002b0002", /stopped/],
       ["ffffffff", /size -1 is negative/],
@@ -105,7 +105,7 @@ export async function served(harness, folder) {
       ["", /The input is empty/],
     ]) {
       await decode(page, text);
-      assert.match(await page.textContent("#result"), said, text.slice(0, 40));
+      assert.match(await page.textContent("#result"), expected, text.slice(0, 40));
       await fits(page, text.slice(0, 40));
     }
     assert.equal(await page.locator("#result img").count(), 0);

@@ -145,8 +145,8 @@ export async function worked(harness, folder, isFull) {
     await page.keyboard.press("ArrowDown");
     await page.keyboard.press("ArrowRight");
     assert.deepEqual(await marked(message), [17]);
-    const said = await page.evaluate(() => document.activeElement.getAttribute("aria-label"));
-    assert.equal(said, 'byte 17: 01, body › TopicPartitions › [0] › Topic, ""');
+    const label = await page.evaluate(() => document.activeElement.getAttribute("aria-label"));
+    assert.equal(label, 'byte 17: 01, body › TopicPartitions › [0] › Topic, ""');
     await page.keyboard.press("Enter");
     const focused = () => page.evaluate(() => document.activeElement.textContent);
     assert.match(await focused(), /Topic string/);

@@ -86,8 +86,8 @@ async fn consume(config: ClientConfig, topic: &str) -> BTreeMap<i32, Vec<String>
     let mut values: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     loop {
         let count: usize = values.values().map(Vec::len).sum();
-        let patience = if count < RECORDS { 120 } else { 3 };
-        let read = consumer.poll(Duration::from_secs(patience)).await.unwrap();
+        let timeout = if count < RECORDS { 120 } else { 3 };
+        let read = consumer.poll(Duration::from_secs(timeout)).await.unwrap();
         if read.is_empty() {
             return values;
         }

@@ -44,14 +44,14 @@ pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Allocated) {
     (result, allocated)
 }
 
-fn more(bytes: usize) {
+fn record_allocation(bytes: usize) {
     COUNT.fetch_add(1, Relaxed);
     BYTES.fetch_add(bytes, Relaxed);
     let held = HELD.fetch_add(bytes as isize, Relaxed) + bytes as isize;
     PEAK.fetch_max(held, Relaxed);
 }
 
-fn less(bytes: usize) {
+fn record_deallocation(bytes: usize) {
     HELD.fetch_sub(bytes as isize, Relaxed);
 }
 
@@ -60,7 +60,7 @@ unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if ON.load(Relaxed) {
-            more(layout.size());
+            record_allocation(layout.size());
         }
         // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
@@ -69,7 +69,7 @@ unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         if ON.load(Relaxed) {
-            more(layout.size());
+            record_allocation(layout.size());
         }
         // SAFETY: as above.
         unsafe { System.alloc_zeroed(layout) }
@@ -78,7 +78,7 @@ unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         if ON.load(Relaxed) {
-            less(layout.size());
+            record_deallocation(layout.size());
         }
         // SAFETY: as above.
         unsafe { System.dealloc(block, layout) }
@@ -88,9 +88,9 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         if ON.load(Relaxed) {
             if new_size > layout.size() {
-                more(new_size - layout.size());
+                record_allocation(new_size - layout.size());
             } else {
-                less(layout.size() - new_size);
+                record_deallocation(layout.size() - new_size);
             }
         }
         // SAFETY: as above.

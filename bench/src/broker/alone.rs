@@ -13,14 +13,14 @@ use crate::cluster::Cluster;
 use crate::{Client, Result, topics};
 
 /// The cluster under test.
-pub(crate) struct Alone<'a> {
+pub(crate) struct SingleCluster<'a> {
     pub(crate) cluster: Cluster,
     pub(crate) machine: &'a Machine,
     pub(crate) runtime: &'a Runtime,
     pub(crate) size: Size,
 }
 
-impl Alone<'_> {
+impl SingleCluster<'_> {
     pub(crate) fn measure(&self, figures: &mut Figures) -> Result<()> {
         let is_klamm = self.cluster.is_klamm();
         figures.memory.add(is_klamm, self.cluster.resident_mib()?);
@@ -31,16 +31,16 @@ impl Alone<'_> {
         self.idle(figures)?;
         // Apache Kafka's brokers do not finish the load with 12,000 replicas on one small machine.
         if is_klamm {
-            self.beside_many(&mut figures.beside_many)?;
+            self.with_idle_partitions(&mut figures.with_idle_partitions)?;
         }
         Ok(())
     }
 
     fn produce(&self, name: &str, load: Load, is_klamm: bool, costs: &mut Costs) -> Result<()> {
-        self.say(&format!("produce, {name}"));
+        self.report_progress(&format!("produce, {name}"));
         for _ in 0..self.size.samples {
             self.create("written", PARTITIONS)?;
-            self.machine.make_ready()?;
+            self.machine.warm_up()?;
             costs.add(is_klamm, load.produce(&self.cluster, "written")?);
             self.delete("written")?;
         }
@@ -48,9 +48,9 @@ impl Alone<'_> {
     }
 
     fn consume(&self, load: Load, costs: &mut Costs) -> Result<()> {
-        self.say("consume");
+        self.report_progress("consume");
         self.create("read", PARTITIONS)?;
-        self.machine.make_ready()?;
+        self.machine.warm_up()?;
         load.produce(&self.cluster, "read")?;
         machine::sync()?;
         let load = Load {
@@ -66,7 +66,7 @@ impl Alone<'_> {
 
     /// Measures memory and CPU time with idle partitions.
     fn idle(&self, figures: &mut Figures) -> Result<()> {
-        self.say("idle");
+        self.report_progress("idle");
         self.create("some", SOME)?;
         std::thread::sleep(self.size.settle);
         let is_klamm = self.cluster.is_klamm();
@@ -81,7 +81,7 @@ impl Alone<'_> {
     }
 
     /// Measures the cost of idle partitions. The baseline is the same load without them.
-    fn beside_many(&self, costs: &mut Costs) -> Result<()> {
+    fn with_idle_partitions(&self, costs: &mut Costs) -> Result<()> {
         let Size { large, many, .. } = self.size;
         self.produce("1 KB", large, false, costs)?;
         self.create("many", many)?;
@@ -105,7 +105,7 @@ impl Alone<'_> {
         acted.map_err(|error| format!("{error}\n{}", self.cluster.tail()).into())
     }
 
-    fn say(&self, what: &str) {
+    fn report_progress(&self, what: &str) {
         let whose = match self.cluster.is_klamm() {
             true => "klamm",
             false => "Apache Kafka",

@@ -45,7 +45,7 @@ pub(crate) struct Figures {
     pub(crate) memory_with_some: Samples,
     pub(crate) cpu_with_some: Samples,
     /// klamm with many idle partitions; the baseline is klamm without them.
-    pub(crate) beside_many: Costs,
+    pub(crate) with_idle_partitions: Costs,
     pub(crate) rejoin: Samples,
 }
 
@@ -76,7 +76,10 @@ impl Figures {
             self.cpu_with_some
                 .row(idle_cpu, Unit::Percent, Target::most(3.0)),
         );
-        rows.extend(self.beside_many.rows(&beside, UNCHANGED, Some(UNCHANGED)));
+        rows.extend(
+            self.with_idle_partitions
+                .rows(&beside, UNCHANGED, Some(UNCHANGED)),
+        );
         rows.push(self.rejoin.row(rejoin, time, Target::most(2_000.0)));
         rows
     }

@@ -75,7 +75,7 @@ impl Load {
 }
 
 fn tool(class: &str) -> Command {
-    Java::prepared().as_scripts_do(class, &["-Xmx512M"])
+    Java::prepared().command_with_script_options(class, &["-Xmx512M"])
 }
 
 fn run(command: &mut Command, stdout: Stdio, cluster: &Cluster) -> Result<String> {

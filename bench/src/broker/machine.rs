@@ -42,7 +42,7 @@ impl Machine {
     }
 
     /// Flushes dirty pages and fills the page cache before a load.
-    pub(crate) fn make_ready(&self) -> Result<()> {
+    pub(crate) fn warm_up(&self) -> Result<()> {
         sync()?;
         self.fill()
     }

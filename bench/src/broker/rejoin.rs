@@ -24,7 +24,7 @@ pub(crate) fn measure(
     let mut spec = Spec::separate(1, 3)
         .dynamic_quorum()
         .heap_mib(HEAP_MIB)
-        .as_scripts_do()
+        .script_options()
         .format_args(KLAMM_LEVELS)
         .controllers(program.clone());
     for id in BROKERS {

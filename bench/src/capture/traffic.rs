@@ -20,7 +20,7 @@ const FETCHED: usize = 96 << 10;
 /// Writes a capture of about `bytes` bytes. The same length gives the same file.
 pub(crate) fn write(out: &mut impl Write, bytes: u64) -> io::Result<u64> {
     let mut wire = Wire::begin(out)?;
-    let talk = Talk::new();
+    let payloads = Payloads::new();
     let mut connections: Vec<Connection> = (0..CONNECTIONS).map(Connection::new).collect();
     for connection in &mut connections {
         connection.open(&mut wire)?;
@@ -30,10 +30,10 @@ pub(crate) fn write(out: &mut impl Write, bytes: u64) -> io::Result<u64> {
         for (index, connection) in connections.iter_mut().enumerate() {
             let id = connection.next_id();
             let (request, response) = match (index % 4, round % 8) {
-                (_, 0) => talk.metadata(id),
-                (_, 4) => talk.heartbeat(id),
-                (0, _) => talk.fetch(id),
-                _ => talk.produce(id),
+                (_, 0) => payloads.metadata(id),
+                (_, 4) => payloads.heartbeat(id),
+                (0, _) => payloads.fetch(id),
+                _ => payloads.produce(id),
             };
             connection.send(true, &request, &mut wire)?;
             connection.send(false, &response, &mut wire)?;
@@ -44,13 +44,13 @@ pub(crate) fn write(out: &mut impl Write, bytes: u64) -> io::Result<u64> {
 }
 
 /// The client id and record payloads of the generated messages.
-struct Talk {
+struct Payloads {
     client_id: SmallString,
     batch: Bytes,
     fetched: Bytes,
 }
 
-impl Talk {
+impl Payloads {
     fn new() -> Self {
         let mut rng = fastrand::Rng::with_seed(1);
         // Records are mostly compressed, and look like noise.
@@ -88,7 +88,7 @@ impl Talk {
             records: Some(self.batch.clone()),
             ..Default::default()
         };
-        let answer = |index| produce::PartitionProduceResponse {
+        let partition_response = |index| produce::PartitionProduceResponse {
             index,
             base_offset: i64::from(id),
             ..Default::default()
@@ -106,7 +106,7 @@ impl Talk {
         let response = produce::ProduceResponse {
             responses: vec![produce::TopicProduceResponse {
                 topic_id: topic_id(),
-                partition_responses: (0..4).map(answer).collect(),
+                partition_responses: (0..4).map(partition_response).collect(),
                 ..Default::default()
             }],
             ..Default::default()
@@ -115,13 +115,13 @@ impl Talk {
     }
 
     fn fetch(&self, id: i32) -> (Vec<u8>, Vec<u8>) {
-        let asked = |partition| fetch::FetchPartition {
+        let partition_request = |partition| fetch::FetchPartition {
             partition,
             fetch_offset: i64::from(id),
             partition_max_bytes: 1 << 20,
             ..Default::default()
         };
-        let answer = |partition_index| fetch::PartitionData {
+        let partition_response = |partition_index| fetch::PartitionData {
             partition_index,
             high_watermark: i64::from(id),
             records: Some(self.fetched.clone()),
@@ -133,7 +133,7 @@ impl Talk {
             max_bytes: 50 << 20,
             topics: vec![fetch::FetchTopic {
                 topic_id: topic_id(),
-                partitions: (0..8).map(asked).collect(),
+                partitions: (0..8).map(partition_request).collect(),
                 ..Default::default()
             }],
             ..Default::default()
@@ -141,7 +141,7 @@ impl Talk {
         let response = fetch::FetchResponse {
             responses: vec![fetch::FetchableTopicResponse {
                 topic_id: topic_id(),
-                partitions: (0..8).map(answer).collect(),
+                partitions: (0..8).map(partition_response).collect(),
                 ..Default::default()
             }],
             ..Default::default()

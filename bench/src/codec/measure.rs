@@ -63,8 +63,8 @@ fn fastest(sides: &[Side], plan: Plan) -> &Side {
         samples.fold(f64::INFINITY, f64::min)
     };
     let timed = sides.iter().map(|side| (best(side), side));
-    let least = timed.min_by(|(one, _), (other, _)| one.total_cmp(other));
-    least.expect("every row has a peer").1
+    let fastest_peer = timed.min_by(|(one, _), (other, _)| one.total_cmp(other));
+    fastest_peer.expect("every row has a peer").1
 }
 
 /// Returns the number of iterations per sample. This also warms up `run`.

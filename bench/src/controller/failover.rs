@@ -27,7 +27,7 @@ impl Failover {
     /// Starts the nodes, and creates a topic whose leaders are spread evenly over the three
     /// brokers.
     pub(crate) fn start(program: &Program, partitions: usize) -> Result<Self> {
-        let spec = Spec::separate(1, 3).dynamic_quorum().as_scripts_do();
+        let spec = Spec::separate(1, 3).dynamic_quorum().script_options();
         let spec = spec.controllers(program.clone());
         let cluster = spec.start();
         let placed = |n: usize| match n % 3 {
@@ -83,8 +83,8 @@ impl Failover {
                 timeout_ms: 30_000,
                 ..ElectLeadersRequest::default()
             };
-            let answer = controller.try_call(&request).await?;
-            check("ElectLeaders", answer.error_code, None)?;
+            let response = controller.try_call(&request).await?;
+            check("ElectLeaders", response.error_code, None)?;
             for client in clients {
                 let is_home = |partition: &MetadataResponsePartition| {
                     partition.replica_nodes.first() == Some(&partition.leader_id)

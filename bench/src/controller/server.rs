@@ -43,7 +43,7 @@ impl Server {
         );
         let launch = Launch {
             heap_mib: HEAP_MIB,
-            as_scripts_do: true,
+            script_options: true,
             ..Launch::default()
         };
         let role = Role::Controller;

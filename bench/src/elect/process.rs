@@ -83,7 +83,7 @@ pub(crate) fn klamm_tool() -> Vec<String> {
 /// Apache Kafka's tool with the options of its own start script.
 pub(crate) fn apache_tool() -> Vec<String> {
     let class = "org.apache.kafka.tools.LeaderElectionCommand";
-    let command = Java::prepared().as_scripts_do(class, &["-Xmx256M"]);
+    let command = Java::prepared().command_with_script_options(class, &["-Xmx256M"]);
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words
         .map(|word| word.to_string_lossy().into_owned())

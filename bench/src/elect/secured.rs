@@ -34,7 +34,7 @@ pub(crate) fn start() -> Result<(Cluster, String)> {
         .property("ssl.keystore.certificate.chain", certificate)
         .format_args(&["--add-scram", "SCRAM-SHA-256=[name=bench,password=bench]"])
         // The JVM has its cryptographic intrinsics only with the optimizing compiler.
-        .as_scripts_do()
+        .script_options()
         .start();
     cluster.create_topic("one", &[&[1]], &[]);
 

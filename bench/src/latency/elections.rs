@@ -165,33 +165,30 @@ impl Elections {
     }
 }
 
+/// Produces to each partition, and retries those that return an error.
 async fn produce(leader: Client, mut topic: TopicProduceData) -> Result<()> {
-    let start = Instant::now();
-    while !topic.partition_data.is_empty() {
+    if topic.partition_data.is_empty() {
+        return Ok(());
+    }
+    let attempt = async move || {
         let request = ProduceRequest {
             acks: -1,
             timeout_ms: TIMEOUT_MS,
             topic_data: vec![topic.clone()],
             ..Default::default()
         };
-        let mut failed = leader
-            .try_call(&request)
-            .await?
-            .responses
-            .swap_remove(0)
-            .partition_responses;
+        let mut failed = match leader.try_call(&request).await {
+            Ok(mut response) => response.responses.swap_remove(0).partition_responses,
+            Err(error) => return Ok(Err(error)),
+        };
         failed.retain(|partition| partition.error_code != 0);
         topic
             .partition_data
             .retain(|data| failed.iter().any(|it| it.index == data.index));
-        if !failed.is_empty() {
-            if start.elapsed() > TIMEOUT {
-                return Err(format!("Produce still fails after {TIMEOUT:?}: {failed:?}").into());
-            }
-            sleep(INTERVAL).await;
-        }
-    }
-    Ok(())
+        failed.is_empty().then_some(Ok(())).ok_or(failed)
+    };
+    let poll = Poll::within(TIMEOUT).every(INTERVAL);
+    Ok(poll.until("Produce to succeed", attempt).await??)
 }
 
 fn metadata_request() -> MetadataRequest {

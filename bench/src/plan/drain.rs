@@ -45,8 +45,10 @@ pub(crate) fn compare(options: &Options, report: &mut Report) -> Result<()> {
     let klamm = |arguments: &str| run(Command::new(&binary), arguments);
     let apache = |class: &str, arguments: &str| {
         run(
-            Java::prepared()
-                .as_scripts_do(&format!("org.apache.kafka.tools.{class}"), &["-Xmx256M"]),
+            Java::prepared().command_with_script_options(
+                &format!("org.apache.kafka.tools.{class}"),
+                &["-Xmx256M"],
+            ),
             arguments,
         )
     };

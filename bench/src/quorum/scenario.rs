@@ -73,7 +73,7 @@ impl Scenario {
     /// over the fetch or heartbeat period.
     pub(crate) async fn sample(self, testbed: &mut Testbed, phase: f64) -> Result<Vec<Duration>> {
         if self == Self::ControllerKillLarge {
-            testbed.grow_to(100_000).await?;
+            testbed.ensure_partitions(100_000).await?;
         }
         testbed.restore().await?;
         let period = match self.brokers() {

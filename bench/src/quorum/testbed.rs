@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress};
 use klamm_harness::{Nodes, Phantom, Spec, Wire};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
-use tokio::time::sleep;
+use klamm_testkit::Poll;
 
 use super::probes;
 use crate::{Client, Result, Topics};
@@ -15,7 +15,7 @@ pub(crate) const BROKERS: [u32; 3] = [1, 2, 3];
 pub(crate) const TOPIC: &str = "failover";
 pub(crate) const PARTITIONS: usize = 300;
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const POLL: Poll = Poll::within(Duration::from_secs(300)).every(Duration::from_millis(100));
 
 /// The session matches the time in which klamm detects a frozen broker. The fetch timeout is twice
 /// the 500 ms that a fetch waits on a healthy, idle leader.
@@ -57,7 +57,7 @@ impl Testbed {
     pub(crate) fn start(side: Side, brokers: Brokers) -> Self {
         let mut spec = Spec::separate(3, 0)
             .dynamic_quorum()
-            .as_scripts_do()
+            .script_options()
             .heap_mib(768);
         spec = match side {
             Side::Klamm => spec.controllers(crate::klamm()),
@@ -106,22 +106,21 @@ impl Testbed {
             self.populate().await?;
             self.is_populated = true;
         }
-        while self.brokers == Brokers::Apache && self.require_balanced().await.is_err() {
-            let request = ElectLeadersRequest {
-                topic_partitions: None,
-                ..Default::default()
+        if self.brokers == Brokers::Apache {
+            let is_balanced = async || match self.require_balanced().await {
+                Ok(()) => Ok(Ok(())),
+                Err(imbalance) => match self.elect_preferred_leaders().await {
+                    Ok(()) => Err(imbalance),
+                    Err(error) => Ok(Err(error)),
+                },
             };
-            self.connect(self.leader().await?)
-                .await?
-                .try_call(&request)
-                .await?;
-            sleep(RETRY_INTERVAL).await;
+            POLL.until("preferred leaders", is_balanced).await??;
         }
         Ok(())
     }
 
     /// Creates this many partitions on the phantom brokers, unless they exist.
-    pub(crate) async fn grow_to(&mut self, partitions: usize) -> Result<()> {
+    pub(crate) async fn ensure_partitions(&mut self, partitions: usize) -> Result<()> {
         // Apache Kafka limits a request to 10,000 records.
         const TOPICS_PER_REQUEST: usize = 5;
         if self.phantom_partitions < partitions {
@@ -172,6 +171,16 @@ impl Testbed {
             .try_into()?)
     }
 
+    async fn elect_preferred_leaders(&self) -> Result<()> {
+        let request = ElectLeadersRequest {
+            topic_partitions: None,
+            ..Default::default()
+        };
+        let leader = self.connect(self.leader().await?).await?;
+        leader.try_call(&request).await?;
+        Ok(())
+    }
+
     /// Connects to a node, waiting for it to listen.
     pub(crate) async fn connect(&self, id: u32) -> Result<Client> {
         let address = if CONTROLLERS.contains(&id) {
@@ -179,15 +188,13 @@ impl Testbed {
         } else {
             self.nodes.broker(id)
         };
-        loop {
-            if let Ok(client) = crate::connect(&address).await {
-                return Ok(client);
-            }
-            if let Some(exit) = self.nodes.ended() {
-                return Err(exit.into());
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
+        let connect = async || match crate::connect(&address).await {
+            Ok(client) => Ok(Ok(client)),
+            Err(error) => self.nodes.unexpected_exit().map(Err).ok_or(error),
+        };
+        Ok(POLL
+            .until(&format!("node {id} to listen"), connect)
+            .await??)
     }
 
     pub(crate) async fn connect_except(&self, ids: [u32; 3], except: u32) -> Result<Vec<Client>> {

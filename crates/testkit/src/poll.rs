@@ -104,6 +104,16 @@ impl Poll {
         Err(self.timed_out(what, last.as_ref().map(|state| state as _)))
     }
 
+    /// Like [`Poll::until`], but panics on timeout.
+    pub async fn eventually<O: Observation>(
+        self,
+        what: &str,
+        check: impl AsyncFnMut() -> O,
+    ) -> O::Value {
+        let result = self.until(what, check).await;
+        result.unwrap_or_else(|error| panic!("{error}"))
+    }
+
     /// Repeats `check` until its condition holds, blocking the thread.
     pub fn until_blocking<O: Observation>(
         self,
@@ -133,8 +143,7 @@ impl Poll {
 
 /// [`Poll::until`] with the default timeout. Panics on timeout.
 pub async fn eventually<O: Observation>(what: &str, check: impl AsyncFnMut() -> O) -> O::Value {
-    let result = Poll::default().until(what, check).await;
-    result.unwrap_or_else(|error| panic!("{error}"))
+    Poll::default().eventually(what, check).await
 }
 
 /// [`Poll::until_blocking`] with the default timeout. Panics on timeout.

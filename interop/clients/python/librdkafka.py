@@ -72,11 +72,11 @@ def offsets(bootstrap, topic):
 
     def ask(spec):
         partitions = [TopicPartition(topic, index) for index in range(PARTITIONS)]
-        answers = admin.list_offsets(
+        results = admin.list_offsets(
             {partition: spec for partition in partitions},
             isolation_level=IsolationLevel.READ_COMMITTED,
         )
-        return [answers[partition].result(SECONDS).offset for partition in partitions]
+        return [results[partition].result(SECONDS).offset for partition in partitions]
 
     rows = zip(ask(OffsetSpec.earliest()), ask(OffsetSpec.latest()))
     for index, (first, end) in enumerate(rows):

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let start = Instant::now();
-    say("Starting three Apache Kafka brokers (about 15 seconds) …");
+    announce("Starting three Apache Kafka brokers (about 15 seconds) …");
     let cluster = Spec::combined(3)
         .property("broker.session.timeout.ms", "6000")
         .start();
@@ -30,10 +30,10 @@ fn main() -> ExitCode {
         .collect();
     let replicas: Vec<&[i32]> = replicas.iter().map(|replicas| &replicas[..]).collect();
     cluster.create_topic(TOPIC, &replicas, &[]);
-    say("A topic of 12 partitions, three replicas each. Leadership is spread evenly:");
+    announce("A topic of 12 partitions, three replicas each. Leadership is spread evenly:");
     let mut passed = klamm("leaders");
 
-    say(&format!(
+    announce(&format!(
         "Broker {VICTIM} crashes (kill -9). Kafka notices when its session times out …"
     ));
     cluster.kill(VICTIM);
@@ -43,26 +43,26 @@ fn main() -> ExitCode {
             .iter()
             .all(|p| p.leader > 0 && p.leader != VICTIM as i32)
     });
-    say("The other brokers lead its partitions:");
+    announce("The other brokers lead its partitions:");
     passed &= klamm("leaders");
 
-    say(&format!("Broker {VICTIM} comes back and catches up …"));
+    announce(&format!("Broker {VICTIM} comes back and catches up …"));
     cluster.restart(VICTIM);
     cluster.wait_for_brokers(&[1, 2, 3]);
     cluster.wait_for_topic(TOPIC, "in sync", |partitions| {
         partitions.iter().all(|p| p.isr.len() == p.replicas.len())
     });
-    say("It is in sync, and leads nothing: leadership does not come back by itself.");
+    announce("It is in sync, and leads nothing: leadership does not come back by itself.");
     passed &= klamm("leaders");
 
-    say("What would an election change?");
+    announce("What would an election change?");
     let elect = "elect --election-type preferred --all-topic-partitions";
     passed &= klamm(&format!("{elect} --dry-run"));
-    say("Run the election. The short forms that Apache Kafka's tool accepts work too:");
+    announce("Run the election. The short forms that Apache Kafka's tool accepts work too:");
     let (_, port) = bootstrap.rsplit_once(':').expect("HOST:PORT");
     passed &= run(&binary, &format!("{elect} -bootstrap-server :{port}"));
 
-    say("Apache Kafka's own tool finds nothing left to elect:");
+    announce("Apache Kafka's own tool finds nothing left to elect:");
     let args = ["--election-type", "preferred", "--all-topic-partitions"];
     println!(
         "\n$ kafka-leader-election.sh {} --bootstrap-server …",
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
     }
     let preferred = cluster.partitions(TOPIC).iter().all(|p| p.is_preferred());
     passed &= status == 0 && preferred;
-    say("Stopping the brokers …");
+    announce("Stopping the brokers …");
     drop(cluster);
     println!("\nDone in {} seconds.", start.elapsed().as_secs());
     if passed {
@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn say(text: &str) {
+fn announce(text: &str) {
     println!("\n# {text}");
 }
 

@@ -13,12 +13,12 @@ use crate::spec::Spec;
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Nodes,
-    asking: Asking,
+    admin_peer: AdminPeer,
 }
 
 /// The JVM that runs Apache Kafka's Admin client and tools.
 #[derive(Debug)]
-struct Asking(Mutex<Peer>);
+struct AdminPeer(Mutex<Peer>);
 
 impl Deref for Cluster {
     type Target = Nodes;
@@ -30,11 +30,12 @@ impl Deref for Cluster {
 
 impl Cluster {
     pub(crate) fn start(spec: &Spec) -> Self {
-        let asking = Asking(Mutex::new(Peer::start()));
+        let admin_peer = AdminPeer(Mutex::new(Peer::start()));
         let nodes = Nodes::start(spec, |nodes| {
-            asking.quorum_leader(nodes).is_some() && asking.alive(nodes) == nodes.broker_ids()
+            admin_peer.quorum_leader(nodes).is_some()
+                && admin_peer.unfenced_brokers(nodes) == nodes.broker_ids()
         });
-        Self { nodes, asking }
+        Self { nodes, admin_peer }
     }
 
     /// The active controller.
@@ -44,7 +45,7 @@ impl Cluster {
     pub fn active_controller(&self) -> u32 {
         let mut leader = None;
         self.wait("an active controller", || {
-            leader = self.asking.quorum_leader(self);
+            leader = self.admin_peer.quorum_leader(self);
             leader.is_some()
         });
         leader.expect("the wait found a leader")
@@ -56,7 +57,7 @@ impl Cluster {
     /// On a timeout.
     pub fn wait_for_brokers(&self, ids: &[u32]) {
         self.wait(&format!("the unfenced brokers to be {ids:?}"), || {
-            self.asking.alive(self) == ids
+            self.admin_peer.unfenced_brokers(self) == ids
         });
     }
 
@@ -68,7 +69,7 @@ impl Cluster {
     /// On a timeout.
     pub fn wait_for_observers(&self, ids: &[u32]) {
         self.wait(&format!("{ids:?} to be quorum observers"), || {
-            let observers = self.asking.observers(self);
+            let observers = self.admin_peer.observers(self);
             ids.iter().all(|id| observers.contains(id))
         });
     }
@@ -80,13 +81,13 @@ impl Cluster {
     /// If the call fails.
     pub fn admin(&self, op: &str, args: Value) -> Value {
         self.try_admin(op, args).unwrap_or_else(|e| {
-            let client_log = self.asking.call(|peer| peer.stderr_tail());
+            let client_log = self.admin_peer.call(|peer| peer.stderr_tail());
             panic!("{op}: {e}\n{client_log}{}", self.tails())
         })
     }
 
     pub(crate) fn try_admin(&self, op: &str, args: Value) -> Result<Value, PeerError> {
-        self.asking.admin(self, op, args)
+        self.admin_peer.admin(self, op, args)
     }
 
     /// Runs one of Apache Kafka's tools, with `--bootstrap-server` added: exit status and output.
@@ -105,14 +106,14 @@ impl Cluster {
     /// # Panics
     /// If it cannot be run.
     pub fn offline_tool(&self, tool: &str, args: &[&str]) -> (i64, String) {
-        let answer = self.asking.call(|peer| peer.tool(tool, args));
-        answer.unwrap_or_else(|e| panic!("{tool}: {e}\n{}", self.tails()))
+        let response = self.admin_peer.call(|peer| peer.tool(tool, args));
+        response.unwrap_or_else(|e| panic!("{tool}: {e}\n{}", self.tails()))
     }
 }
 
-impl Asking {
-    fn call<T>(&self, ask: impl FnOnce(&mut Peer) -> T) -> T {
-        ask(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+impl AdminPeer {
+    fn call<T>(&self, operation: impl FnOnce(&mut Peer) -> T) -> T {
+        operation(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn admin(&self, nodes: &Nodes, op: &str, mut args: Value) -> Result<Value, PeerError> {
@@ -139,14 +140,14 @@ impl Asking {
         quorum.map_or(Vec::new(), |quorum| ids(&quorum["observers"]))
     }
 
-    fn alive(&self, nodes: &Nodes) -> Vec<u32> {
+    fn unfenced_brokers(&self, nodes: &Nodes) -> Vec<u32> {
         if nodes.broker_ids().is_empty() {
             return Vec::new();
         }
-        let Ok(answer) = self.admin(nodes, "brokers", json!({})) else {
+        let Ok(response) = self.admin(nodes, "brokers", json!({})) else {
             return Vec::new();
         };
-        ids(&answer["alive"])
+        ids(&response["alive"])
     }
 }
 

@@ -30,7 +30,7 @@ impl Nodes {
 }
 
 /// Returns the first byte position at which the logs differ, if any.
-pub fn unlike(logs: &[Vec<u8>]) -> Option<usize> {
+pub fn first_difference(logs: &[Vec<u8>]) -> Option<usize> {
     let (longest, shortest) = (
         logs.iter().map(Vec::len).max()?,
         logs.iter().map(Vec::len).min()?,

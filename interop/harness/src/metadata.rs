@@ -9,7 +9,7 @@ use crate::kinds::Role;
 
 /// A record of the metadata log.
 #[derive(Debug)]
-pub struct Logged {
+pub struct MetadataRecord {
     /// The record's offset in the log.
     pub offset: i64,
     /// When it was appended.
@@ -20,7 +20,7 @@ pub struct Logged {
     pub data: Value,
 }
 
-impl Logged {
+impl MetadataRecord {
     /// Whether the record fences the broker.
     pub fn fences(&self, broker: i32) -> bool {
         self.changes_broker(broker) && self.data["fenced"] == 1
@@ -84,16 +84,16 @@ impl Cluster {
             .map(|file| file.display().to_string())
             .collect();
         let args = ["--cluster-metadata-decoder", "--files", &files.join(",")];
-        let (status, said) = self.offline_tool("DumpLogSegments", &args);
-        assert_eq!(status, 0, "{said}");
-        said
+        let (status, output) = self.offline_tool("DumpLogSegments", &args);
+        assert_eq!(status, 0, "{output}");
+        output
     }
 
     /// The records of the metadata log, starting at an offset.
     ///
     /// # Panics
     /// If it cannot be read.
-    pub fn metadata_since(&self, offset: i64) -> Vec<Logged> {
+    pub fn metadata_since(&self, offset: i64) -> Vec<MetadataRecord> {
         let dumped = self.dump_metadata(&self.metadata_files("log"));
         let records = dumped.lines().filter_map(record);
         records.filter(|record| record.offset >= offset).collect()
@@ -114,8 +114,9 @@ impl Cluster {
     /// If no record created the topic.
     pub fn topic_id(&self, name: &str) -> String {
         let records = self.metadata_since(0);
-        let made = |record: &&Logged| record.kind == "TOPIC_RECORD" && record.data["name"] == name;
-        let record = records.iter().find(made);
+        let creates_it =
+            |record: &&MetadataRecord| record.kind == "TOPIC_RECORD" && record.data["name"] == name;
+        let record = records.iter().find(creates_it);
         let record = record.unwrap_or_else(|| panic!("no record created {name}"));
         let id = record.data["topicId"].as_str();
         id.expect("a topic has an id").to_owned()
@@ -123,14 +124,14 @@ impl Cluster {
 }
 
 /// `| offset: 7 CreateTime: 1700000000000 ... payload: {"type":...,"version":...,"data":{...}}`
-fn record(line: &str) -> Option<Logged> {
+fn record(line: &str) -> Option<MetadataRecord> {
     let (head, payload) = line.split_once(" payload: ")?;
     let number_after = |name: &str| {
         let (_, rest) = head.split_once(name)?;
         rest.split_whitespace().next()?.parse().ok()
     };
     let mut payload = parse(payload);
-    Some(Logged {
+    Some(MetadataRecord {
         offset: number_after("offset: ")?,
         time_ms: number_after("CreateTime: ")?,
         kind: payload["type"].as_str()?.to_owned(),

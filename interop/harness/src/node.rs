@@ -33,7 +33,7 @@ pub struct Launch {
     /// The JVM's heap size.
     pub heap_mib: u32,
     /// Whether the JVM has the options of Apache Kafka's start script.
-    pub as_scripts_do: bool,
+    pub script_options: bool,
     /// Additional options of the JVM.
     pub jvm_options: Vec<String>,
     /// Additional flags of klamm.
@@ -49,7 +49,7 @@ impl Default for Launch {
         Self {
             release: Release::Latest,
             heap_mib: 256,
-            as_scripts_do: false,
+            script_options: false,
             jvm_options: Vec::new(),
             klamm_flags: Vec::new(),
             clear_environment: false,
@@ -218,9 +218,9 @@ impl Node {
         const CLASS: &str = "klamm.interop.Node";
         let (java, launch) = (Java::prepared(), &self.launch);
         let options: Vec<&str> = launch.jvm_options.iter().map(String::as_str).collect();
-        if launch.as_scripts_do {
+        if launch.script_options {
             let [max, initial] = ["-Xmx", "-Xms"].map(|it| format!("{it}{}m", launch.heap_mib));
-            java.as_scripts_do(CLASS, &[&[&*max, &*initial], &options[..]].concat())
+            java.command_with_script_options(CLASS, &[&[&*max, &*initial], &options[..]].concat())
         } else {
             java.command_of(launch.release, CLASS, launch.heap_mib, &options)
         }

@@ -42,7 +42,7 @@ impl Nodes {
     pub(crate) fn start(spec: &Spec, mut ready: impl FnMut(&Self) -> bool) -> Self {
         for _ in 0..STARTS {
             let nodes = Self::launch(spec);
-            if nodes.is_in_service(&mut ready) {
+            if nodes.wait_until_ready(&mut ready) {
                 return nodes;
             }
         }
@@ -106,17 +106,17 @@ impl Nodes {
     }
 
     /// Waits until the nodes are ready. Returns false if another process took one of their ports.
-    fn is_in_service(&self, mut is_ready: impl FnMut(&Self) -> bool) -> bool {
-        let mut ended = None;
+    fn wait_until_ready(&self, mut is_ready: impl FnMut(&Self) -> bool) -> bool {
+        let mut unexpected_exit = None;
         let ready = poll(DEADLINE).until_blocking("readiness", || {
-            ended = self.ended();
-            ended.is_some() || is_ready(self)
+            unexpected_exit = self.unexpected_exit();
+            unexpected_exit.is_some() || is_ready(self)
         });
-        if ended.is_some() && self.log_contains(PORT_IN_USE).is_some() {
+        if unexpected_exit.is_some() && self.log_contains(PORT_IN_USE).is_some() {
             return false;
         }
-        if let Some(ended) = ended {
-            panic!("{ended} while starting\n{}", self.tails());
+        if let Some(unexpected_exit) = unexpected_exit {
+            panic!("{unexpected_exit} while starting\n{}", self.tails());
         }
         assert!(
             ready.is_ok(),
@@ -179,7 +179,7 @@ impl Nodes {
     }
 
     /// Kills every node. The cluster's other resources remain until it is dropped.
-    pub fn end(&self) {
+    pub fn kill_all(&self) {
         self.nodes().iter_mut().for_each(Node::kill);
     }
 
@@ -245,16 +245,19 @@ impl Nodes {
     /// # Panics
     /// If a node exits unexpectedly, or on a timeout.
     pub fn wait(&self, what: &str, mut done: impl FnMut() -> bool) {
-        let mut ended = None;
+        let mut unexpected_exit = None;
         let held = poll(DEADLINE).until_blocking(what, || {
             if done() {
                 return true;
             }
-            ended = self.ended();
-            ended.is_some()
+            unexpected_exit = self.unexpected_exit();
+            unexpected_exit.is_some()
         });
-        if let Some(ended) = ended {
-            panic!("{ended} while waiting for {what}\n{}", self.tails());
+        if let Some(unexpected_exit) = unexpected_exit {
+            panic!(
+                "{unexpected_exit} while waiting for {what}\n{}",
+                self.tails()
+            );
         }
         assert!(
             held.is_ok(),
@@ -276,7 +279,7 @@ impl Nodes {
     }
 
     /// Describes a node that has exited unexpectedly, if any.
-    pub fn ended(&self) -> Option<String> {
+    pub fn unexpected_exit(&self) -> Option<String> {
         self.nodes().iter_mut().find_map(|node| {
             let status = node.exit_status()?;
             Some(format!("node {} exited with {status}", node.id))

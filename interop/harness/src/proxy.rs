@@ -120,7 +120,7 @@ impl Drop for Proxy {
 impl Connections {
     fn cut(&mut self) {
         for streams in std::mem::take(&mut self.open).into_values() {
-            end(&streams);
+            shut_down(&streams);
         }
     }
 }
@@ -148,9 +148,9 @@ impl Shared {
         for (from, to) in ways {
             let shared = Arc::clone(self);
             thread::spawn(move || {
-                let _ = shared.carry(number, &from, &to);
+                let _ = shared.forward_data(number, &from, &to);
                 // Kafka does not use half-closed connections.
-                end(&[from, to]);
+                shut_down(&[from, to]);
                 shared.connections().open.remove(&number);
                 shared.changed.notify_all();
             });
@@ -159,11 +159,16 @@ impl Shared {
     }
 
     /// Forwards data in one direction until the connection closes.
-    fn carry(&self, number: usize, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+    fn forward_data(
+        &self,
+        number: usize,
+        mut from: &TcpStream,
+        mut to: &TcpStream,
+    ) -> io::Result<()> {
         let mut bytes = vec![0; 64 << 10];
         loop {
             let len = from.read(&mut bytes)?;
-            if !self.lets_through(number) || len == 0 {
+            if !self.wait_until_open(number) || len == 0 {
                 return Ok(());
             }
             to.write_all(&bytes[..len])?;
@@ -171,7 +176,7 @@ impl Shared {
     }
 
     /// Waits while the proxy is stalled. Returns false if this connection was closed.
-    fn lets_through(&self, number: usize) -> bool {
+    fn wait_until_open(&self, number: usize) -> bool {
         let waits = |connections: &mut Connections| {
             connections.state == State::Stalled && connections.open.contains_key(&number)
         };
@@ -187,7 +192,7 @@ impl Shared {
     }
 }
 
-fn end(streams: &[TcpStream; 2]) {
+fn shut_down(streams: &[TcpStream; 2]) {
     for stream in streams {
         let _ = stream.shutdown(Shutdown::Both);
     }

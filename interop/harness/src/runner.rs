@@ -58,18 +58,18 @@ pub fn run<C>(suite: &str, tests: &[Test<C>], prepare: impl FnOnce() -> C) -> Ex
     let keep_going = args.iter().any(|arg| arg == "--keep-going");
     let mut passed = 0;
     let mut failed = Vec::new();
-    failures::keep();
+    failures::record();
     for Test(name, test) in &chosen {
         let begun = Instant::now();
         let ok = catch_unwind(AssertUnwindSafe(|| test(&mut shared))).is_ok();
         let outcome = if ok { "ok" } else { "FAILED" };
         println!("test {name} ... {outcome} ({:.1?})", begun.elapsed());
-        let said = failures::take();
+        let message = failures::take();
         if ok {
             passed += 1;
             continue;
         }
-        failed.push((name, said.unwrap_or_default()));
+        failed.push((name, message.unwrap_or_default()));
         if !keep_going {
             break;
         }
@@ -81,9 +81,9 @@ pub fn run<C>(suite: &str, tests: &[Test<C>], prepare: impl FnOnce() -> C) -> Ex
         chosen.len() - passed - failed.len(),
         start.elapsed()
     );
-    for (name, said) in &failed {
-        let said: Vec<&str> = said.lines().take(SUMMARY_LINES).collect();
-        println!("  failed: {name}: {}", said.join("\n    "));
+    for (name, message) in &failed {
+        let message: Vec<&str> = message.lines().take(SUMMARY_LINES).collect();
+        println!("  failed: {name}: {}", message.join("\n    "));
     }
     if failed.is_empty() {
         ExitCode::SUCCESS

@@ -36,7 +36,7 @@ pub struct Spec {
     pub(crate) stallable_disks: bool,
     pub(crate) heap_mib: u32,
     /// Whether the JVMs have the options of Kafka's own start script.
-    pub(crate) as_scripts_do: bool,
+    pub(crate) script_options: bool,
 }
 
 /// A node's id, role and ports.
@@ -120,7 +120,7 @@ impl Spec {
             second_dirs: Vec::new(),
             stallable_disks: false,
             heap_mib: 256,
-            as_scripts_do: false,
+            script_options: false,
         }
     }
 
@@ -244,8 +244,8 @@ impl Spec {
     /// Uses the JVM options of Apache Kafka's start script, for benchmarks. The nodes start more
     /// slowly but run faster once warm.
     #[must_use]
-    pub fn as_scripts_do(mut self) -> Self {
-        self.as_scripts_do = true;
+    pub fn script_options(mut self) -> Self {
+        self.script_options = true;
         self
     }
 
@@ -271,11 +271,11 @@ impl Spec {
         let mut launch = Launch {
             release: self.release,
             heap_mib: self.heap_mib,
-            as_scripts_do: self.as_scripts_do,
+            script_options: self.script_options,
             jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
             ..Launch::default()
         };
-        if !self.as_scripts_do {
+        if !self.script_options {
             launch.jvm_options.push("-Xms64m".to_owned());
         }
         if self.metrics && node.role == Role::Controller {

@@ -21,9 +21,9 @@ use tokio::time::sleep;
 use crate::check::Fault;
 use crate::joined;
 use crate::load::TOPIC;
-use crate::patience::POLL;
 use crate::plan::{BROKERS, CONTROLLERS};
-use crate::witness::{call, connect};
+use crate::poller::{call, connect};
+use crate::timeouts::POLL;
 
 /// A list of `number:number` entries that has no effect without a throttle rate.
 const KEY: &str = "leader.replication.throttled.replicas";
@@ -73,7 +73,7 @@ impl Writers {
                     Ok(list) => return Ok(Ok(list)),
                     Err(error) => error,
                 };
-                if let Some(exit) = nodes.ended() {
+                if let Some(exit) = nodes.unexpected_exit() {
                     return Ok(Err(Fault::Other(exit)));
                 }
                 for controller in CONTROLLERS {

@@ -11,10 +11,10 @@ use thiserror::Error;
 
 use crate::changes::Changes;
 use crate::load::Sent;
+use crate::poller::{OffsetKind, ReportedLeader, ReportedOffset};
 use crate::reader::Read;
 use crate::record::Id;
 use crate::transactions::Observations;
-use crate::witness::{End, Seen, Told};
 
 /// All observations of a run.
 #[derive(Clone, Debug, Default)]
@@ -22,13 +22,13 @@ pub(crate) struct History {
     /// By producer and partition, ordered by record number.
     pub(crate) sent: Vec<Vec<Vec<Sent>>>,
     /// The records that a consumer read during the faults.
-    pub(crate) along: Read,
+    pub(crate) live_read: Read,
     /// The final contents of the partitions.
-    pub(crate) there: Read,
+    pub(crate) final_read: Read,
     /// The leaders that brokers reported, in the order of each broker's responses.
-    pub(crate) told: Vec<Told>,
+    pub(crate) leaders: Vec<ReportedLeader>,
     /// The high watermarks and log end offsets that leaders reported.
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) offsets: Vec<ReportedOffset>,
     pub(crate) transactions: Observations,
     pub(crate) changes: Changes,
 }
@@ -39,15 +39,15 @@ pub(crate) enum Fault {
     #[error("{0} was acknowledged, and is lost")]
     Lost(Id),
     #[error("{0} is duplicated at offsets {1} and {2}")]
-    Doubled(Id, i64, i64),
+    Duplicated(Id, i64, i64),
     #[error("{0} is out of order at offset {1}, after number {2}")]
     OutOfOrder(Id, i64, usize),
     #[error("{0} is at offset {1}, but was acknowledged at {2}")]
     Misplaced(Id, i64, i64),
     #[error("{0} is at offset {1}, but its producer reported it as not written: {2}")]
-    Denied(Id, i64, String),
+    WrittenDespiteFailure(Id, i64, String),
     #[error("the record at offset {1} of partition {0} was never sent to that partition")]
-    Alien(usize, i64),
+    NeverSent(usize, i64),
     #[error("{reader}: partition {partition} jumped from offset {before} to {offset}")]
     Jump {
         reader: &'static str,
@@ -56,21 +56,25 @@ pub(crate) enum Fault {
         offset: i64,
     },
     #[error("{0}: {1}")]
-    Complaint(&'static str, String),
+    ReadError(&'static str, String),
     #[error(
         "offset {offset} of partition {partition} was read as {}, but the final log has {}",
-        named(.read), named(.there)
+        named(.read), named(.final_read)
     )]
     Changed {
         partition: usize,
         offset: i64,
         read: Option<Id>,
-        there: Option<Id>,
+        final_read: Option<Id>,
     },
-    #[error("the {} {now} after {before}", back_text(*.end))]
-    Back { end: End, before: Seen, now: Seen },
+    #[error("the {} {now} after {before}", regression_text(*.end))]
+    Back {
+        end: OffsetKind,
+        before: ReportedOffset,
+        now: ReportedOffset,
+    },
     #[error("{0}, but the log end offset is {1}")]
-    Beyond(Seen, i64),
+    Beyond(ReportedOffset, i64),
     #[error("broker {broker} reported epoch {now} for partition {partition} after epoch {before}")]
     EpochBack {
         broker: u32,
@@ -86,7 +90,7 @@ pub(crate) enum Fault {
         other: i32,
     },
     #[error("the replicas of partition {partition} differ at byte {at}; their sizes are {lens:?}")]
-    Unlike {
+    ReplicasDiffer {
         partition: usize,
         at: usize,
         lens: Vec<usize>,
@@ -101,10 +105,10 @@ pub(crate) enum Fault {
     Other(String),
 }
 
-fn back_text(end: End) -> &'static str {
+fn regression_text(end: OffsetKind) -> &'static str {
     match end {
-        End::HighWatermark => "high watermark decreased:",
-        End::Log => "log end offset decreased:",
+        OffsetKind::HighWatermark => "high watermark decreased:",
+        OffsetKind::Log => "log end offset decreased:",
     }
 }
 
@@ -126,18 +130,18 @@ pub(crate) fn faults(history: &History) -> Vec<Fault> {
 
 /// A valid history, which tests modify to cause violations.
 #[cfg(test)]
-fn sound() -> History {
+fn valid_history() -> History {
     use std::time::Duration;
 
     use crate::load::Outcome;
-    use crate::record::Placed;
+    use crate::record::StoredRecord;
 
     let ms = Duration::from_millis;
     let sent = |outcome| Sent {
         took: ms(1),
         outcome,
     };
-    let placed = |offset, producer, number| Placed {
+    let placed = |offset, producer, number| StoredRecord {
         offset,
         id: Some(Id {
             producer,
@@ -145,25 +149,25 @@ fn sound() -> History {
             number,
         }),
     };
-    let there = Read {
+    let final_read = Read {
         records: vec![vec![
             placed(0, 0, 0),
             placed(1, 1, 0),
             placed(2, 0, 2),
             placed(3, 1, 1),
         ]],
-        complaints: Vec::new(),
+        errors: Vec::new(),
     };
-    let seen = |broker, epoch, end, offset, at| Seen {
+    let seen = |broker, epoch, end, offset, at| ReportedOffset {
         broker,
         partition: 0,
         epoch,
         end,
         offset,
-        asked: ms(at),
-        answered: ms(at + 5),
+        sent_at: ms(at),
+        received_at: ms(at + 5),
     };
-    let told = |broker, epoch, leader| Told {
+    let reported = |broker, epoch, leader| ReportedLeader {
         broker,
         partition: 0,
         epoch,
@@ -174,34 +178,34 @@ fn sound() -> History {
         sent: vec![
             vec![vec![
                 sent(Outcome::Acked(Some(0))),
-                sent(Outcome::Denied("no".to_owned())),
+                sent(Outcome::WrittenDespiteFailure("no".to_owned())),
                 sent(Outcome::Acked(None)),
                 sent(Outcome::Unknown),
             ]],
             vec![vec![sent(Outcome::Acked(Some(1))), sent(Outcome::Unknown)]],
         ],
-        along: Read {
-            records: vec![there.records[0][..3].to_vec()],
-            complaints: Vec::new(),
+        live_read: Read {
+            records: vec![final_read.records[0][..3].to_vec()],
+            errors: Vec::new(),
         },
-        there,
+        final_read,
         changes: Changes::default(),
-        told: vec![
-            told(1, 0, 1),
-            told(2, 0, 1),
-            told(2, 1, 2),
-            told(1, 1, 2),
-            told(3, 1, 2),
+        leaders: vec![
+            reported(1, 0, 1),
+            reported(2, 0, 1),
+            reported(2, 1, 2),
+            reported(1, 1, 2),
+            reported(3, 1, 2),
         ],
-        seen: vec![
-            seen(1, 0, End::HighWatermark, 1, 10),
-            seen(1, 0, End::Log, 3, 10),
-            seen(2, 1, End::HighWatermark, 2, 20),
+        offsets: vec![
+            seen(1, 0, OffsetKind::HighWatermark, 1, 10),
+            seen(1, 0, OffsetKind::Log, 3, 10),
+            seen(2, 1, OffsetKind::HighWatermark, 2, 20),
             // The log of a new leader may be shorter.
-            seen(2, 1, End::Log, 2, 20),
+            seen(2, 1, OffsetKind::Log, 2, 20),
             // The previous leader is not yet aware of the new epoch.
-            seen(1, 0, End::HighWatermark, 1, 30),
-            seen(2, 1, End::HighWatermark, 4, 40),
+            seen(1, 0, OffsetKind::HighWatermark, 1, 30),
+            seen(2, 1, OffsetKind::HighWatermark, 4, 40),
         ],
     };
     assert_eq!(faults(&history), []);

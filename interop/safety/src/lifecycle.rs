@@ -9,10 +9,10 @@ mod producers;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-use crate::patience::eventually;
 use crate::plan::BROKERS;
 use crate::report::{Report, catch};
-use crate::stage::crash;
+use crate::testbed::crash;
+use crate::timeouts::POLL;
 use check::{Client, EventKind, History, Violation};
 use cluster::Cluster;
 use plan::{Partition, Plan, Step};
@@ -123,5 +123,6 @@ async fn verify(cluster: &Cluster, producers: &Producers) -> Vec<Violation> {
 async fn until_all_acknowledge(producers: &Producers) {
     let since = Instant::now();
     let check = |history: &History| history.unacknowledged_since(since).map_or(Ok(()), Err);
-    eventually("producing", async || check(&producers.history())).await;
+    POLL.eventually("producing", async || check(&producers.history()))
+        .await;
 }

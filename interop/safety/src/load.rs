@@ -14,9 +14,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::joined;
-use crate::patience::eventually;
 use crate::plan::{Load, Sender};
 use crate::record::Id;
+use crate::timeouts::POLL;
 
 pub(crate) const TOPIC: &str = "safety";
 const TICK: Duration = Duration::from_millis(5);
@@ -38,18 +38,18 @@ pub(crate) enum Outcome {
     /// Failed; the record may have been written.
     Unknown,
     /// Failed, and the producer reports that the record was not written.
-    Denied(String),
+    WrittenDespiteFailure(String),
 }
 
 /// The running producers.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct RunningLoad {
     stop: watch::Sender<bool>,
     acked: Arc<Vec<AtomicU64>>,
     producers: Vec<JoinHandle<Vec<Vec<Sent>>>>,
 }
 
-impl Running {
+impl RunningLoad {
     /// Starts the producers.
     pub(crate) async fn begin(servers: &[ServerAddress], seed: u64, load: &Load) -> Self {
         let (stop, _) = watch::channel(false);
@@ -58,14 +58,14 @@ impl Running {
         let mut producers = Vec::new();
         for (number, sender) in load.producers.iter().enumerate() {
             let connect = async || connect(servers, sender).await;
-            let work = Work {
+            let task = ProducerTask {
                 number,
                 sender: sender.clone(),
-                producer: eventually("connecting a producer", connect).await,
+                producer: POLL.eventually("connecting a producer", connect).await,
                 rng: Rng::with_seed(seed ^ number as u64),
                 acked: Arc::clone(&acked),
             };
-            producers.push(tokio::spawn(work.run(stop.subscribe())));
+            producers.push(tokio::spawn(task.run(stop.subscribe())));
         }
         Self {
             stop,
@@ -82,7 +82,7 @@ impl Running {
 
     /// Stops sending and waits for all outcomes. Returns them by producer and partition, ordered by
     /// record number.
-    pub(crate) async fn end(self) -> Vec<Vec<Vec<Sent>>> {
+    pub(crate) async fn finish(self) -> Vec<Vec<Vec<Sent>>> {
         self.stop.send_replace(true);
         let mut sent = Vec::new();
         for producer in self.producers {
@@ -107,7 +107,7 @@ async fn connect(servers: &[ServerAddress], sender: &Sender) -> Result<Producer,
 }
 
 /// The state of one producer's task.
-struct Work {
+struct ProducerTask {
     number: usize,
     sender: Sender,
     producer: Producer,
@@ -116,12 +116,12 @@ struct Work {
 }
 
 /// A record whose outcome is pending.
-struct Waiting {
+struct PendingRecord {
     began: Instant,
     delivery: Result<Delivery, ProduceError>,
 }
 
-impl Work {
+impl ProducerTask {
     async fn run(mut self, stopped: watch::Receiver<bool>) -> Vec<Vec<Sent>> {
         let mut queues = Vec::new();
         let mut ends = Vec::new();
@@ -152,13 +152,13 @@ impl Work {
         self.producer.close().await;
         drop(queues);
         let mut sent = Vec::new();
-        for end in ends {
-            sent.push(joined(end.await));
+        for finish in ends {
+            sent.push(joined(finish.await));
         }
         sent
     }
 
-    async fn send(&mut self, partition: usize, number: usize) -> Waiting {
+    async fn send(&mut self, partition: usize, number: usize) -> PendingRecord {
         let id = Id {
             producer: self.number,
             partition,
@@ -168,7 +168,7 @@ impl Work {
         let record = ProducerRecord::new(TOPIC)
             .partition(PartitionIndex(partition as i32))
             .value(value);
-        Waiting {
+        PendingRecord {
             began: Instant::now(),
             delivery: self.producer.send(record).await,
         }
@@ -176,12 +176,12 @@ impl Work {
 }
 
 async fn until_known(
-    mut waiting: mpsc::UnboundedReceiver<Waiting>,
+    mut waiting: mpsc::UnboundedReceiver<PendingRecord>,
     acked: Arc<Vec<AtomicU64>>,
     partition: usize,
 ) -> Vec<Sent> {
     let mut sent = Vec::new();
-    while let Some(Waiting { began, delivery }) = waiting.recv().await {
+    while let Some(PendingRecord { began, delivery }) = waiting.recv().await {
         let outcome = match delivery {
             Ok(delivery) => match delivery.await {
                 Ok(metadata) => {
@@ -189,9 +189,9 @@ async fn until_known(
                     Outcome::Acked(metadata.offset.map(|offset| offset.0))
                 }
                 Err(error) if error.is_outcome_unknown() => Outcome::Unknown,
-                Err(error) => Outcome::Denied(error.to_string()),
+                Err(error) => Outcome::WrittenDespiteFailure(error.to_string()),
             },
-            Err(error) => Outcome::Denied(error.to_string()),
+            Err(error) => Outcome::WrittenDespiteFailure(error.to_string()),
         };
         sent.push(Sent {
             took: began.elapsed(),

@@ -11,15 +11,15 @@ mod check;
 mod disk;
 mod lifecycle;
 mod load;
-mod patience;
 mod plan;
+mod poller;
 mod reader;
 mod record;
 mod report;
 mod run;
-mod stage;
+mod testbed;
+mod timeouts;
 mod transactions;
-mod witness;
 
 use std::panic::resume_unwind;
 use std::process::ExitCode;

@@ -23,7 +23,7 @@ pub(crate) struct Plan {
     pub(crate) load: Load,
     /// A broker that loses its unflushed data when it is killed, as in a power failure. No other
     /// broker is killed in such a plan, because two brokers may hold the only copies of a record.
-    pub(crate) forgetful: Option<u32>,
+    pub(crate) lossy_broker: Option<u32>,
     /// Ordered by time. All faults are healed after the last step.
     pub(crate) steps: Vec<Step>,
 }
@@ -69,17 +69,17 @@ pub(crate) enum Action {
     /// SIGCONT.
     Resume(u32),
     /// Closes existing connections and prevents new ones.
-    Cut(Ways),
+    Cut(LinkSet),
     /// Holds back traffic without closing connections.
-    Stall(Ways),
-    Heal(Ways),
+    Stall(LinkSet),
+    Heal(LinkSet),
     /// Runs a preferred leader election.
     Elect,
 }
 
 /// A set of directed network links that fail together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ways {
+pub(crate) enum LinkSet {
     /// A single link.
     One { from: u32, to: u32 },
     /// All links to a node.
@@ -93,7 +93,7 @@ pub(crate) enum Ways {
     Quorum(u32),
 }
 
-impl Ways {
+impl LinkSet {
     /// The source and destination of each link.
     pub(crate) fn links(self) -> Vec<(u32, u32)> {
         let is_one = |from: u32, to: u32| match self {
@@ -131,13 +131,13 @@ pub(crate) enum LinkState {
 }
 
 /// Returns a link's state, which the most severe active fault determines.
-pub(crate) fn link_state(broken: &[Action], link: (u32, u32)) -> LinkState {
-    let has = |ways: &Ways| ways.links().contains(&link);
-    let is_cut = |action: &Action| matches!(action, Action::Cut(ways) if has(ways));
-    let is_stalled = |action: &Action| matches!(action, Action::Stall(ways) if has(ways));
+pub(crate) fn link_state(active_faults: &[Action], link: (u32, u32)) -> LinkState {
+    let has = |link_set: &LinkSet| link_set.links().contains(&link);
+    let is_cut = |action: &Action| matches!(action, Action::Cut(link_set) if has(link_set));
+    let is_stalled = |action: &Action| matches!(action, Action::Stall(link_set) if has(link_set));
     match () {
-        () if broken.iter().any(is_cut) => LinkState::Cut,
-        () if broken.iter().any(is_stalled) => LinkState::Stalled,
+        () if active_faults.iter().any(is_cut) => LinkState::Cut,
+        () if active_faults.iter().any(is_stalled) => LinkState::Stalled,
         () => LinkState::Open,
     }
 }
@@ -148,21 +148,21 @@ impl Action {
         match self {
             Self::Kill(node) => Some(Self::Start(node)),
             Self::Pause(node) => Some(Self::Resume(node)),
-            Self::Cut(ways) | Self::Stall(ways) => Some(Self::Heal(ways)),
+            Self::Cut(link_set) | Self::Stall(link_set) => Some(Self::Heal(link_set)),
             Self::Start(_) | Self::Resume(_) | Self::Heal(_) | Self::Elect => None,
         }
     }
 
     /// Applies this action to the list of active faults.
-    pub(crate) fn note(self, broken: &mut Vec<Self>) {
+    pub(crate) fn note(self, active_faults: &mut Vec<Self>) {
         if self.undone_by().is_some() {
             // A killed node is no longer paused.
             if let Self::Kill(node) = self {
-                broken.retain(|other| *other != Self::Pause(node));
+                active_faults.retain(|other| *other != Self::Pause(node));
             }
-            broken.push(self);
+            active_faults.push(self);
         } else {
-            broken.retain(|other| other.undone_by() != Some(self));
+            active_faults.retain(|other| other.undone_by() != Some(self));
         }
     }
 }
@@ -183,7 +183,7 @@ impl fmt::Display for Plan {
         for producer in producers {
             writeln!(f, "  {producer:?}")?;
         }
-        if let Some(broker) = self.forgetful {
+        if let Some(broker) = self.lossy_broker {
             writeln!(
                 f,
                 "  broker {broker} loses what was not flushed when it is killed"
@@ -209,15 +209,15 @@ impl fmt::Display for Action {
             Self::Start(node) => write!(f, "start {node}"),
             Self::Pause(node) => write!(f, "pause {node}"),
             Self::Resume(node) => write!(f, "resume {node}"),
-            Self::Cut(ways) => write!(f, "cut {ways}"),
-            Self::Stall(ways) => write!(f, "stall {ways}"),
-            Self::Heal(ways) => write!(f, "heal {ways}"),
+            Self::Cut(link_set) => write!(f, "cut {link_set}"),
+            Self::Stall(link_set) => write!(f, "stall {link_set}"),
+            Self::Heal(link_set) => write!(f, "heal {link_set}"),
             Self::Elect => f.write_str("elect preferred leaders"),
         }
     }
 }
 
-impl fmt::Display for Ways {
+impl fmt::Display for LinkSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::One { from, to } => write!(f, "{from} -> {to}"),

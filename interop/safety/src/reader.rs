@@ -9,7 +9,7 @@ use klamm_client::{
 use tokio::time::Instant;
 
 use crate::load::TOPIC;
-use crate::record::{Id, Placed};
+use crate::record::{Id, StoredRecord};
 
 const POLL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,9 +18,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Read {
     /// By partition, in the order received.
-    pub(crate) records: Vec<Vec<Placed>>,
+    pub(crate) records: Vec<Vec<StoredRecord>>,
     /// The errors that prevented reading a partition further.
-    pub(crate) complaints: Vec<String>,
+    pub(crate) errors: Vec<String>,
 }
 
 /// A consumer that reads all partitions from the beginning.
@@ -56,7 +56,7 @@ impl Reader {
             positions: vec![0; partitions],
             read: Read {
                 records: vec![Vec::new(); partitions],
-                complaints: Vec::new(),
+                errors: Vec::new(),
             },
         })
     }
@@ -81,7 +81,7 @@ impl Reader {
                 Ok(read) => read.iter().for_each(|read| self.take(read)),
                 // Brokers are sometimes unavailable.
                 Err(ConsumeError::Client(_)) => tokio::time::sleep(POLL).await,
-                Err(error) => self.read.complaints.push(error.to_string()),
+                Err(error) => self.read.errors.push(error.to_string()),
             }
         }
     }
@@ -90,13 +90,13 @@ impl Reader {
         let index = read.partition().partition.0.unsigned_abs() as usize;
         for record in read.records() {
             match record {
-                Ok(record) => self.read.records[index].push(Placed {
+                Ok(record) => self.read.records[index].push(StoredRecord {
                     offset: record.offset().0,
                     id: record.value().and_then(Id::of),
                 }),
                 Err(error) => {
-                    let complaint = format!("{}: {error}", read.partition());
-                    self.read.complaints.push(complaint);
+                    let message = format!("{}: {error}", read.partition());
+                    self.read.errors.push(message);
                 }
             }
         }

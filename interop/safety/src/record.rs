@@ -17,7 +17,7 @@ pub(crate) struct Id {
 
 /// A record and its offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct StoredRecord {
     pub(crate) offset: i64,
     /// `None` if no producer could have written the value.
     pub(crate) id: Option<Id>,

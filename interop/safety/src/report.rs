@@ -31,7 +31,7 @@ impl Report {
 
     /// Stops the nodes. A failed run keeps their files, with its plan and violations.
     pub(crate) fn conclude(&mut self, nodes: &mut Nodes, plan: &impl Display) {
-        nodes.end();
+        nodes.kill_all();
         if !self.violations.is_empty() {
             let text = format!("{plan}\n{self}\n{}\n", self.violations.join("\n"));
             // The files are worth keeping even if this fails.

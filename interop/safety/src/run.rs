@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::changes::Writers;
 use crate::check::{Fault, History, faults};
 use crate::joined;
-use crate::load::{Outcome, Running};
-use crate::patience::{LIMIT, POLL, eventually};
+use crate::load::{Outcome, RunningLoad};
 use crate::plan::{BROKERS, Plan};
+use crate::poller::{Poller, Reports};
 use crate::reader::{Read, Reader};
 use crate::report::{Report, catch};
-use crate::stage::{Stage, crash};
+use crate::testbed::{Testbed, crash};
+use crate::timeouts::{POLL, TIMEOUT};
 use crate::transactions::Workload;
-use crate::witness::{Testimony, Witness};
 
 /// Longer than any run, including all of its waits.
 const RUN_LIMIT: Duration = Duration::from_secs(1_800);
@@ -32,16 +32,16 @@ pub(crate) fn run(seed: u64, is_verbose: bool) -> Report {
     let began = Instant::now();
     let runtime = Runtime::new().expect("failed to start the runtime");
     // Nodes exit with the thread that starts them, so the steps run on this one.
-    let mut stage = Stage::set(&plan, &runtime);
+    let mut testbed = Testbed::start(&plan, &runtime);
     let mut report = Report::new(seed);
     report.counts.push(("steps", plan.steps.len()));
-    let played = catch(|| runtime.block_on(play(&plan, &mut stage, is_verbose, &mut report)));
+    let played = catch(|| runtime.block_on(execute(&plan, &mut testbed, is_verbose, &mut report)));
     report.violations = match played {
         Ok(faults) => faults.iter().map(Fault::to_string).collect(),
         Err(panic) => vec![panic],
     };
     report.took = began.elapsed();
-    report.conclude(&mut stage.nodes, &plan);
+    report.conclude(&mut testbed.nodes, &plan);
     report
 }
 
@@ -50,7 +50,7 @@ fn count(history: &History, report: &mut Report) {
     let acknowledged = || sent().filter(|sent| matches!(sent.outcome, Outcome::Acked(_)));
     let longest_send = acknowledged().map(|sent| sent.took).max();
     report.longest_send = longest_send.unwrap_or_default();
-    let read = history.along.records.iter().map(Vec::len).sum();
+    let read = history.live_read.records.iter().map(Vec::len).sum();
     let changes = history.changes.acked.iter().map(Vec::len).sum();
     report.counts.extend([
         ("records sent", sent().count()),
@@ -67,14 +67,19 @@ fn count(history: &History, report: &mut Report) {
     }
 }
 
-async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Report) -> Vec<Fault> {
+async fn execute(
+    plan: &Plan,
+    testbed: &mut Testbed,
+    is_verbose: bool,
+    report: &mut Report,
+) -> Vec<Fault> {
     let partitions = plan.load.partitions;
-    let workload = Workload::start(&stage.servers, plan.seed).await;
-    let load = Running::begin(&stage.servers, plan.seed, &plan.load).await;
-    let watching = Watching::begin(&stage.servers, partitions).await;
-    let writers = Writers::start(&stage.nodes);
-    let mut found = disturb(plan, stage, is_verbose).await;
-    let changes = match writers.finish(&stage.nodes).await {
+    let workload = Workload::start(&testbed.servers, plan.seed).await;
+    let load = RunningLoad::begin(&testbed.servers, plan.seed, &plan.load).await;
+    let monitors = Monitors::start(&testbed.servers, partitions).await;
+    let writers = Writers::start(&testbed.nodes);
+    let mut found = inject_faults(plan, testbed, is_verbose).await;
+    let changes = match writers.finish(&testbed.nodes).await {
         Ok(changes) => changes,
         Err(fault) => {
             found.push(fault);
@@ -82,41 +87,41 @@ async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Rep
         }
     };
     // All faults are healed, so the cluster must recover.
-    if let Err(fault) = stage.until_in_sync().await {
+    if let Err(fault) = testbed.until_in_sync().await {
         found.push(fault);
         return found;
     }
     found.extend(until_all_take_records(&load).await);
-    let Ok(sent) = timeout(LIMIT, load.end()).await else {
-        let what = format!("producers have not finished {LIMIT:?} after the last record");
+    let Ok(sent) = timeout(TIMEOUT, load.finish()).await else {
+        let what = format!("producers have not finished {TIMEOUT:?} after the last record");
         found.push(Fault::Other(what));
         return found;
     };
     let transactions = workload.finish(BROKERS.len()).await;
-    found.extend(stage.until_alike().await);
+    found.extend(testbed.until_replicas_match().await);
     // Records on all replicas are committed, although a new leader may not know that yet.
-    let ends = stage.log_ends();
-    let last = reader(&stage.servers, partitions).await;
-    let (there, is_all) = last
-        .read_until(LIMIT, |partition, position| position >= ends[partition])
+    let ends = testbed.log_ends();
+    let last = reader(&testbed.servers, partitions).await;
+    let (final_read, is_all) = last
+        .read_until(TIMEOUT, |partition, position| position >= ends[partition])
         .await;
     if !is_all {
         found.push(Fault::Other(
             "failed to read to the end of the final logs".to_owned(),
         ));
     }
-    let (along, is_all, testimony) = watching.end(&there).await;
+    let (live_read, is_all, reports) = monitors.finish(&final_read).await;
     if !is_all {
         let what = "the consumer that ran during the faults did not reach the log end";
         found.push(Fault::Other(what.to_owned()));
     }
-    found.extend(crash(&stage.nodes).map(Fault::Other));
+    found.extend(crash(&testbed.nodes).map(Fault::Other));
     let history = History {
         sent,
-        along,
-        there,
-        told: testimony.told,
-        seen: testimony.seen,
+        live_read,
+        final_read,
+        leaders: reports.leaders,
+        offsets: reports.offsets,
         transactions,
         changes,
     };
@@ -126,14 +131,14 @@ async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Rep
 }
 
 /// Executes each step at its scheduled time.
-async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault> {
+async fn inject_faults(plan: &Plan, testbed: &mut Testbed, is_verbose: bool) -> Vec<Fault> {
     let began = Instant::now();
     let mut found = Vec::new();
     for step in &plan.steps {
         sleep_until(began + step.at).await;
         // Check for a crash before the step kills or restarts the node.
-        found.extend(crash(&stage.nodes).map(Fault::Other));
-        stage.act(step.action);
+        found.extend(crash(&testbed.nodes).map(Fault::Other));
+        testbed.act(step.action);
         if is_verbose {
             println!("{:6.3} s: {step}", began.elapsed().as_secs_f64());
         }
@@ -143,7 +148,7 @@ async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault>
 }
 
 /// Waits until every partition acknowledges new records.
-async fn until_all_take_records(load: &Running) -> Option<Fault> {
+async fn until_all_take_records(load: &RunningLoad) -> Option<Fault> {
     const ENOUGH: u64 = 5;
     let before = load.acked();
     let check = async || {
@@ -157,25 +162,25 @@ async fn until_all_take_records(load: &Running) -> Option<Fault> {
 
 async fn reader(servers: &[ServerAddress], partitions: usize) -> Reader {
     let connect = async || Reader::connect(servers, partitions).await;
-    eventually("connecting a consumer", connect).await
+    POLL.eventually("connecting a consumer", connect).await
 }
 
 /// The tasks that observe the cluster during the faults.
-struct Watching {
+struct Monitors {
     stop: watch::Sender<bool>,
-    witnesses: Vec<JoinHandle<Testimony>>,
+    pollers: Vec<JoinHandle<Reports>>,
     /// The offsets that the consumer must reach, once they are known.
     goal: watch::Sender<Option<Vec<i64>>>,
     reader: JoinHandle<(Read, bool)>,
 }
 
-impl Watching {
-    async fn begin(servers: &[ServerAddress], partitions: usize) -> Self {
+impl Monitors {
+    async fn start(servers: &[ServerAddress], partitions: usize) -> Self {
         let began = Instant::now();
         let (stop, stopped) = watch::channel(false);
-        let witness = |(broker, server): (u32, &ServerAddress)| {
-            let witness = Witness::new(broker, server.clone(), partitions, began);
-            tokio::spawn(witness.run(stopped.clone()))
+        let poller = |(broker, server): (u32, &ServerAddress)| {
+            let poller = Poller::new(broker, server.clone(), partitions, began);
+            tokio::spawn(poller.run(stopped.clone()))
         };
         let (goal, goals) = watch::channel(None::<Vec<i64>>);
         let is_there = move |partition: usize, position: i64| {
@@ -186,7 +191,7 @@ impl Watching {
         };
         let reader = reader(servers, partitions).await;
         Self {
-            witnesses: BROKERS.into_iter().zip(servers).map(witness).collect(),
+            pollers: BROKERS.into_iter().zip(servers).map(poller).collect(),
             stop,
             goal,
             reader: tokio::spawn(reader.read_until(RUN_LIMIT, is_there)),
@@ -195,17 +200,20 @@ impl Watching {
 
     /// Waits for the consumer to reach the end of the final logs. Returns the observations, and
     /// whether it reached the end.
-    async fn end(self, there: &Read) -> (Read, bool, Testimony) {
-        let ends = there.records.iter().map(|records| records.len() as i64);
+    async fn finish(self, final_read: &Read) -> (Read, bool, Reports) {
+        let ends = final_read
+            .records
+            .iter()
+            .map(|records| records.len() as i64);
         self.goal.send_replace(Some(ends.collect()));
-        let read = timeout(LIMIT, self.reader).await;
+        let read = timeout(TIMEOUT, self.reader).await;
         let (read, is_all) = read.map_or_else(|_| (Read::default(), false), joined);
         self.stop.send_replace(true);
-        let mut all = Testimony::default();
-        for witness in self.witnesses {
-            let testimony = joined(witness.await);
-            all.told.extend(testimony.told);
-            all.seen.extend(testimony.seen);
+        let mut all = Reports::default();
+        for poller in self.pollers {
+            let reports = joined(poller.await);
+            all.leaders.extend(reports.leaders);
+            all.offsets.extend(reports.offsets);
         }
         (read, is_all, all)
     }

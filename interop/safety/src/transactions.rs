@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::joined;
-use crate::patience::{LOOK, eventually};
+use crate::timeouts::{POLL, POLL_INTERVAL};
 use consumer::Consumer;
 use router::{Router, Target};
 
@@ -119,7 +119,7 @@ impl Workload {
     pub(crate) async fn start(servers: &[ServerAddress], seed: u64) -> Self {
         let mut router = Router::new(servers, "setup");
         for target in [Target::GroupCoordinator, Target::TransactionCoordinator] {
-            eventually("creating an internal topic", async || {
+            POLL.eventually("creating an internal topic", async || {
                 router.locate(target).await
             })
             .await;
@@ -139,7 +139,7 @@ impl Workload {
             while stopped.has_changed().is_ok_and(|has_changed| !has_changed) {
                 // Errors are expected during faults.
                 let _ = consumer.poll(&mut consumer_router).await;
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             consumer.entries
         });
@@ -166,13 +166,14 @@ impl Workload {
             observations.transactions.push(joined(application.await));
         }
         for (index, topic) in TOPICS.into_iter().enumerate() {
-            let end = eventually("reading a high watermark", async || {
-                consumer::high_watermark(&mut self.router, topic).await
-            })
-            .await;
+            let end = POLL
+                .eventually("reading a high watermark", async || {
+                    consumer::high_watermark(&mut self.router, topic).await
+                })
+                .await;
             for (broker, replicas) in observations.replicas.iter_mut().enumerate() {
                 let mut consumer = Consumer::new(topic, Target::Broker(broker));
-                eventually("reading a replica", async || {
+                POLL.eventually("reading a replica", async || {
                     consumer.read_to(&mut self.router, end).await
                 })
                 .await;

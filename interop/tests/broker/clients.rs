@@ -10,7 +10,7 @@ use crate::{Context, java};
 
 /// An operation that a client may support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Can {
+pub(crate) enum Capability {
     /// Create and delete a topic.
     Topics,
     /// Read manually assigned partitions, without a group.
@@ -30,7 +30,7 @@ pub(crate) struct Client {
     run: Run,
     /// The codecs that it supports without additional packages.
     pub(crate) codecs: &'static [&'static str],
-    pub(crate) can: &'static [Can],
+    pub(crate) supports: &'static [Capability],
 }
 
 /// How to launch its driver.
@@ -43,7 +43,12 @@ enum Run {
 }
 
 const EVERY_CODEC: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
-const EVERYTHING: &[Can] = &[Can::Topics, Can::Assign, Can::Offsets, Can::Elect];
+const EVERYTHING: &[Capability] = &[
+    Capability::Topics,
+    Capability::Assign,
+    Capability::Offsets,
+    Capability::Elect,
+];
 
 pub(crate) const CLIENTS: &[Client] = &[
     Client {
@@ -51,56 +56,56 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(POM, "    <kafka.version>"),
         run: Run::Java,
         codecs: EVERY_CODEC,
-        can: EVERYTHING,
+        supports: EVERYTHING,
     },
     Client {
         name: "confluent-kafka (librdkafka)",
         version: || pinned(REQUIREMENTS, "confluent-kafka=="),
         run: Run::Python("librdkafka.py"),
         codecs: EVERY_CODEC,
-        can: EVERYTHING,
+        supports: EVERYTHING,
     },
     Client {
         name: "kafka-python",
         version: || pinned(REQUIREMENTS, "kafka-python=="),
         run: Run::Python("kafka_python.py"),
         codecs: EVERY_CODEC,
-        can: EVERYTHING,
+        supports: EVERYTHING,
     },
     Client {
         name: "aiokafka",
         version: || pinned(REQUIREMENTS, "aiokafka=="),
         run: Run::Python("asyncio_client.py"),
         codecs: EVERY_CODEC,
-        can: &[Can::Topics, Can::Assign, Can::Offsets],
+        supports: &[Capability::Topics, Capability::Assign, Capability::Offsets],
     },
     Client {
         name: "franz-go",
         version: || pinned(GO_MOD, "\tgithub.com/twmb/franz-go v"),
         run: Run::Go("franz"),
         codecs: EVERY_CODEC,
-        can: EVERYTHING,
+        supports: EVERYTHING,
     },
     Client {
         name: "sarama",
         version: || pinned(GO_MOD, "\tgithub.com/IBM/sarama v"),
         run: Run::Go("sarama"),
         codecs: EVERY_CODEC,
-        can: EVERYTHING,
+        supports: EVERYTHING,
     },
     Client {
         name: "kafkajs",
         version: || pinned(PACKAGE, "    \"kafkajs\": \""),
         run: Run::Node("kafkajs.js"),
         codecs: &["none", "gzip"],
-        can: &[Can::Topics, Can::Offsets],
+        supports: &[Capability::Topics, Capability::Offsets],
     },
     Client {
         name: "kcat (librdkafka)",
         version: || "1.7.1 (Debian 12)".into(),
         run: Run::Script("kcat"),
         codecs: EVERY_CODEC,
-        can: &[Can::Assign, Can::Offsets],
+        supports: &[Capability::Assign, Capability::Offsets],
     },
 ];
 
@@ -119,8 +124,8 @@ fn pinned(file: &str, before: &str) -> String {
 }
 
 impl Client {
-    pub(crate) fn can(&self, what: Can) -> bool {
-        self.can.contains(&what)
+    pub(crate) fn supports(&self, what: Capability) -> bool {
+        self.supports.contains(&what)
     }
 
     /// Runs an operation that must succeed, and returns its output.
@@ -132,15 +137,15 @@ impl Client {
         command.args([operation, bootstrap.as_str()]).args(args);
         let output = command.stdin(Stdio::null()).output();
         let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        let said = String::from_utf8(output.stdout).unwrap();
+        let stdout = String::from_utf8(output.stdout).unwrap();
         assert!(
             output.status.success(),
-            "{} {operation} {args:?}: {}\n{said}{}",
+            "{} {operation} {args:?}: {}\n{stdout}{}",
             self.name,
             output.status,
             String::from_utf8_lossy(&output.stderr)
         );
-        said
+        stdout
     }
 
     /// The command that consumes `topic` in `group` and prints the records until it is killed.

@@ -1,6 +1,6 @@
 //! Runs every operation that each client supports.
 
-#![allow(clippy::print_stdout, reason = "it says how long each client took")]
+#![allow(clippy::print_stdout, reason = "it reports how long each client took")]
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,8 +10,8 @@ use klamm_harness::{is_full, poll};
 use klamm_protocol::records::{Batches, DecompressLimit};
 
 use crate::Context;
-use crate::clients::{CLIENTS, Can, Client};
-use crate::records::{PARTITIONS, Seen, read_by_klamm};
+use crate::clients::{CLIENTS, Capability, Client};
+use crate::records::{ConsumedRecords, PARTITIONS, read_by_klamm};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -48,23 +48,23 @@ fn one(context: &mut Context, client: &Client) {
     }
     let read = read_by_klamm(&context.up.bootstrap, &topic, sent);
     let read = context.runtime.block_on(read);
-    read.assert_whole(sent, &format!("of {}, read by klamm", client.name));
-    if client.can(Can::Assign) {
+    read.assert_complete(sent, &format!("of {}, read by klamm", client.name));
+    if client.supports(Capability::Assign) {
         let shown = client.run(context, "consume", &[&topic, &sent.to_string()]);
-        Seen::shown(&shown).assert_whole(sent, client.name);
+        ConsumedRecords::shown(&shown).assert_complete(sent, client.name);
     }
-    if client.can(Can::Offsets) {
-        let said = client.run(context, "offsets", &[&topic]);
+    if client.supports(Capability::Offsets) {
+        let output = client.run(context, "offsets", &[&topic]);
         let counts = read.counts().into_iter().enumerate();
         let rows: Vec<String> = counts
             .map(|(partition, count)| format!("{partition} 0 {count}"))
             .collect();
-        assert_eq!(said.lines().collect::<Vec<_>>(), rows, "{}", client.name);
+        assert_eq!(output.lines().collect::<Vec<_>>(), rows, "{}", client.name);
     }
-    if client.can(Can::Elect) {
+    if client.supports(Capability::Elect) {
         elect(context, client, &topic);
     }
-    if client.can(Can::Topics) {
+    if client.supports(Capability::Topics) {
         client.run(context, "delete", &[&topic]);
         let gone = |rows: &[Value]| rows.iter().all(|row| row["topic"] != *topic);
         wait_for(context, &json!({}), "to be deleted", gone);
@@ -92,7 +92,7 @@ fn stored_codecs(context: &Context, topic: &str, first: usize) -> BTreeSet<&'sta
 
 /// Creates the topic with the client, or with Apache Kafka's tool if the client cannot.
 fn create(context: &mut Context, client: &Client, args: &[&str]) {
-    let by = if client.can(Can::Topics) {
+    let by = if client.supports(Capability::Topics) {
         client
     } else {
         &CLIENTS[0]
@@ -113,7 +113,7 @@ fn elect(context: &mut Context, client: &Client, topic: &str) {
     let preferred = replicas[0];
     replicas.push(leader);
     let moved = json!({ "topic": topic, "partition": 0, "replicas": replicas });
-    ask(context, "reassign", moved).unwrap();
+    admin(context, "reassign", moved).unwrap();
     client.run(context, "elect", &[topic, "0"]);
     let what = format!("to be led by {preferred}");
     let after = wait_for(context, &wanted, &what, |rows| {
@@ -141,11 +141,11 @@ fn wait_for(
 
 /// Partitions as Apache Kafka's Admin client sees them.
 fn topics(context: &mut Context, wanted: &Value) -> Result<Vec<Value>, PeerError> {
-    let rows = ask(context, "topics", wanted.clone())?;
+    let rows = admin(context, "topics", wanted.clone())?;
     Ok(rows.as_array().unwrap().clone())
 }
 
-fn ask(context: &mut Context, op: &str, mut args: Value) -> Result<Value, PeerError> {
+fn admin(context: &mut Context, op: &str, mut args: Value) -> Result<Value, PeerError> {
     args["bootstrap"] = context.up.bootstrap.as_str().into();
     context.peer.call(op, args)
 }

@@ -12,7 +12,7 @@ pub(crate) const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.Conso
 const CONSOLE_PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 const HEAP_MIB: u32 = 256;
 /// How long a consumer waits for the next record before it times out.
-const PATIENCE_MS: &str = "120000";
+const TIMEOUT_MS: &str = "120000";
 
 /// Runs a tool that takes the bootstrap servers by the usual flag. It must succeed.
 pub(crate) fn tool(peer: &mut Peer, bootstrap: &str, name: &str, args: &[&str]) -> String {
@@ -25,9 +25,9 @@ pub(crate) fn tool(peer: &mut Peer, bootstrap: &str, name: &str, args: &[&str]) 
 
 /// Runs a tool with only these arguments. It must succeed.
 pub(crate) fn bare_tool(peer: &mut Peer, name: &str, args: &[&str]) -> String {
-    let (status, said) = peer.tool(name, args).unwrap();
-    assert_eq!(status, 0, "{name} {args:?}: {said}");
-    said
+    let (status, printed) = peer.tool(name, args).unwrap();
+    assert_eq!(status, 0, "{name} {args:?}: {printed}");
+    printed
 }
 
 /// Runs an operation with the same interface as the other clients' drivers.
@@ -61,18 +61,18 @@ pub(crate) fn run(peer: &mut Peer, operation: &str, bootstrap: &str, args: &[&st
             let mut all = String::new();
             for (partition, end) in ends.into_iter().enumerate() {
                 let (partition, end) = (partition.to_string(), end.to_string());
-                let said = run(
+                let printed = run(
                     CONSOLE_CONSUMER,
                     &[
                         &["--topic", topic, "--partition", &partition],
                         &["--offset", "earliest", "--max-messages", &end][..],
-                        &["--timeout-ms", PATIENCE_MS],
+                        &["--timeout-ms", TIMEOUT_MS],
                         &["--formatter-property", "print.offset=true"],
                         &["--formatter-property", "print.key=true"],
                     ]
                     .concat(),
                 );
-                all.push_str(&shown(&partition, &said));
+                all.push_str(&shown(&partition, &printed));
             }
             all
         }
@@ -101,8 +101,8 @@ pub(crate) fn subscriber(bootstrap: &str, topic: &str, group: &str) -> Command {
 }
 
 /// Parses `TOPIC:PARTITION:OFFSET` lines, in partition order.
-fn offsets(said: &str) -> Vec<u64> {
-    let mut rows: Vec<(u64, u64)> = said
+fn offsets(printed: &str) -> Vec<u64> {
+    let mut rows: Vec<(u64, u64)> = printed
         .lines()
         .filter_map(|line| {
             let mut parts = line.rsplitn(3, ':');
@@ -112,14 +112,14 @@ fn offsets(said: &str) -> Vec<u64> {
         })
         .collect();
     rows.sort_unstable();
-    assert_eq!(rows.len(), PARTITIONS, "{said}");
+    assert_eq!(rows.len(), PARTITIONS, "{printed}");
     rows.into_iter().map(|(_, offset)| offset).collect()
 }
 
 /// Converts tab-separated `Offset:N KEY VALUE` lines to the other clients' record format.
-fn shown(partition: &str, said: &str) -> String {
+fn shown(partition: &str, printed: &str) -> String {
     let mut shown = String::new();
-    for line in said.lines() {
+    for line in printed.lines() {
         let Some(line) = line.strip_prefix("Offset:") else {
             continue;
         };
@@ -167,9 +167,9 @@ pub(crate) fn produce(
         .write_all(input.as_bytes())
         .unwrap();
     let output = child.wait_with_output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    assert!(output.status.success(), "{}: {said}", output.status);
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success(), "{}: {printed}", output.status);
     // It exits with status 0 even if records were rejected.
-    assert!(!said.contains("ERROR"), "{said}");
+    assert!(!printed.contains("ERROR"), "{printed}");
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::Context;
-use crate::clients::{CLIENTS, Can};
+use crate::clients::{CLIENTS, Capability};
 
 const PAGE: &str = include_str!("../../../docs/reference/tested-clients.md");
 
@@ -22,21 +22,27 @@ fn table() -> String {
          | --- | --- | --- | --- | --- | --- | --- |\n",
     );
     for client in CLIENTS {
-        let yes = |can| if client.can(can) { "yes" } else { "no" };
+        let yes = |supports| {
+            if client.supports(supports) {
+                "yes"
+            } else {
+                "no"
+            }
+        };
         writeln!(
             table,
             "| {} | {} | {} | {} | {} | {} | {} |",
             client.name,
             (client.version)(),
-            yes(Can::Topics),
+            yes(Capability::Topics),
             client.codecs.join(", "),
-            if client.can(Can::Assign) {
+            if client.supports(Capability::Assign) {
                 "yes"
             } else {
                 "in groups only"
             },
-            yes(Can::Offsets),
-            yes(Can::Elect),
+            yes(Capability::Offsets),
+            yes(Capability::Elect),
         )
         .expect("writing to a String cannot fail");
     }

@@ -12,7 +12,7 @@ use klamm_client::{
 pub(crate) const PARTITIONS: usize = 3;
 
 /// Far longer than a busy machine needs to read the existing records.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// One response is enough to detect surplus records.
 const MOMENT: Duration = Duration::from_secs(2);
 
@@ -26,9 +26,9 @@ pub(crate) fn value(number: usize) -> String {
 
 /// Records by partition, each with its offset, key and value.
 #[derive(Debug, Default)]
-pub(crate) struct Seen(BTreeMap<usize, Vec<(u64, String, String)>>);
+pub(crate) struct ConsumedRecords(BTreeMap<usize, Vec<(u64, String, String)>>);
 
-impl Seen {
+impl ConsumedRecords {
     /// Parses lines of partition, offset, key and value.
     pub(crate) fn shown(lines: &str) -> Self {
         let mut seen = Self::default();
@@ -58,7 +58,7 @@ impl Seen {
 
     /// Checks that each number below `count` occurs once, and that each partition is in order and
     /// has no offset gaps.
-    pub(crate) fn assert_whole(&self, count: usize, whose: &str) {
+    pub(crate) fn assert_complete(&self, count: usize, whose: &str) {
         let mut found = vec![false; count];
         for (partition, rows) in &self.0 {
             let mut last = None;
@@ -80,7 +80,7 @@ impl Seen {
 }
 
 /// Reads the expected number of records with klamm's consumer, then polls for surplus ones.
-pub(crate) async fn read_by_klamm(bootstrap: &str, topic: &str, count: usize) -> Seen {
+pub(crate) async fn read_by_klamm(bootstrap: &str, topic: &str, count: usize) -> ConsumedRecords {
     let servers = ServerAddress::parse_list(bootstrap).unwrap();
     let options = ConsumerOptions {
         offset_reset: OffsetReset::Earliest,
@@ -91,10 +91,10 @@ pub(crate) async fn read_by_klamm(bootstrap: &str, topic: &str, count: usize) ->
     let mut consumer = Consumer::connect(config, options).await.unwrap();
     let indexes = (0..PARTITIONS).map(|index| i32::try_from(index).unwrap());
     consumer.assign(indexes.map(|index| TopicPartition::new(topic, index)));
-    let mut seen = Seen::default();
+    let mut seen = ConsumedRecords::default();
     loop {
-        let patience = if seen.len() < count { PATIENCE } else { MOMENT };
-        let read = consumer.poll(patience).await.unwrap();
+        let timeout = if seen.len() < count { TIMEOUT } else { MOMENT };
+        let read = consumer.poll(timeout).await.unwrap();
         if read.is_empty() {
             return seen;
         }

@@ -28,15 +28,15 @@ impl Context {
         args: &[&str],
         done: impl Fn(&str) -> bool,
     ) -> String {
-        let mut said = String::new();
+        let mut printed = String::new();
         let held = poll(DEADLINE).until_blocking(name, || {
             let args = [&["--bootstrap-server", &self.up.bootstrap], args].concat();
             let (status, output) = self.peer.tool(name, &args).unwrap();
-            said = output;
-            status == 0 && done(&said)
+            printed = output;
+            status == 0 && done(&printed)
         });
-        assert!(held.is_ok(), "last output of {name} {args:?}: {said}");
-        said
+        assert!(held.is_ok(), "last output of {name} {args:?}: {printed}");
+        printed
     }
 
     pub(crate) fn create(&mut self, topic: &str, more: &[&str]) {
@@ -50,39 +50,42 @@ impl Context {
     /// Waits until a topic's description contains a text the given number of times.
     fn described(&mut self, topic: &str, text: &str, times: usize) {
         let args = ["--describe", "--topic", topic];
-        self.tool_until("TopicCommand", &args, |said| {
-            said.matches(text).count() == times
+        self.tool_until("TopicCommand", &args, |printed| {
+            printed.matches(text).count() == times
         });
     }
 
     /// The end or start offset of each of a topic's partitions.
     fn offsets(&mut self, topic: &str, time: &str) -> Vec<u64> {
-        let said = self.tool("GetOffsetShell", &["--topic", topic, "--time", time]);
+        let printed = self.tool("GetOffsetShell", &["--topic", topic, "--time", time]);
         let offset = |line: &str| line.rsplit(':').next()?.parse().ok();
-        said.lines().filter_map(offset).collect()
+        printed.lines().filter_map(offset).collect()
     }
 }
 
 /// Creates topics, adds partitions, and deletes topics.
 pub(crate) fn topics(context: &mut Context) {
-    context.create("made", &["--replica-assignment", "1:2:3,2:3:1"]);
-    context.described("made", "Isr: ", 2);
-    let grow = ["--alter", "--topic", "made", "--partitions", "5"];
+    context.create("created", &["--replica-assignment", "1:2:3,2:3:1"]);
+    context.described("created", "Isr: ", 2);
+    let grow = ["--alter", "--topic", "created", "--partitions", "5"];
     context.tool("TopicCommand", &grow);
-    context.described("made", "Leader: ", 5);
+    context.described("created", "Leader: ", 5);
     let again = [
         "--bootstrap-server",
         &context.up.bootstrap.clone(),
         "--create",
         "--topic",
-        "made",
+        "created",
     ];
-    let (status, said) = context.peer.tool("TopicCommand", &again).unwrap();
-    assert_eq!(status, 1, "{said}");
-    assert!(said.contains("topic made already exists"), "{said}");
-    context.tool("TopicCommand", &["--delete", "--topic", "made"]);
-    context.tool_until("TopicCommand", &["--list"], |said| {
-        said.lines().all(|line| line != "made")
+    let (status, printed) = context.peer.tool("TopicCommand", &again).unwrap();
+    assert_eq!(status, 1, "{printed}");
+    assert!(
+        printed.contains("topic created already exists"),
+        "{printed}"
+    );
+    context.tool("TopicCommand", &["--delete", "--topic", "created"]);
+    context.tool_until("TopicCommand", &["--list"], |printed| {
+        printed.lines().all(|line| line != "created")
     });
 }
 
@@ -96,15 +99,15 @@ pub(crate) fn configs(context: &mut Context) {
     let set = ["--alter", "--add-config", "retention.ms=60000"];
     context.tool("ConfigCommand", &[&set[..], &of_topic].concat());
     let describe = [&["--describe"], &of_topic[..]].concat();
-    context.tool_until("ConfigCommand", &describe, |said| {
-        said.contains("retention.ms=60000") && said.contains("segment.bytes=1048576")
+    context.tool_until("ConfigCommand", &describe, |printed| {
+        printed.contains("retention.ms=60000") && printed.contains("segment.bytes=1048576")
     });
     let of_broker = ["--entity-type", "brokers", "--entity-name", "2"];
     let set = ["--alter", "--add-config", "log.retention.ms=120000"];
     context.tool("ConfigCommand", &[&set[..], &of_broker].concat());
     let describe = [&["--describe"], &of_broker[..]].concat();
-    context.tool_until("ConfigCommand", &describe, |said| {
-        said.contains("log.retention.ms=120000")
+    context.tool_until("ConfigCommand", &describe, |printed| {
+        printed.contains("log.retention.ms=120000")
     });
     let all = context.tool("ConfigCommand", &[&describe[..], &["--all"]].concat());
     assert!(all.contains("min.insync.replicas=2"), "{all}");
@@ -118,22 +121,23 @@ pub(crate) fn clients(context: &mut Context) {
         context.tool("ConfigCommand", &[&set[..], &of_alice].concat());
     }
     let describe = [&["--describe"], &of_alice[..]].concat();
-    context.tool_until("ConfigCommand", &describe, |said| {
-        said.contains("producer_byte_rate=1024.0") && said.contains("SCRAM-SHA-256=iterations=4096")
+    context.tool_until("ConfigCommand", &describe, |printed| {
+        printed.contains("producer_byte_rate=1024.0")
+            && printed.contains("SCRAM-SHA-256=iterations=4096")
     });
     let of_metrics = ["--entity-type", "client-metrics"];
     let set = ["--alter", "--add-config", "interval.ms=50000"];
     let named = [&of_metrics[..], &["--entity-name", "some"]].concat();
     context.tool("ConfigCommand", &[&set[..], &named].concat());
     let describe = [&["--describe"], &of_metrics[..]].concat();
-    context.tool_until("ConfigCommand", &describe, |said| {
-        said.contains("client-metric some are:\n  interval.ms=50000")
+    context.tool_until("ConfigCommand", &describe, |printed| {
+        printed.contains("client-metric some are:\n  interval.ms=50000")
     });
     // Same error as from Apache Kafka brokers without an authorizer.
     let list = ["--bootstrap-server", &context.up.bootstrap, "--list"];
-    let (status, said) = context.peer.tool("AclCommand", &list).unwrap();
-    assert_eq!(status, 1, "{said}");
-    assert!(said.contains("No Authorizer is configured"), "{said}");
+    let (status, printed) = context.peer.tool("AclCommand", &list).unwrap();
+    assert_eq!(status, 1, "{printed}");
+    assert!(printed.contains("No Authorizer is configured"), "{printed}");
 }
 
 /// Reassigns a partition to another broker, with its records.
@@ -151,7 +155,7 @@ pub(crate) fn moves(context: &mut Context) {
     context.tool_until(
         reassign,
         &[&with[..], &["--verify", "--preserve-throttles"]].concat(),
-        |said| said.contains("moved-0 is completed"),
+        |printed| printed.contains("moved-0 is completed"),
     );
     context.described("moved", "Replicas: 3,1\tIsr: 1,3", 1);
     context.tool(
@@ -181,20 +185,20 @@ pub(crate) fn records(context: &mut Context) {
     let file = dir.path().join("plan.json");
     std::fs::write(&file, plan).unwrap();
     let with = ["--offset-json-file", file.to_str().unwrap()];
-    let said = context.tool("DeleteRecordsCommand", &with);
-    assert!(said.contains("low_watermark: 400"), "{said}");
+    let printed = context.tool("DeleteRecordsCommand", &with);
+    assert!(printed.contains("low_watermark: 400"), "{printed}");
     assert_eq!(context.offsets("shortened", "-2"), [400]);
     assert_eq!(context.offsets("shortened", "-1"), [1_000]);
-    let said = context.tool(
+    let printed = context.tool(
         "LogDirsCommand",
         &["--describe", "--topic-list", "shortened"],
     );
     assert_eq!(
-        said.matches("\"partition\":\"shortened-0\"").count(),
+        printed.matches("\"partition\":\"shortened-0\"").count(),
         3,
-        "{said}"
+        "{printed}"
     );
-    assert!(!said.contains("\"size\":0,"), "{said}");
+    assert!(!printed.contains("\"size\":0,"), "{printed}");
 }
 
 /// Sends records with the producer's defaults: idempotence and `acks=all`.
@@ -211,9 +215,12 @@ fn perform(context: &mut Context, topic: &str, records: &str, properties: &[&str
     for property in properties {
         args.extend(["--command-property", property]);
     }
-    let said = context.tool("ProducerPerformance", &args);
-    assert!(said.contains(&format!("{records} records sent")), "{said}");
-    assert!(!said.contains("Exception"), "{said}");
+    let printed = context.tool("ProducerPerformance", &args);
+    assert!(
+        printed.contains(&format!("{records} records sent")),
+        "{printed}"
+    );
+    assert!(!printed.contains("Exception"), "{printed}");
 }
 
 /// Runs the performance tool with every `acks` setting and large batches.
@@ -260,16 +267,16 @@ pub(crate) fn cluster(context: &mut Context) {
     assert!(features.contains("metadata.version"), "{features}");
     assert!(features.contains("group.version"), "{features}");
     let bootstrap = context.up.bootstrap.clone();
-    let ask = |context: &mut Context, what| {
+    let cluster_tool = |context: &mut Context, what| {
         bare_tool(
             &mut context.peer,
             "ClusterTool",
             &[what, "--bootstrap-server", &bootstrap],
         )
     };
-    let id = ask(context, "cluster-id");
+    let id = cluster_tool(context, "cluster-id");
     assert!(id.starts_with("Cluster ID: "), "{id}");
-    let endpoints = ask(context, "list-endpoints");
+    let endpoints = cluster_tool(context, "list-endpoints");
     for server in bootstrap.split(',') {
         let (_, port) = server.rsplit_once(':').unwrap();
         assert!(endpoints.contains(port), "{server} is not in {endpoints}");
@@ -310,9 +317,9 @@ pub(crate) fn files(context: &mut Context) {
             if is("log") || is("index") || is("timeindex") {
                 let file = path.to_str().unwrap();
                 let args = ["--deep-iteration", "--files", file];
-                let said = bare_tool(&mut context.peer, "DumpLogSegments", &args);
-                assert!(!said.contains("mismatch"), "{file}: {said}");
-                assert!(!said.contains("isvalid: false"), "{file}");
+                let printed = bare_tool(&mut context.peer, "DumpLogSegments", &args);
+                assert!(!printed.contains("mismatch"), "{file}: {printed}");
+                assert!(!printed.contains("isvalid: false"), "{file}");
             }
         }
         segments.sort();
@@ -339,8 +346,8 @@ fn verify_replicas(bootstrap: &str) {
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let end = "max lag is 0 for partition files-0 at offset 20000";
-    let mut said = lines.by_ref().map_while(Result::ok).take(ROUNDS);
-    let verified = said.find(|line| {
+    let mut printed = lines.by_ref().map_while(Result::ok).take(ROUNDS);
+    let verified = printed.find(|line| {
         line.contains(end) || !line.contains(COMPARED) && !line.contains("verification process")
     });
     child.kill().unwrap();

@@ -142,7 +142,7 @@ fn same(original: &Explained, changed: &Explained, what: &str) {
         changed.findings
     );
     assert!(
-        original.said() == changed.said(),
+        original.untimed_messages() == changed.untimed_messages(),
         "{what}: the messages differ"
     );
     assert_eq!(changed.status, 0, "{what}");

@@ -54,8 +54,8 @@ pub(crate) fn run(file: &Path, args: &[&str]) -> (i32, String) {
 
 impl Explained {
     /// The messages without timing, so that the result does not depend on packet order.
-    pub(crate) fn said(&self) -> Vec<String> {
-        let mut said: Vec<String> = self
+    pub(crate) fn untimed_messages(&self) -> Vec<String> {
+        let mut untimed_messages: Vec<String> = self
             .messages
             .iter()
             .map(|message| {
@@ -69,8 +69,8 @@ impl Explained {
                 )
             })
             .collect();
-        said.sort();
-        said
+        untimed_messages.sort();
+        untimed_messages
     }
 
     /// The sum of a number over all connections.

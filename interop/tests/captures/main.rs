@@ -52,8 +52,8 @@ fn prepare() -> Context {
     let tcpdump = Tcpdump::start(&java, port);
     let bootstrap = cluster.bootstrap();
     let args = json!({"bootstrap": bootstrap, "topic": "java", "records": records});
-    let answer = cluster.admin("session", args);
-    assert_eq!(answer["consumed"], 2 * records);
+    let response = cluster.admin("session", args);
+    assert_eq!(response["consumed"], 2 * records);
     tcpdump.stop();
     let librdkafka = dir.path().join("librdkafka.pcap");
     let tcpdump = Tcpdump::start(&librdkafka, port);

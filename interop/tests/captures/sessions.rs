@@ -77,11 +77,11 @@ fn all_is_read(file: &Path) -> Explained {
             explained.messages.iter().rev().find(|message| {
                 message["connection"] == *connection && message["kind"] == "response"
             });
-        let answered = last.map_or(Some(0), |message| message["answers"].as_u64());
+        let last_completed = last.map_or(Some(0), |message| message["answers"].as_u64());
         let unanswered = explained.messages.iter().filter(|message| {
             message["connection"] == *connection
                 && message["kind"] == "request"
-                && message["number"].as_u64() > answered
+                && message["number"].as_u64() > last_completed
         });
         assert!(unanswered.count() > 0, "{finding}");
     }

@@ -34,13 +34,13 @@ impl Tcpdump {
                 panic!("failed to start tcpdump ({error}): install Debian's package tcpdump")
             });
         let mut lines = BufReader::new(child.stderr.take().unwrap());
-        let mut said = String::new();
-        while !said.contains("listening on") {
-            let read = lines.read_line(&mut said).unwrap();
+        let mut stderr = String::new();
+        while !stderr.contains("listening on") {
+            let read = lines.read_line(&mut stderr).unwrap();
             assert!(
                 read > 0,
                 "tcpdump may not capture on lo: run this suite as root, or give tcpdump the \
-                 capabilities CAP_NET_RAW and CAP_NET_ADMIN. It says: {said}"
+                 capabilities CAP_NET_RAW and CAP_NET_ADMIN. Its output: {stderr}"
             );
         }
         // Keep draining its later output.

@@ -93,9 +93,9 @@ impl Description {
         if let Some(offset) = options.last_offset {
             args["last_offset"] = offset.0.into();
         }
-        let answer = java.call("build_records", args);
-        let answer = answer.unwrap_or_else(|e| panic!("{self:?}: {e}"));
-        unhex(answer.as_str().unwrap()).into()
+        let response = java.call("build_records", args);
+        let response = response.unwrap_or_else(|e| panic!("{self:?}: {e}"));
+        unhex(response.as_str().unwrap()).into()
     }
 
     /// The bytes as klamm writes them, at the given compression level.
@@ -210,8 +210,8 @@ pub(crate) fn read_by_klamm(bytes: &Bytes) -> Value {
 
 /// Every batch in some bytes, as Java reads them.
 pub(crate) fn read_by_java(java: &mut Peer, bytes: &Bytes) -> Value {
-    let answer = java.call("read_records", json!({ "bytes": hex(bytes) }));
-    answer.unwrap_or_else(|e| panic!("{e}: {}", hex(bytes)))
+    let response = java.call("read_records", json!({ "bytes": hex(bytes) }));
+    response.unwrap_or_else(|e| panic!("{e}: {}", hex(bytes)))
 }
 
 fn describe(batch: &Batch) -> Value {

@@ -51,13 +51,13 @@ fn smallest_body(context: &mut Context, schema: &Schema, version: i16, ours: &[u
         return smallest(context, &schema.name, version);
     }
     let args = json!({ "message": schema.name, "version": version, "bytes": [hex(ours)] });
-    let answer = &context.java.call("decode", args).unwrap()[0];
-    assert_eq!(answer["left"], 0, "{} v{version}", schema.name);
-    unhex(answer["bytes"].as_str().unwrap())
+    let response = &context.java.call("decode", args).unwrap()[0];
+    assert_eq!(response["left"], 0, "{} v{version}", schema.name);
+    unhex(response["bytes"].as_str().unwrap())
 }
 
 fn smallest(context: &mut Context, message: &str, version: i16) -> Vec<u8> {
     let args = json!({ "message": message, "version": version });
-    let answer = context.java.call("smallest", args).unwrap();
-    unhex(answer.as_str().unwrap())
+    let response = context.java.call("smallest", args).unwrap();
+    unhex(response.as_str().unwrap())
 }

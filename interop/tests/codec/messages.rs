@@ -14,7 +14,7 @@ fn instances() -> usize {
 }
 
 pub(crate) fn from_java(context: &mut Context) {
-    let mut tally = Tally::default();
+    let mut tally = Counts::default();
     for subject in &context.subjects {
         for version in subject.codec.versions.iter() {
             let args = json!({
@@ -24,8 +24,8 @@ pub(crate) fn from_java(context: &mut Context) {
                 "seed": context.seed >> 1,
                 "count": instances(),
             });
-            let answers = context.java.call("random", args).unwrap();
-            for java in answers.as_array().unwrap() {
+            let responses = context.java.call("random", args).unwrap();
+            for java in responses.as_array().unwrap() {
                 let java = Bytes::from(unhex(java.as_str().unwrap()));
                 let at = || {
                     let name = subject.codec.name;
@@ -47,7 +47,7 @@ pub(crate) fn from_java(context: &mut Context) {
 
 pub(crate) fn to_java(context: &mut Context) {
     let mut rng = fastrand::Rng::with_seed(context.seed);
-    let mut tally = Tally::default();
+    let mut tally = Counts::default();
     for subject in &context.subjects {
         let (codec, schema) = (&subject.codec, &subject.schema);
         for version in codec.versions.iter() {
@@ -79,7 +79,7 @@ pub(crate) fn to_java(context: &mut Context) {
 
 /// A value decoded in one version and encoded in another yields equal bytes, or both reject it.
 pub(crate) fn recoded(context: &mut Context) {
-    let mut tally = Tally::default();
+    let mut tally = Counts::default();
     let (mut written, mut refused) = (0, 0);
     for subject in &context.subjects {
         let (codec, schema) = (&subject.codec, &subject.schema);
@@ -98,9 +98,10 @@ pub(crate) fn recoded(context: &mut Context) {
                 let bytes: Vec<String> = values.iter().map(|bytes| hex(bytes)).collect();
                 let args =
                     json!({ "message": codec.name, "version": from, "to": to, "bytes": bytes });
-                let answers = context.java.call("recode", args);
-                let answers = answers.unwrap_or_else(|e| panic!("{} {from} {to}: {e}", codec.name));
-                for (java, bytes) in answers.as_array().unwrap().iter().zip(&values) {
+                let responses = context.java.call("recode", args);
+                let responses =
+                    responses.unwrap_or_else(|e| panic!("{} {from} {to}: {e}", codec.name));
+                for (java, bytes) in responses.as_array().unwrap().iter().zip(&values) {
                     let ours = match codec.recode(bytes, from, to) {
                         Ok(ours) => Some(hex(&ours.bytes)),
                         Err(TranscodeError::Encode(_)) => None,
@@ -123,7 +124,7 @@ pub(crate) fn recoded(context: &mut Context) {
 
 /// Counts of tested cases, for the progress line and the totals.
 #[derive(Default)]
-struct Tally {
+struct Counts {
     messages: usize,
     versions: usize,
     instances: usize,
@@ -131,7 +132,7 @@ struct Tally {
     last: Option<(&'static str, i16)>,
 }
 
-impl Tally {
+impl Counts {
     fn count(&mut self, subject: &Subject, version: i16) {
         let now = (subject.codec.name, version);
         if self.last.is_none_or(|(name, _)| name != now.0) {

@@ -60,10 +60,10 @@ pub(crate) fn message_sets(context: &mut Context) {
 }
 
 pub(crate) fn control_batches(context: &mut Context) {
-    let answer = context.java.call("control_batches", json!({})).unwrap();
-    let answer = answer.as_object().unwrap();
-    assert_eq!(answer.len(), 7);
-    for (kind, bytes) in answer {
+    let response = context.java.call("control_batches", json!({})).unwrap();
+    let response = response.as_object().unwrap();
+    assert_eq!(response.len(), 7);
+    for (kind, bytes) in response {
         let java = Bytes::from(unhex(bytes.as_str().unwrap()));
         let read = read_by_klamm(&java);
         assert_eq!(read["batches"][0]["records"][0]["control_type"], **kind);
@@ -81,7 +81,7 @@ pub(crate) fn control_batches(context: &mut Context) {
             .unwrap();
         assert_eq!(builder.finish().unwrap().into_bytes(), java, "{kind}");
     }
-    println!("  {} kinds", answer.len());
+    println!("  {} kinds", response.len());
 }
 
 pub(crate) fn many_batches(context: &mut Context) {

@@ -24,13 +24,17 @@ pub(crate) fn equal(context: &mut Context) {
         ours.keys().collect::<Vec<_>>()
     );
     for (name, schema) in &ours {
-        assert_eq!(meaning(schema), meaning(&java[name]), "{name}");
+        assert_eq!(
+            without_descriptions(schema),
+            without_descriptions(&java[name]),
+            "{name}"
+        );
     }
     println!("  {} schemas", java.len());
 }
 
 /// A schema without its descriptions, which klamm's copies omit.
-fn meaning(schema: &Schema) -> String {
+fn without_descriptions(schema: &Schema) -> String {
     let mut schema = schema.clone();
     for owner in std::iter::once(&mut schema.root).chain(&mut schema.structs) {
         for field in &mut owner.fields {

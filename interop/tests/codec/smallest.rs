@@ -14,8 +14,8 @@ pub(crate) fn all(context: &mut Context) {
     for subject in &context.subjects {
         for version in subject.codec.versions.iter() {
             let args = json!({ "message": subject.codec.name, "version": version });
-            let answer = context.java.call("smallest", args).unwrap();
-            let java = Bytes::from(unhex(answer.as_str().unwrap()));
+            let response = context.java.call("smallest", args).unwrap();
+            let java = Bytes::from(unhex(response.as_str().unwrap()));
             let at = format!("{} version {version}", subject.codec.name);
             let schema = &subject.schema;
             let ours = value::encode(schema, version, &value::smallest(schema, version));

@@ -40,7 +40,7 @@ struct Case {
 
 /// The contents of a change record. Lists that represent sets are sorted.
 #[derive(Debug, PartialEq)]
-struct Said {
+struct ChangeFields {
     isr: Option<Vec<i32>>,
     leader: i32,
     replicas: Option<Vec<i32>>,
@@ -52,7 +52,7 @@ struct Said {
     directories: Option<usize>,
 }
 
-pub(crate) fn decided_alike(context: &mut Context) {
+pub(crate) fn decisions_match(context: &mut Context) {
     let mut rng = Rng::with_seed(context.seed);
     let count = if klamm_harness::is_full() {
         FULL_CASES
@@ -64,14 +64,14 @@ pub(crate) fn decided_alike(context: &mut Context) {
     while compared < count {
         let cases: Vec<Case> = (0..CASES_A_CALL).map(|_| case(&mut rng)).collect();
         let sent: Vec<Value> = cases.iter().map(to_json).collect();
-        let answers = context
+        let responses = context
             .java
             .call("changes", json!({ "cases": sent }))
             .unwrap();
-        for (case, answer) in cases.iter().zip(answers.as_array().unwrap()) {
+        for (case, response) in cases.iter().zip(responses.as_array().unwrap()) {
             compared += 1;
             let Some((ours, how)) = decide(case) else {
-                let theirs = of_apache(case, answer);
+                let theirs = of_apache(case, response);
                 assert!(
                     theirs.is_none(),
                     "{case:?}: Apache Kafka decides {theirs:?}"
@@ -85,7 +85,7 @@ pub(crate) fn decided_alike(context: &mut Context) {
             if case.elr_enabled && had_everything.into_iter().any(|b| !left.contains(b)) {
                 continue;
             }
-            assert_eq!(of_apache(case, answer).as_ref(), Some(&ours), "{case:?}");
+            assert_eq!(of_apache(case, response).as_ref(), Some(&ours), "{case:?}");
         }
     }
     println!("controller: {compared} cases; by how the leader was elected: {changed:?}");
@@ -215,7 +215,7 @@ fn to_json(case: &Case) -> Value {
     value
 }
 
-fn decide(case: &Case) -> Option<(Said, How)> {
+fn decide(case: &Case) -> Option<(ChangeFields, How)> {
     let partition = Partition::from_record(&PartitionRecord {
         partition_id: 0,
         replicas: case.replicas[..].into(),
@@ -259,9 +259,9 @@ fn decide(case: &Case) -> Option<(Said, How)> {
     Some((of_record(&change.record), change.election.how))
 }
 
-fn of_record(record: &PartitionChangeRecord) -> Said {
+fn of_record(record: &PartitionChangeRecord) -> ChangeFields {
     let list = |list: &Option<_>| list.as_deref().map(<[i32]>::to_vec);
-    Said {
+    ChangeFields {
         isr: list(&record.isr),
         leader: record.leader,
         replicas: list(&record.replicas),
@@ -275,7 +275,7 @@ fn of_record(record: &PartitionChangeRecord) -> Said {
 }
 
 /// The contents of Apache Kafka's record, without fields that have no effect.
-fn of_apache(case: &Case, record: &Value) -> Option<Said> {
+fn of_apache(case: &Case, record: &Value) -> Option<ChangeFields> {
     if record.is_null() {
         return None;
     }
@@ -293,7 +293,7 @@ fn of_apache(case: &Case, record: &Value) -> Option<Said> {
         list.sort_unstable();
         list
     };
-    Some(Said {
+    Some(ChangeFields {
         // An unclean election writes the ISR even if it is unchanged.
         isr: list("isr").filter(|isr| *isr != case.isr),
         leader: number("leader", -2) as i32,

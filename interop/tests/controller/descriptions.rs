@@ -143,22 +143,22 @@ fn compare(context: &mut Context, rng: &mut Rng) -> usize {
     let keys: [Option<&[&str]>; 3] = [None, Some(&[]), Some(&["retention.ms", "no.such.key"])];
     let keys = keys[rng.usize(..keys.len())];
     let include_synonyms = rng.u8(..4) > 0;
-    let asked = resources.map(|(kind, name)| {
+    let query = resources.map(|(kind, name)| {
         json!({
             "resourceType": kind, "resourceName": name, "configurationKeys": keys,
         })
     });
-    let answers = context.java.call(
+    let responses = context.java.call(
         "describe",
         json!({
             "records": records, "properties": config.properties,
-            "asked": [["configs", {
-                "resources": asked, "includeSynonyms": include_synonyms,
+            "requests": [["configs", {
+                "resources": query, "includeSynonyms": include_synonyms,
                 "includeDocumentation": false,
             }]],
         }),
     );
-    let answers = answers.unwrap();
+    let responses = responses.unwrap();
     let request = DescribeConfigsRequest {
         resources: resources
             .map(|(kind, name)| DescribeConfigsResource {
@@ -171,16 +171,16 @@ fn compare(context: &mut Context, rng: &mut Rng) -> usize {
         include_synonyms,
         ..Default::default()
     };
-    let asked = DescribeConfigs {
+    let query = DescribeConfigs {
         request: &request,
         may_describe: &|_, _| true,
     };
-    let ours = asked.answer(&View::new(&image, &config).unwrap());
-    let theirs = answers[0]["results"].as_array().unwrap();
+    let ours = query.answer(&View::new(&image, &config).unwrap());
+    let theirs = responses[0]["results"].as_array().unwrap();
     let mut compared = 0;
     for (ours, theirs) in ours.results.iter().zip(theirs) {
-        let told = told(ours);
-        compared += told.len();
+        let described = described(ours);
+        compared += described.len();
         let (kind, name) = (ours.resource_type, &ours.resource_name);
         assert_eq!(
             Value::from(ours.error_code),
@@ -197,7 +197,7 @@ fn compare(context: &mut Context, rng: &mut Rng) -> usize {
         let theirs: BTreeMap<String, Value> = theirs
             .map(|config| (config["name"].to_string(), config.clone()))
             .collect();
-        for (key, config) in &told {
+        for (key, config) in &described {
             let expected = theirs.get(key);
             assert_eq!(
                 Some(config),
@@ -207,7 +207,7 @@ fn compare(context: &mut Context, rng: &mut Rng) -> usize {
             );
         }
         assert_eq!(
-            told.len(),
+            described.len(),
             theirs.len(),
             "{kind} {name}: {:?}",
             theirs.keys()
@@ -225,7 +225,7 @@ fn config_of(image: &Image) -> Vec<Record> {
 }
 
 /// The configs of a response in Apache Kafka's JSON format, by name.
-fn told(result: &DescribeConfigsResult) -> BTreeMap<String, Value> {
+fn described(result: &DescribeConfigsResult) -> BTreeMap<String, Value> {
     let text = |text: &Option<klamm_protocol::SmallString>| text.as_ref().map(ToString::to_string);
     let configs = result.configs.iter().map(|config| {
         let synonyms = config.synonyms.iter().map(|synonym| {
@@ -235,13 +235,13 @@ fn told(result: &DescribeConfigsResult) -> BTreeMap<String, Value> {
             })
         });
         let synonyms: Vec<Value> = synonyms.collect();
-        let told = json!({
+        let described = json!({
             "name": config.name.to_string(), "value": text(&config.value),
             "readOnly": config.read_only, "configSource": config.config_source,
             "isSensitive": config.is_sensitive, "synonyms": synonyms,
             "configType": config.config_type, "documentation": text(&config.documentation),
         });
-        (told["name"].to_string(), told)
+        (described["name"].to_string(), described)
     });
     configs.collect()
 }

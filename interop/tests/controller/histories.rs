@@ -34,18 +34,18 @@ struct History {
     config: ControllerConfig,
     cluster: Value,
     steps: Vec<Value>,
-    decided: Vec<Decided>,
+    decided: Vec<StepOutcome>,
 }
 
 /// The outcome of one step.
 #[derive(Debug, PartialEq)]
-struct Decided {
+struct StepOutcome {
     /// Kind, name, error and message of each resource.
     results: Vec<String>,
     records: Vec<String>,
 }
 
-pub(crate) fn decided_alike(context: &mut Context) {
+pub(crate) fn decisions_match(context: &mut Context) {
     let mut rng = Rng::with_seed(context.seed);
     let count = match klamm_harness::is_full() {
         true => FULL_HISTORIES,
@@ -57,10 +57,10 @@ pub(crate) fn decided_alike(context: &mut Context) {
         for _ in 0..STEPS {
             history.step(&mut rng);
         }
-        let asked = json!({ "cluster": history.cluster, "steps": history.steps });
-        let answers = context.java.call("managers", asked).unwrap();
-        let answers = answers.as_array().unwrap();
-        for ((step, ours), theirs) in history.steps.iter().zip(&history.decided).zip(answers) {
+        let operation = json!({ "cluster": history.cluster, "steps": history.steps });
+        let responses = context.java.call("managers", operation).unwrap();
+        let responses = responses.as_array().unwrap();
+        for ((step, ours), theirs) in history.steps.iter().zip(&history.decided).zip(responses) {
             let theirs = of_apache(theirs);
             assert_eq!(*ours, theirs, "{step} on {}", history.cluster);
             for result in &ours.results {
@@ -168,12 +168,12 @@ impl History {
             validate_only,
             ..Default::default()
         };
-        let asked = UpdateFeatures {
+        let operation = UpdateFeatures {
             request: &request,
             version: 2,
             kraft_version: 1,
         };
-        let decision = asked.decide(&self.view());
+        let decision = operation.decide(&self.view());
         let response = &decision.response;
         let message = response.error_message.as_ref().map(ToString::to_string);
         // Strip the prefix that Apache Kafka's controller adds before the per-feature error.
@@ -199,15 +199,15 @@ impl History {
                     validate_only,
                     ..Default::default()
                 };
-                let asked = AlterConfigs {
+                let operation = AlterConfigs {
                     request: &request,
                     forwarded,
                     may_alter: &|_, _| true,
                 };
-                let decision = asked.decide(&self.view());
+                let decision = operation.decide(&self.view());
                 let responses = decision.response.responses.iter().map(|r| {
                     let result = (r.error_code, r.error_message.as_deref());
-                    told(r.resource_type, &r.resource_name, result)
+                    format_result(r.resource_type, &r.resource_name, result)
                 });
                 let responses = responses.collect();
                 self.finish(decision, responses)
@@ -221,16 +221,16 @@ impl History {
                     validate_only,
                     ..Default::default()
                 };
-                let asked = IncrementalAlterConfigs {
+                let operation = IncrementalAlterConfigs {
                     request: &request,
                     forwarded,
                     may_alter: &|_, _| true,
                     may_act: true,
                 };
-                let decision = asked.decide(&self.view());
+                let decision = operation.decide(&self.view());
                 let responses = decision.response.responses.iter().map(|r| {
                     let result = (r.error_code, r.error_message.as_deref());
-                    told(r.resource_type, &r.resource_name, result)
+                    format_result(r.resource_type, &r.resource_name, result)
                 });
                 let responses = responses.collect();
                 self.finish(decision, responses)
@@ -244,19 +244,19 @@ impl History {
         self.decided.push(decided);
     }
 
-    fn finish<R>(&mut self, decision: Decision<R>, mut results: Vec<String>) -> Decided {
-        let mut records: Vec<String> = decision.records.iter().map(said).collect();
+    fn finish<R>(&mut self, decision: Decision<R>, mut results: Vec<String>) -> StepOutcome {
+        let mut records: Vec<String> = decision.records.iter().map(record_json).collect();
         for record in decision.records {
             self.apply(record);
         }
         results.sort_unstable();
         records.sort_unstable();
-        Decided { results, records }
+        StepOutcome { results, records }
     }
 }
 
 /// A record in Apache Kafka's JSON format.
-fn said(record: &Record) -> String {
+fn record_json(record: &Record) -> String {
     let record = match record {
         Record::Config(r) => json!({
             "resourceType": r.resource_type, "resourceName": r.resource_name.to_string(),
@@ -272,20 +272,20 @@ fn said(record: &Record) -> String {
 }
 
 /// The result for a resource, in the Java side's format.
-fn told(kind: i8, name: &str, result: (i16, Option<&str>)) -> String {
+fn format_result(kind: i8, name: &str, result: (i16, Option<&str>)) -> String {
     json!([kind, name, result]).to_string()
 }
 
-fn of_apache(answer: &Value) -> Decided {
+fn of_apache(response: &Value) -> StepOutcome {
     let sorted = |name: &str| {
-        let list = answer[name].as_array();
+        let list = response[name].as_array();
         let list =
-            list.unwrap_or_else(|| panic!("unexpected response from Apache Kafka: {answer}"));
+            list.unwrap_or_else(|| panic!("unexpected response from Apache Kafka: {response}"));
         let mut list: Vec<String> = list.iter().map(Value::to_string).collect();
         list.sort_unstable();
         list
     };
-    Decided {
+    StepOutcome {
         results: sorted("results"),
         records: sorted("records"),
     }

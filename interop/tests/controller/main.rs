@@ -24,15 +24,15 @@ fn main() -> ExitCode {
         &[
             Test(
                 "changes::partitions_change_as_in_apache_kafka",
-                changes::decided_alike,
+                changes::decisions_match,
             ),
             Test(
                 "histories::configs_and_features_change_as_in_apache_kafka",
-                histories::decided_alike,
+                histories::decisions_match,
             ),
             Test(
                 "singles::acls_quotas_and_credentials_change_as_in_apache_kafka",
-                singles::decided_alike,
+                singles::decisions_match,
             ),
             Test(
                 "descriptions::configs_are_described_as_in_apache_kafka",

@@ -19,7 +19,7 @@ const FULL_CASES: usize = 20_000;
 const CASES_A_CALL: usize = 500;
 
 /// A request to a cluster with some initial records, and klamm's decision.
-struct Asked {
+struct DecidedRequest {
     what: &'static str,
     stored: Vec<Value>,
     request: Value,
@@ -29,12 +29,12 @@ struct Asked {
 
 /// The input for Apache Kafka, and its expected output.
 struct Case {
-    asked: Value,
+    input: Value,
     results: Vec<String>,
     records: Vec<String>,
 }
 
-pub(crate) fn decided_alike(context: &mut Context) {
+pub(crate) fn decisions_match(context: &mut Context) {
     let mut rng = Rng::with_seed(context.seed);
     let count = match klamm_harness::is_full() {
         true => FULL_CASES,
@@ -43,16 +43,16 @@ pub(crate) fn decided_alike(context: &mut Context) {
     let (mut compared, mut changing) = (0, 0);
     while compared < count {
         let cases: Vec<Case> = (0..CASES_A_CALL).map(|_| case(&mut rng)).collect();
-        let asked: Vec<&Value> = cases.iter().map(|case| &case.asked).collect();
-        let answers = context
+        let input: Vec<&Value> = cases.iter().map(|case| &case.input).collect();
+        let responses = context
             .java
-            .call("singles", json!({ "cases": asked }))
+            .call("singles", json!({ "cases": input }))
             .unwrap();
-        for (case, answer) in cases.iter().zip(answers.as_array().unwrap()) {
+        for (case, response) in cases.iter().zip(responses.as_array().unwrap()) {
             compared += 1;
             changing += usize::from(!case.records.is_empty());
-            assert_eq!(case.results, sorted(&answer["results"]), "{}", case.asked);
-            assert_eq!(case.records, sorted(&answer["records"]), "{}", case.asked);
+            assert_eq!(case.results, sorted(&response["results"]), "{}", case.input);
+            assert_eq!(case.records, sorted(&response["records"]), "{}", case.input);
         }
     }
     println!("controller: {compared} requests; {changing} of them change something");
@@ -91,19 +91,19 @@ fn case(rng: &mut Rng) -> Case {
         }))
         .unwrap();
     let config = ControllerConfig::new(BrokerId(100));
-    let asked = match rng.u8(..4) {
+    let input = match rng.u8(..4) {
         0 => quotas::altered_quotas(rng, &mut image, &config),
         1 => scram::altered_scram(rng, &mut image, &config),
         2 => acls::created_acls(rng, &mut image, &config),
         _ => acls::deleted_acls(rng, &mut image, &config),
     };
     Case {
-        asked: json!({
-            "what": asked.what, "metadata_version": level, "records": asked.stored,
-            "request": asked.request,
+        input: json!({
+            "what": input.what, "metadata_version": level, "records": input.stored,
+            "request": input.request,
         }),
-        results: sorted(&asked.results),
-        records: sorted(&asked.records),
+        results: sorted(&input.results),
+        records: sorted(&input.records),
     }
 }
 

@@ -16,7 +16,7 @@ const LISTENERS: [(u32, &str, &str); 3] = [
 ];
 
 pub(crate) fn probes_are_quiet(shared: &mut Cluster) {
-    shared.end();
+    shared.kill_all();
     let spec = Spec::separate(1, 0).controllers(klamm());
     let nodes = LISTENERS
         .iter()

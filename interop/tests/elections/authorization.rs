@@ -15,9 +15,9 @@ pub(crate) fn standby(_: &mut Context) {
     let request = elect(PREFERRED, Some(&[("anything", &[0, 1])]));
     let standby = 101 + 102 - cluster.active_controller();
     let mut wire = Wire::connect(&cluster.controller(standby));
-    let mut answer = |version, request| {
-        let answer = show(version, &wire.call(version, request));
-        answer
+    let mut response = |version, request| {
+        let response = show(version, &wire.call(version, request));
+        response
             .replace("node 101.", "node N.")
             .replace("node 102.", "node N.")
     };
@@ -26,17 +26,17 @@ pub(crate) fn standby(_: &mut Context) {
         anything-0: NOT_CONTROLLER (41) "The active controller appears to be node N."
         anything-1: NOT_CONTROLLER (41) "The active controller appears to be node N."
     "#]]
-    .assert_eq(&answer(0, &request));
+    .assert_eq(&response(0, &request));
     expect![[r#"
         NOT_CONTROLLER (41)
         anything-0: NOT_CONTROLLER (41) "The active controller appears to be node N."
         anything-1: NOT_CONTROLLER (41) "The active controller appears to be node N."
     "#]]
-    .assert_eq(&same([answer(1, &request), answer(2, &request)]));
+    .assert_eq(&same([response(1, &request), response(2, &request)]));
     expect![[r#"
         NOT_CONTROLLER (41)
     "#]]
-    .assert_eq(&answer(2, &elect(PREFERRED, None)));
+    .assert_eq(&response(2, &elect(PREFERRED, None)));
 }
 
 /// Uses one controller: several would have to reach each other before they have loaded any ACL.
@@ -52,29 +52,29 @@ pub(crate) fn refused(context: &mut Context) {
     );
     let listed: Option<&[(&str, &[i32])]> = Some(&[("settled", &[0, 5]), ("nowhere", &[1])]);
     cluster.wait("the ACLs to take effect", || {
-        let answer = Wire::connect(&cluster.broker(1)).call(2, &elect(PREFERRED, None));
-        ErrorCode(answer.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+        let response = Wire::connect(&cluster.broker(1)).call(2, &elect(PREFERRED, None));
+        ErrorCode(response.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED
     });
-    let answers = [cluster.broker(1), cluster.controller(101)].map(|address| {
+    let responses = [cluster.broker(1), cluster.controller(101)].map(|address| {
         let mut wire = Wire::connect(&address);
-        let mut answer = |version, topics, election_type, timeout_ms| {
+        let mut response = |version, topics, election_type, timeout_ms| {
             let mut request = elect(election_type, topics);
             request.timeout_ms = timeout_ms;
             show(version, &wire.call(version, &request))
         };
         // Authorization is checked before the election type and the timeout.
         let unknown_type = 9;
-        let version_0 = [30_000, 0].map(|timeout| answer(0, listed, PREFERRED, timeout));
+        let version_0 = [30_000, 0].map(|timeout| response(0, listed, PREFERRED, timeout));
         let later = [
-            answer(1, listed, PREFERRED, 30_000),
-            answer(2, listed, PREFERRED, 30_000),
-            answer(1, listed, unknown_type, 30_000),
-            answer(2, listed, PREFERRED, 0),
+            response(1, listed, PREFERRED, 30_000),
+            response(2, listed, PREFERRED, 30_000),
+            response(1, listed, unknown_type, 30_000),
+            response(2, listed, PREFERRED, 0),
         ];
-        assert_eq!(answer(0, None, PREFERRED, 30_000), "no top-level error\n");
+        assert_eq!(response(0, None, PREFERRED, 30_000), "no top-level error\n");
         for version in [1, 2] {
-            let answer = answer(version, None, PREFERRED, 30_000);
-            assert_eq!(answer, "CLUSTER_AUTHORIZATION_FAILED (31)\n");
+            let response = response(version, None, PREFERRED, 30_000);
+            assert_eq!(response, "CLUSTER_AUTHORIZATION_FAILED (31)\n");
         }
         same(version_0) + &same(later)
     });
@@ -88,7 +88,7 @@ pub(crate) fn refused(context: &mut Context) {
         settled-5: CLUSTER_AUTHORIZATION_FAILED (31) "Request ... needs ALTER permission."
         nowhere-1: CLUSTER_AUTHORIZATION_FAILED (31) "Request ... needs ALTER permission."
     "#]];
-    context.agree(&expected, &same(answers));
+    context.agree(&expected, &same(responses));
 
     let elect = "elect --election-type preferred";
     let one = klamm_on(&cluster, &format!("{elect} --topic settled --partition 0"));

@@ -68,14 +68,14 @@ pub(crate) fn closes(_: &mut Context) {
 }
 
 pub(crate) fn garbage(_: &mut Context) {
-    let answered = |bytes: &'static [u8]| {
+    let responding_with = |bytes: &'static [u8]| {
         against("2s", move |mut stream| {
             read_request(&mut stream);
             let _ = stream.write_all(bytes);
             read_request(&mut stream);
         })
     };
-    let http = answered(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
+    let http = responding_with(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     expect![[r#"
         --- errors
         error: failed to connect to the cluster
@@ -83,20 +83,20 @@ pub(crate) fn garbage(_: &mut Context) {
         --- exit status 1
     "#]]
     .assert_eq(&http);
-    let length_that_no_answer_has = answered(b"\x7f\xff\xff\xff\xde\xad\xbe\xef");
+    let oversized_length = responding_with(b"\x7f\xff\xff\xff\xde\xad\xbe\xef");
     expect![[r#"
         --- errors
         error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: the server sent a frame of 2147483647 bytes, over the limit of 104857600; it may not be a Kafka server: check the address
         --- exit status 1
-    "#]].assert_eq(&length_that_no_answer_has);
-    let answer_to_another_request = answered(b"\0\0\0\x0a\x11\x22\x33\x44\0\0\0\0\0\0");
+    "#]].assert_eq(&oversized_length);
+    let wrong_correlation_id = responding_with(b"\0\0\0\x0a\x11\x22\x33\x44\0\0\0\0\0\0");
     expect![[r#"
         --- errors
         error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: received correlation ID 287454020, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address
         --- exit status 1
-    "#]].assert_eq(&answer_to_another_request);
+    "#]].assert_eq(&wrong_correlation_id);
 }
 
 pub(crate) fn deadline(_: &mut Context) {

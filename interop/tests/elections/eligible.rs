@@ -63,8 +63,8 @@ pub(crate) fn after_the_isr(context: &mut Context) {
     let disable = ["--bootstrap-controller", &controllers, "disable"];
     let feature = ["--feature", "eligible.leader.replicas.version"];
     let args = [&disable[..], &feature].concat();
-    let (status, said) = phantoms.cluster.offline_tool("FeatureCommand", &args);
-    assert_eq!(status, 0, "{said}");
+    let (status, transcript) = phantoms.cluster.offline_tool("FeatureCommand", &args);
+    assert_eq!(status, 0, "{transcript}");
     steps.begin(&phantoms, one);
     phantoms.set_fenced(1, true);
     steps.note(&phantoms, "1 is fenced, without ELR");
@@ -85,7 +85,7 @@ struct Steps {
     topic: Uuid,
     /// The next offset to read from the log.
     from: i64,
-    said: String,
+    transcript: String,
 }
 
 impl Steps {
@@ -97,18 +97,18 @@ impl Steps {
     /// Records the changes since the previous step.
     fn note(&mut self, phantoms: &Phantoms, step: &str) {
         let topic = self.topic.to_string();
-        writeln!(self.said, "{step}").unwrap();
+        writeln!(self.transcript, "{step}").unwrap();
         for mut record in phantoms.cluster.metadata_since(self.from) {
             self.from = record.offset + 1;
             if record.changes_partition_of(&topic) {
                 let fields = record.data.as_object_mut().unwrap();
                 fields.retain(|name, _| !["topicId", "partitionId"].contains(&name.as_str()));
-                writeln!(self.said, "  {}", record.data).unwrap();
+                writeln!(self.transcript, "  {}", record.data).unwrap();
             }
         }
     }
 
     fn take(&mut self) -> String {
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.transcript)
     }
 }

@@ -5,14 +5,14 @@ use std::process::{Command, Stdio};
 use klamm_harness::Cluster;
 
 /// The result of a `klamm` invocation.
-pub(crate) struct Ran {
+pub(crate) struct Invocation {
     pub(crate) status: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
 /// Runs `klamm` with space-separated arguments.
-pub(crate) fn klamm(args: &str) -> Ran {
+pub(crate) fn klamm(args: &str) -> Invocation {
     let output = Command::new(klamm_harness::binary())
         .args(args.split_whitespace())
         .env("NO_COLOR", "1")
@@ -20,7 +20,7 @@ pub(crate) fn klamm(args: &str) -> Ran {
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    Ran {
+    Invocation {
         status: output
             .status
             .code()
@@ -31,14 +31,14 @@ pub(crate) fn klamm(args: &str) -> Ran {
 }
 
 /// Runs `klamm` against the brokers of a cluster.
-pub(crate) fn klamm_on(cluster: &Cluster, args: &str) -> Ran {
+pub(crate) fn klamm_on(cluster: &Cluster, args: &str) -> Invocation {
     klamm(&format!(
         "{args} --bootstrap-server {}",
         cluster.bootstrap()
     ))
 }
 
-impl Ran {
+impl Invocation {
     /// All user-visible output, for a snapshot. Ports and remaining timeouts differ between runs.
     pub(crate) fn shown(&self) -> String {
         let mut text = String::new();

@@ -100,21 +100,21 @@ pub(crate) fn unclean(context: &mut Context) {
     for (partition, address) in context.nodes().iter().enumerate() {
         let partitions = [partition as i32];
         let mut wire = Wire::connect(address);
-        let mut answer = |election_type| {
+        let mut response = |election_type| {
             let request = elect(election_type, Some(&[("daring", &partitions)]));
-            let answer = show(2, &wire.call(2, &request));
-            answer.replace(&format!("daring-{partition}:"), "daring-N:")
+            let response = show(2, &wire.call(2, &request));
+            response.replace(&format!("daring-{partition}:"), "daring-N:")
         };
         let expected = expect![[r#"
             NONE (0)
             daring-N: PREFERRED_LEADER_NOT_AVAILABLE (80) "The preferred leader was not available."
         "#]];
-        context.agree(&expected, &answer(PREFERRED));
+        context.agree(&expected, &response(PREFERRED));
         let expected = expect![[r#"
             NONE (0)
             daring-N: NONE (0)
         "#]];
-        context.agree(&expected, &answer(UNCLEAN));
+        context.agree(&expected, &response(UNCLEAN));
     }
     seen::leaders(cluster, &[1, 3], "daring", "led by 3", |partitions| {
         partitions.iter().all(|p| p.leader == 3 && p.isr == [3])

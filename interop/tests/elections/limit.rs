@@ -59,16 +59,16 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     .assert_eq(&summary(2, &failed));
     let mut rest = String::new();
     phantoms.cluster.wait("an active controller", || {
-        let answer = phantoms.wire.call(2, &elect(PREFERRED, None));
-        if ErrorCode(answer.error_code) == ErrorCode::POLICY_VIOLATION {
+        let response = phantoms.wire.call(2, &elect(PREFERRED, None));
+        if ErrorCode(response.error_code) == ErrorCode::POLICY_VIOLATION {
             // Apache Kafka sometimes discards the 10,000 changes when it steps down. Repeat them.
             for topic in lists.chunks(1) {
                 phantoms.wire.call(2, &elect(PREFERRED, Some(topic)));
             }
             return false;
         }
-        rest = summary(2, &answer);
-        ErrorCode(answer.error_code) != ErrorCode::NOT_CONTROLLER
+        rest = summary(2, &response);
+        ErrorCode(response.error_code) != ErrorCode::NOT_CONTROLLER
     });
     expect![[r#"
         NONE (0)

@@ -6,7 +6,6 @@
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
-mod answers;
 mod authorization;
 mod connections;
 mod controllers;
@@ -19,6 +18,7 @@ mod limit;
 mod phantoms;
 mod reassigning;
 mod refusals;
+mod responses;
 mod rolling;
 mod seen;
 mod wire;
@@ -47,7 +47,7 @@ impl Context {
         }
     }
 
-    fn is_klamms(&self) -> bool {
+    fn has_klamm_controller(&self) -> bool {
         self.program != Program::Apache
     }
 
@@ -59,16 +59,16 @@ impl Context {
 
     /// Compares responses with those of Apache Kafka's controller. klamm's differ only in their
     /// error messages.
-    fn agree(&self, expected: &Expect, answers: &str) {
-        if !self.is_klamms() {
-            return expected.assert_eq(answers);
+    fn agree(&self, expected: &Expect, responses: &str) {
+        if !self.has_klamm_controller() {
+            return expected.assert_eq(responses);
         }
         let without_texts = |text: &str| -> Vec<String> {
             let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-            let answer = |line: &str| line.split_once(" \"").map_or(line, |(a, _)| a).to_owned();
-            lines.map(answer).collect()
+            let response = |line: &str| line.split_once(" \"").map_or(line, |(a, _)| a).to_owned();
+            lines.map(response).collect()
         };
-        assert_eq!(without_texts(answers), without_texts(expected.data()));
+        assert_eq!(without_texts(responses), without_texts(expected.data()));
     }
 
     /// The cluster, started on first use.
@@ -123,7 +123,7 @@ impl Context {
 
 /// The controller implementations that a test applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum For {
+enum AppliesTo {
     /// Both: the test checks an ElectLeaders response.
     All,
     /// Only Apache Kafka's controller.
@@ -132,73 +132,82 @@ enum For {
     Klamm,
 }
 
-use For::{All, Apache, Klamm};
+use AppliesTo::{All, Apache, Klamm};
 
-const TESTS: &[(For, Test<Context>)] = &[
+const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         Apache,
         Test("rolling::documented_restart_script", rolling::restart),
     ),
     (
         All,
-        Test("answers::already_preferred", answers::already_preferred),
+        Test("responses::already_preferred", responses::already_preferred),
     ),
     (
         All,
         Test(
-            "answers::leader_is_not_preferred",
-            answers::leader_is_not_preferred,
+            "responses::leader_is_not_preferred",
+            responses::leader_is_not_preferred,
         ),
     ),
     (
         All,
         Test(
-            "answers::a_null_list_is_every_partition",
-            answers::null_list,
+            "responses::a_null_list_is_every_partition",
+            responses::null_list,
         ),
     ),
     (
         All,
         Test(
-            "answers::an_empty_list_is_no_partition",
-            answers::empty_list,
+            "responses::an_empty_list_is_no_partition",
+            responses::empty_list,
         ),
     ),
     (
         All,
         Test(
-            "answers::a_topic_without_partitions",
-            answers::no_partitions,
-        ),
-    ),
-    (
-        All,
-        Test("answers::unknown_topics_and_partitions", answers::unknown),
-    ),
-    (
-        All,
-        Test(
-            "answers::the_same_topic_or_partition_twice",
-            answers::duplicates,
-        ),
-    ),
-    (
-        All,
-        Test("answers::an_unknown_election_type", answers::unknown_type),
-    ),
-    (All, Test("answers::zero_timeout", answers::no_time)),
-    (
-        All,
-        Test(
-            "answers::unclean_where_there_is_a_leader",
-            answers::unclean_with_leader,
+            "responses::a_topic_without_partitions",
+            responses::no_partitions,
         ),
     ),
     (
         All,
         Test(
-            "answers::every_broker_and_the_controller_respond",
-            answers::every_node,
+            "responses::unknown_topics_and_partitions",
+            responses::unknown,
+        ),
+    ),
+    (
+        All,
+        Test(
+            "responses::the_same_topic_or_partition_twice",
+            responses::duplicates,
+        ),
+    ),
+    (
+        All,
+        Test(
+            "responses::an_unknown_election_type",
+            responses::unknown_type,
+        ),
+    ),
+    (
+        All,
+        Test("responses::zero_timeout", responses::zero_timeout),
+    ),
+    (
+        All,
+        Test(
+            "responses::unclean_where_there_is_a_leader",
+            responses::unclean_with_leader,
+        ),
+    ),
+    (
+        All,
+        Test(
+            "responses::every_broker_and_the_controller_respond",
+            responses::every_node,
         ),
     ),
     (

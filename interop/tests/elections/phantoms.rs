@@ -77,8 +77,8 @@ impl Phantoms {
             timeout_ms: 30_000,
             ..Default::default()
         };
-        let answer = self.wire.call(7, &request);
-        let topic = &answer.topics[0];
+        let response = self.wire.call(7, &request);
+        let topic = &response.topics[0];
         assert_eq!(ErrorCode(topic.error_code), ErrorCode::NONE, "{topic:?}");
         topic.topic_id
     }
@@ -88,9 +88,9 @@ impl Phantoms {
     /// they are.
     pub(crate) fn reassign(&mut self, topic: &str, partitions: i32, replicas: &[i32]) {
         let request = reassignment(topic, partitions, replicas);
-        let answer = self.wire.call(0, &request);
-        assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
-        let mut partitions = answer.responses[0].partitions.iter();
+        let response = self.wire.call(0, &request);
+        assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
+        let mut partitions = response.responses[0].partitions.iter();
         let failed = partitions.find(|p| p.error_code != 0);
         assert!(failed.is_none(), "{failed:?}");
     }
@@ -119,9 +119,9 @@ impl Phantoms {
         // Each change increments the partition epoch, and there are only a few changes here.
         for epoch in 0..10 {
             request.topics[0].partitions[0].partition_epoch = epoch;
-            let answer = self.wire.call(3, &request);
-            assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
-            let changed = &answer.topics[0].partitions[0];
+            let response = self.wire.call(3, &request);
+            assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
+            let changed = &response.topics[0].partitions[0];
             match ErrorCode(changed.error_code) {
                 ErrorCode::INVALID_UPDATE_VERSION => {}
                 code => {

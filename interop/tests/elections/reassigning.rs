@@ -47,17 +47,17 @@ fn each_version(wire: &mut Wire, topic: &str) -> String {
     same(VERSIONS.map(|version| {
         let partition = i32::from(version);
         let request = elect(PREFERRED, Some(&[(topic, &[partition])]));
-        let answer = show(version, &wire.call(version, &request));
-        let (_, answer) = answer.split_once('\n').unwrap();
-        answer.replace(&format!("{topic}-{partition}:"), &format!("{topic}-N:"))
+        let response = show(version, &wire.call(version, &request));
+        let (_, response) = response.split_once('\n').unwrap();
+        response.replace(&format!("{topic}-{partition}:"), &format!("{topic}-N:"))
     }))
 }
 
 fn ongoing(wire: &mut Wire) -> String {
-    let answer = wire.call(0, &ListPartitionReassignmentsRequest::default());
-    assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
+    let response = wire.call(0, &ListPartitionReassignmentsRequest::default());
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
     let mut lines: Vec<String> = Vec::new();
-    for topic in answer.topics {
+    for topic in response.topics {
         lines.extend(topic.partitions.iter().map(|p| {
             format!(
                 "{}-{}: replicas {:?}, adding {:?}, removing {:?}\n",
@@ -96,9 +96,9 @@ pub(crate) fn too_late(context: &mut Context) {
             timeout_ms: 1,
             ..elect(PREFERRED, Some(&[("late", &all)]))
         };
-        let answer = show(2, &phantoms.wire.call(2, &request));
+        let response = show(2, &phantoms.wire.call(2, &request));
         other.read().expect("a response");
-        let (whole, partitions) = answer.split_once('\n').unwrap();
+        let (whole, partitions) = response.split_once('\n').unwrap();
         if whole == ErrorCode::REQUEST_TIMED_OUT.to_string() {
             break partitions.to_owned();
         }
@@ -112,8 +112,8 @@ pub(crate) fn too_late(context: &mut Context) {
     assert_eq!(timed_out, lines(&all, "REQUEST_TIMED_OUT (7)"));
     // No leader was elected, and none is elected later.
     let request = elect(PREFERRED, Some(&[("late", &all)]));
-    let answer = show(2, &phantoms.wire.call(2, &request));
-    assert_eq!(answer, format!("NONE (0)\n{}", lines(&all, "NONE (0)")));
+    let response = show(2, &phantoms.wire.call(2, &request));
+    assert_eq!(response, format!("NONE (0)\n{}", lines(&all, "NONE (0)")));
 }
 
 fn lines(partitions: &[i32], outcome: &str) -> String {

@@ -69,8 +69,9 @@ pub(crate) fn api_versions(context: &mut Context) {
         let mut frame = Wire::frame(3, &ApiVersionsRequest::default());
         frame[VERSION].copy_from_slice(&99i16.to_be_bytes());
         wire.send(&frame);
-        let answer = wire.read().expect("a version 0 response");
-        let Decoded { value, left } = decode::<ApiVersionsResponse>(&answer.slice(4..), 0).unwrap();
+        let response = wire.read().expect("a version 0 response");
+        let Decoded { value, left } =
+            decode::<ApiVersionsResponse>(&response.slice(4..), 0).unwrap();
         assert_eq!(left, 0);
         assert_eq!(ErrorCode(value.error_code), ErrorCode::UNSUPPORTED_VERSION);
         let ranges: Vec<_> = value

@@ -31,8 +31,8 @@ fn partitions(address: &str, topic: &str) -> Vec<Partition> {
     let Ok(mut wire) = Wire::try_connect(address) else {
         return Vec::new();
     };
-    let answer = wire.call(VERSION, &request);
-    let mut partitions: Vec<_> = answer
+    let response = wire.call(VERSION, &request);
+    let mut partitions: Vec<_> = response
         .topics
         .into_iter()
         .flat_map(|t| t.partitions)

@@ -68,9 +68,9 @@ pub(crate) fn show_sorted(version: i16, response: &ElectLeadersResponse) -> Stri
 }
 
 /// The text that all of these responses share.
-pub(crate) fn same(answers: impl IntoIterator<Item = String>) -> String {
-    let mut answers = answers.into_iter();
-    let first = answers.next().unwrap();
-    answers.for_each(|answer| assert_eq!(answer, first));
+pub(crate) fn same(responses: impl IntoIterator<Item = String>) -> String {
+    let mut responses = responses.into_iter();
+    let first = responses.next().unwrap();
+    responses.for_each(|response| assert_eq!(response, first));
     first
 }

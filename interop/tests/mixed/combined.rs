@@ -3,20 +3,20 @@
 
 use klamm_harness::{Program, Spec};
 
-use crate::{begin, elections, finish, in_sync, lead_as_before, produce_more};
+use crate::{begin, elections, finish, in_sync, produce_more, restore_leaders};
 
 /// The combined node.
 const NODE: u32 = 1;
 
 /// The first implementation formats the directory and starts. The other takes over, and then the
 /// first again.
-pub(crate) fn takes_turns(first: Program, second: Program) {
+pub(crate) fn alternate_programs(first: Program, second: Program) {
     let cluster = begin(Spec::combined_with(2).broker(NODE, first.clone()));
     let back = || {
         cluster.wait_for_brokers(&[1, 2, 3]);
         in_sync(&cluster);
         produce_more(&cluster);
-        lead_as_before(&cluster);
+        restore_leaders(&cluster);
     };
     produce_more(&cluster);
     for program in [second, first] {

@@ -8,7 +8,7 @@ use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, To
 use klamm_protocol::messages::{alter_configs as legacy, incremental_alter_configs as incremental};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
 
-use crate::answers::{APACHE, ask};
+use crate::responses::{APACHE, call};
 use crate::{KLAMM, TOPIC};
 
 /// A key is compared if its name contains one of these.
@@ -237,7 +237,7 @@ pub(crate) fn assert_same_size_limits(cluster: &Cluster) {
             };
             let mut code = ErrorCode::NONE;
             cluster.wait("the broker to become leader", || {
-                let response = ask(cluster, broker, 9, &request);
+                let response = call(cluster, broker, 9, &request);
                 code = ErrorCode(response.responses[0].partition_responses[0].error_code);
                 !matches!(
                     code,

@@ -10,10 +10,10 @@ use serde_json::Value;
 pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
     let id = broker.unsigned_abs();
     let mut child = start(cluster);
-    let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut stderr = BufReader::new(child.stderr.take().unwrap()).lines();
     let mut expect = |text: &str| {
         let mut before = Vec::new();
-        for line in said.by_ref() {
+        for line in stderr.by_ref() {
             before.push(line.unwrap());
             if before.last().unwrap().contains(text) {
                 return;
@@ -37,7 +37,7 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
             .success()
     );
     expect("reading the records back");
-    let rest: Vec<String> = said.map(Result::unwrap).collect();
+    let rest: Vec<String> = stderr.map(Result::unwrap).collect();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "{}: {rest:#?}", output.status);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();

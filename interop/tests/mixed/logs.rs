@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_harness::{Cluster, poll, unlike};
+use klamm_harness::{Cluster, first_difference, poll};
 
 use crate::{BROKERS, REPLICAS, TOPIC};
 
@@ -16,23 +16,23 @@ pub(crate) fn assert_equal(cluster: &Cluster, klamm: u32) {
         let equal = poll(DEADLINE).until_blocking("equal logs", || {
             let log = |id: &i32| cluster.log_bytes(id.unsigned_abs(), TOPIC, partition);
             logs = BROKERS.iter().map(|id| log(id).unwrap()).collect();
-            unlike(&logs).is_none()
+            first_difference(&logs).is_none()
         });
         let lens: Vec<usize> = logs.iter().map(Vec::len).collect();
         assert!(
             equal.is_ok(),
             "{TOPIC}-{partition} has logs of {lens:?} bytes, which first differ at {:?}",
-            unlike(&logs)
+            first_difference(&logs)
         );
         assert!(lens[0] > 0, "{TOPIC}-{partition} is empty");
     }
     for path in cluster.segments(klamm, TOPIC, 0).unwrap() {
         let file = path.to_str().unwrap();
-        let (status, said) = cluster.offline_tool("DumpLogSegments", &["--files", file]);
-        assert_eq!(status, 0, "{file}: {said}");
+        let (status, output) = cluster.offline_tool("DumpLogSegments", &["--files", file]);
+        assert_eq!(status, 0, "{file}: {output}");
         assert!(
-            said.contains("isvalid: true") && !said.contains("isvalid: false"),
-            "{file}: {said}"
+            output.contains("isvalid: true") && !output.contains("isvalid: false"),
+            "{file}: {output}"
         );
     }
 }

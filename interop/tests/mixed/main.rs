@@ -3,12 +3,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
-mod answers;
 mod combined;
 mod configs;
 mod drill;
 mod groups;
 mod logs;
+mod responses;
 mod settings;
 mod transactions;
 
@@ -80,7 +80,7 @@ fn in_sync(cluster: &Cluster) {
 }
 
 /// Moves the leadership of a partition of `TOPIC`.
-fn lead(cluster: &Cluster, partition: usize, leader: i32) {
+fn set_leader(cluster: &Cluster, partition: usize, leader: i32) {
     move_leader(cluster, TOPIC, partition, REPLICAS[partition], leader);
 }
 
@@ -109,10 +109,10 @@ fn elect(cluster: &Cluster, topic: &str, partition: usize) {
 }
 
 /// Waits for full ISRs, and restores every partition's original leader.
-fn lead_as_before(cluster: &Cluster) {
+fn restore_leaders(cluster: &Cluster) {
     in_sync(cluster);
     for (partition, replicas) in REPLICAS.iter().enumerate() {
-        lead(cluster, partition, replicas[0]);
+        set_leader(cluster, partition, replicas[0]);
     }
 }
 
@@ -121,7 +121,7 @@ fn elections(cluster: &Cluster) {
     let rounds = if is_full() { 10 } else { 2 };
     for round in 0..rounds {
         for partition in 0..REPLICAS.len() {
-            lead(
+            set_leader(
                 cluster,
                 partition,
                 BROKERS[(partition + round) % BROKERS.len()],
@@ -129,7 +129,7 @@ fn elections(cluster: &Cluster) {
         }
         produce_more(cluster);
     }
-    lead_as_before(cluster);
+    restore_leaders(cluster);
 }
 
 /// A broker stops, leadership moves, and the broker restarts: after a controlled shutdown and after
@@ -147,7 +147,7 @@ fn leaves_and_returns(cluster: &Cluster, broker: i32) {
         produce_more(cluster);
         cluster.restart(id);
         cluster.wait_for_brokers(&[1, 2, 3]);
-        lead_as_before(cluster);
+        restore_leaders(cluster);
         produce_more(cluster);
     }
 }
@@ -158,7 +158,7 @@ fn with_one_dead(cluster: &Cluster) {
     settings::set(cluster);
     cluster.kill(2);
     cluster.wait_for_brokers(&[1, 3]);
-    answers::assert_equal(cluster);
+    responses::assert_equal(cluster);
     settings::assert_equal(cluster);
     cluster.restart(2);
     cluster.wait_for_brokers(&[1, 2, 3]);
@@ -178,7 +178,7 @@ fn mixed(controllers: Program) {
     with_one_dead(&cluster);
     for broker in [KLAMM, 1] {
         drill::sees_a_failover(&cluster, broker);
-        lead_as_before(&cluster);
+        restore_leaders(&cluster);
     }
     finish(&cluster, KLAMM);
     if has_klamm_controller {
@@ -210,10 +210,10 @@ fn main() -> ExitCode {
         }),
         Test("groups", |()| groups::match_apache_kafka()),
         Test("combined_node_formatted_by_apache", |()| {
-            combined::takes_turns(Program::Apache, klamm());
+            combined::alternate_programs(Program::Apache, klamm());
         }),
         Test("combined_node_formatted_by_klamm", |()| {
-            combined::takes_turns(klamm(), Program::Apache);
+            combined::alternate_programs(klamm(), Program::Apache);
         }),
     ];
     klamm_harness::run("mixed", &tests, || ())

@@ -24,7 +24,7 @@ use klamm_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
 
 use crate::KLAMM;
-use crate::answers::{APACHE, alike, ask};
+use crate::responses::{APACHE, assert_same_response, call};
 
 /// In the format of Apache Kafka's tool. A broker that has applied the last entry has applied all.
 const SET: [(&str, &str); 4] = [
@@ -46,8 +46,8 @@ pub(crate) fn set(cluster: &Cluster) {
                 name => args.extend(["--entity-name", name]),
             }
         }
-        let (status, said) = cluster.tool("ConfigCommand", &args);
-        assert_eq!(status, 0, "{args:?}: {said}");
+        let (status, output) = cluster.tool("ConfigCommand", &args);
+        assert_eq!(status, 0, "{args:?}: {output}");
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn set(cluster: &Cluster) {
 pub(crate) fn assert_equal(cluster: &Cluster) {
     let metrics = ListConfigResourcesRequest::default();
     cluster.wait("the configuration to propagate", || {
-        let listed = |broker| ask(cluster, broker, 0, &metrics).config_resources;
+        let listed = |broker| call(cluster, broker, 0, &metrics).config_resources;
         let knows = |broker| !listed(broker).is_empty();
         knows(APACHE) && knows(KLAMM)
     });
@@ -63,14 +63,14 @@ pub(crate) fn assert_equal(cluster: &Cluster) {
     credentials(cluster);
     resources(cluster);
     for_the_controller(cluster);
-    for_who_is_known(cluster);
+    security_requests(cluster);
 }
 
 fn equal<R: Request>(cluster: &Cluster, version: i16, request: R)
 where
     R::Response: PartialEq + Debug,
 {
-    alike(cluster, version, &request, |answer| answer);
+    assert_same_response(cluster, version, &request, |response| response);
 }
 
 /// Apache Kafka's brokers return entries in hash order.
@@ -96,18 +96,18 @@ fn quotas(cluster: &Cluster) {
         vec![component("nothing", any, None)],
     ];
     for (components, strict) in filters.into_iter().zip([false, false, true, false]) {
-        let asked = DescribeClientQuotasRequest {
+        let query = DescribeClientQuotasRequest {
             components,
             strict,
             ..DescribeClientQuotasRequest::default()
         };
-        alike(cluster, 1, &asked, |answer| {
-            let mut entries = answer.entries.unwrap_or_default();
+        assert_same_response(cluster, 1, &query, |response| {
+            let mut entries = response.entries.unwrap_or_default();
             for entry in &mut entries {
                 sort(&mut entry.entity);
             }
             sort(&mut entries);
-            (answer.error_code, answer.error_message, entries)
+            (response.error_code, response.error_message, entries)
         });
     }
 }
@@ -118,11 +118,11 @@ fn credentials(cluster: &Cluster) {
             name: name.into(),
             ..UserName::default()
         });
-        let asked = DescribeUserScramCredentialsRequest {
+        let query = DescribeUserScramCredentialsRequest {
             users: Some(users.collect()),
             ..DescribeUserScramCredentialsRequest::default()
         };
-        equal(cluster, 0, asked);
+        equal(cluster, 0, query);
     }
 }
 
@@ -134,13 +134,13 @@ fn resources(cluster: &Cluster) {
         (1, vec![topic, group]),
         (1, vec![topic, nothing]),
     ] {
-        let asked = ListConfigResourcesRequest {
+        let query = ListConfigResourcesRequest {
             resource_types: kinds,
             ..ListConfigResourcesRequest::default()
         };
-        alike(cluster, version, &asked, |mut answer| {
-            sort(&mut answer.config_resources);
-            answer
+        assert_same_response(cluster, version, &query, |mut response| {
+            sort(&mut response.config_resources);
+            response
         });
     }
 }
@@ -164,7 +164,7 @@ fn for_the_controller(cluster: &Cluster) {
     equal(cluster, 0, unregister);
 }
 
-fn for_who_is_known(cluster: &Cluster) {
+fn security_requests(cluster: &Cluster) {
     let all = DescribeAclsRequest {
         resource_type_filter: 1,
         pattern_type_filter: 1,
@@ -183,7 +183,10 @@ fn for_who_is_known(cluster: &Cluster) {
     equal(cluster, 2, ExpireDelegationTokenRequest::default());
     equal(cluster, 3, DescribeDelegationTokenRequest::default());
     equal(cluster, 1, SaslHandshakeRequest::default());
-    alike(cluster, 2, &SaslAuthenticateRequest::default(), |answer| {
-        answer.error_code
-    });
+    assert_same_response(
+        cluster,
+        2,
+        &SaslAuthenticateRequest::default(),
+        |response| response.error_code,
+    );
 }

@@ -9,7 +9,7 @@ use crate::tools::tool;
 /// broker forwards its requests in an Envelope, and the controller authorizes them.
 pub(crate) fn through_brokers(context: &mut Context) {
     let name = context.topic("acls");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let password = "SCRAM-SHA-256=[iterations=4096,password=secret]";
     let user = ["--entity-type", "users", "--entity-name", "alice"];
     let add = ["--alter", "--add-config", password];
@@ -67,11 +67,11 @@ pub(crate) fn through_brokers(context: &mut Context) {
 }
 
 /// An authorization failure, as worded by Apache Kafka's controller or by klamm's.
-fn is_refused(status: i64, said: &str) -> bool {
+fn is_refused(status: i64, output: &str) -> bool {
     status == 1
         && ["uthoriz", "may not"]
             .iter()
-            .any(|words| said.contains(words))
+            .any(|words| output.contains(words))
 }
 
 /// A client that authenticates.
@@ -95,11 +95,11 @@ impl<'a> Alice<'a> {
     fn wait_for(&self, name: &str, args: &[&str], is_wanted: impl Fn(i64, &str) -> bool) {
         let mut last = (0, String::new());
         self.cluster.wait("the expected response to alice", || {
-            let answer = self.tool(name, args);
-            if answer != last {
+            let response = self.tool(name, args);
+            if response != last {
                 // Shows the cause if the wait times out.
-                eprintln!("{name} {args:?}: {answer:?}");
-                last = answer;
+                eprintln!("{name} {args:?}: {response:?}");
+                last = response;
             }
             is_wanted(last.0, &last.1)
         });

@@ -5,38 +5,38 @@ use crate::{CONTROLLER, Context};
 
 /// Apache Kafka's client and `klamm leaders` see three brokers.
 pub(crate) fn in_service(context: &mut Context) {
-    let cluster = context.whole();
-    let said = klamm(&["leaders", "--bootstrap-server", &cluster.bootstrap()]);
+    let cluster = context.healthy_cluster();
+    let output = klamm(&["leaders", "--bootstrap-server", &cluster.bootstrap()]);
     for id in [1, 2, 3] {
-        assert!(said.contains(&cluster.broker(id)), "{said}");
+        assert!(output.contains(&cluster.broker(id)), "{output}");
     }
 }
 
 /// Apache's tool sees one voter, which is the leader, and three observers without lag.
 pub(crate) fn quorum(context: &mut Context) {
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let describe = |what: &str| {
-        let (status, said) = cluster.tool("MetadataQuorumCommand", &["describe", what]);
-        assert_eq!(status, 0, "{said}");
-        said
+        let (status, output) = cluster.tool("MetadataQuorumCommand", &["describe", what]);
+        assert_eq!(status, 0, "{output}");
+        output
     };
     let status = describe("--status");
     assert!(
-        said_of(&status, "ClusterId").contains(cluster.id()),
+        field_value(&status, "ClusterId").contains(cluster.id()),
         "{status}"
     );
     assert_eq!(
-        said_of(&status, "LeaderId"),
+        field_value(&status, "LeaderId"),
         CONTROLLER.to_string(),
         "{status}"
     );
-    let voters = said_of(&status, "CurrentVoters");
+    let voters = field_value(&status, "CurrentVoters");
     assert!(
         voters.contains(&format!("\"id\": {CONTROLLER}")),
         "{status}"
     );
     assert!(voters.contains("directoryId"), "{status}");
-    let observers = said_of(&status, "CurrentObservers");
+    let observers = field_value(&status, "CurrentObservers");
     for id in [1, 2, 3] {
         assert!(observers.contains(&format!("\"id\": {id}")), "{status}");
     }
@@ -54,7 +54,7 @@ pub(crate) fn quorum(context: &mut Context) {
 }
 
 /// The value after a name and a colon.
-fn said_of(text: &str, name: &str) -> String {
+fn field_value(text: &str, name: &str) -> String {
     let line = text.lines().find(|line| line.starts_with(name));
     let value = line.and_then(|line| line.split_once(':'));
     let (_, value) = value.unwrap_or_else(|| panic!("no {name} in {text}"));

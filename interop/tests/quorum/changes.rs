@@ -8,7 +8,7 @@ use crate::tools::tool;
 /// Creates and describes a topic, adds partitions, and deletes it with all its files.
 pub(crate) fn topics(context: &mut Context) {
     let name = context.topic("changes");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let topics = |args: &[&str]| tool(cluster, "TopicCommand", args);
     topics(&["--create", "--topic", &name, "--partitions", "3"]);
     cluster.wait_for_topic(&name, "leaders and full ISRs", |partitions| {
@@ -32,9 +32,9 @@ pub(crate) fn topics(context: &mut Context) {
     });
 
     let again = ["--create", "--topic", &name, "--partitions", "1"];
-    let (status, said) = cluster.tool("TopicCommand", &again);
-    assert_eq!(status, 1, "{said}");
-    assert!(said.contains("exist"), "{said}");
+    let (status, output) = cluster.tool("TopicCommand", &again);
+    assert_eq!(status, 1, "{output}");
+    assert!(output.contains("exist"), "{output}");
     assert!(has_files(cluster, &name));
     topics(&["--delete", "--topic", &name]);
     cluster.wait("the topic to be deleted", || {
@@ -48,7 +48,7 @@ pub(crate) fn topics(context: &mut Context) {
 /// Sets, describes and deletes configs.
 pub(crate) fn configs(context: &mut Context) {
     let name = context.topic("configs");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[1, 2, 3]], &[("retention.ms", "1234567")]);
     let of = |more: &[&str]| {
         let entity = ["--entity-type", "topics", "--entity-name", &name];
@@ -68,12 +68,12 @@ pub(crate) fn configs(context: &mut Context) {
 /// Disables and re-enables a feature.
 pub(crate) fn features(context: &mut Context) {
     const FEATURE: &str = "share.version";
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let level = || {
-        let said = tool(cluster, "FeatureCommand", &["describe"]);
-        let of_feature = said.lines().find(|line| line.contains(FEATURE));
+        let output = tool(cluster, "FeatureCommand", &["describe"]);
+        let of_feature = output.lines().find(|line| line.contains(FEATURE));
         let level = of_feature.and_then(|line| line.split_once("FinalizedVersionLevel: "));
-        let (_, level) = level.unwrap_or_else(|| panic!("no level of {FEATURE}: {said}"));
+        let (_, level) = level.unwrap_or_else(|| panic!("no level of {FEATURE}: {output}"));
         level.split_whitespace().next().unwrap().to_owned()
     };
     let before = level();

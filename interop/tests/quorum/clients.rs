@@ -10,7 +10,7 @@ const PARTITIONS: usize = 3;
 /// restarted. The controller places the coordinators' topics, which fail over like any other.
 pub(crate) fn transactions(context: &mut Context) {
     let name = context.topic("transactions");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[]);
     let run = json!({ "topic": name, "partitions": PARTITIONS });
     cluster.admin("transactions_start", run);
@@ -54,7 +54,7 @@ pub(crate) fn transactions(context: &mut Context) {
 }
 
 /// The producer that has run since the suite began has lost no records.
-pub(crate) fn all_along(context: &mut Context) {
-    context.whole();
-    context.assert_nothing_lost(crate::ALL_ALONG);
+pub(crate) fn background_producer(context: &mut Context) {
+    context.healthy_cluster();
+    context.assert_nothing_lost(crate::BACKGROUND_TOPIC);
 }

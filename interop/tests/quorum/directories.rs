@@ -18,7 +18,7 @@ pub(crate) fn one_fails(context: &mut Context) {
     const MOVED: usize = 0;
     const LEFT: usize = 1;
     let name = context.topic("directories");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let [first, second] = &cluster.data_dirs(JBOD)[..] else {
         panic!("broker {JBOD} has two directories");
     };

@@ -16,7 +16,7 @@ pub(crate) fn killed(context: &mut Context) {
     // Apache Kafka's controller takes seconds to start, and is not under test.
     let is_long = klamm_harness::is_full() && matches!(crate::program(), Program::Klamm(_));
     let rounds = if is_long { 200 } else { 20 };
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     for round in 0..rounds {
         cluster.admin("quotas_start", json!({}));
         cluster.wait("changes", || {
@@ -31,13 +31,13 @@ pub(crate) fn killed(context: &mut Context) {
             cluster.admin("quotas_missing", json!({})).as_u64() == Some(0)
         });
     }
-    context.whole();
+    context.healthy_cluster();
 }
 
 /// Topics, which have replicas on brokers, survive as well.
 pub(crate) fn killed_after_topics(context: &mut Context) {
     let names: Vec<String> = (0..5).map(|_| context.topic("durability")).collect();
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     for name in &names {
         let topic = json!({ "topic": name, "partitions": 3, "replication": 3 });
         cluster.admin("create_topic", topic);
@@ -46,8 +46,8 @@ pub(crate) fn killed_after_topics(context: &mut Context) {
     assert_eq!(cluster.active_controller(), CONTROLLER);
     for name in &names {
         cluster.wait_for_topic(name, "leaders and full ISRs", |partitions| {
-            let whole = |p: &klamm_harness::Partition| p.leader >= 0 && p.isr.len() == 3;
-            partitions.len() == 3 && partitions.iter().all(whole)
+            let is_healthy = |p: &klamm_harness::Partition| p.leader >= 0 && p.isr.len() == 3;
+            partitions.len() == 3 && partitions.iter().all(is_healthy)
         });
     }
     cluster.admin("delete_topics", json!({ "topics": names }));

@@ -14,7 +14,7 @@ use crate::tools::tool;
 pub(crate) fn by_every_tool(context: &mut Context) {
     const VICTIM: i32 = 2;
     let names = [0; 4].map(|_| context.topic("elections"));
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     for name in &names {
         cluster.create_topic(name, &[&[VICTIM, 3, 1], &[1, VICTIM, 3]], &[]);
     }
@@ -43,8 +43,8 @@ pub(crate) fn by_every_tool(context: &mut Context) {
             "0",
         ]
     };
-    let said = tool(cluster, "LeaderElectionCommand", &elect(by_apache));
-    assert!(said.contains("Successfully completed"), "{said}");
+    let output = tool(cluster, "LeaderElectionCommand", &elect(by_apache));
+    assert!(output.contains("Successfully completed"), "{output}");
     librdkafka(&cluster.bootstrap(), by_librdkafka);
     for (topic, flag, servers) in [
         (by_broker, "--bootstrap-server", cluster.bootstrap()),
@@ -55,8 +55,8 @@ pub(crate) fn by_every_tool(context: &mut Context) {
         ),
     ] {
         let at = ["elect", flag, &servers, "--output", "plain"];
-        let said = klamm(&[&at[..], &elect(topic)].concat());
-        assert!(said.contains("result=elected"), "{said}");
+        let output = klamm(&[&at[..], &elect(topic)].concat());
+        assert!(output.contains("result=elected"), "{output}");
     }
     for name in &names {
         cluster.wait_for_topic(name, "preferred leaders", |partitions| {
@@ -69,7 +69,7 @@ pub(crate) fn by_every_tool(context: &mut Context) {
 /// acknowledged record is present exactly once and in order.
 pub(crate) fn producing(context: &mut Context) {
     let name = context.topic("producing");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let replicas: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
     cluster.create_topic(&name, &replicas, &[]);
     let topic = json!({ "topic": name });

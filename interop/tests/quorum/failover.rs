@@ -4,7 +4,7 @@
 //! depends on the machine's speed.
 
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Logged};
+use klamm_harness::{Cluster, MetadataRecord};
 
 use crate::tools::tool;
 use crate::{CONTROLLER, Context, SESSION_MS};
@@ -22,7 +22,7 @@ const CUTS: usize = 5;
 /// the grace period.
 pub(crate) fn dropped_connections(context: &mut Context) {
     context.restart_controller_with(ENDLESS_MS, SHORT_MS);
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     let from = cluster.metadata_end();
     for _ in 0..CUTS {
         let (_, before) = cluster.proxy().connections();
@@ -32,7 +32,7 @@ pub(crate) fn dropped_connections(context: &mut Context) {
             cluster.proxy().connections().1 >= before + 6
         });
     }
-    outlast_the_grace(cluster, SHORT_MS);
+    outlast_grace_period(cluster, SHORT_MS);
     assert_eq!(fenced(cluster, from), [0; 0]);
     assert_usable(context);
 }
@@ -40,12 +40,12 @@ pub(crate) fn dropped_connections(context: &mut Context) {
 /// A newly started controller has seen no connections yet, so it does not fence brokers that cannot
 /// reach it for longer than the grace period.
 pub(crate) fn controller_restart(context: &mut Context) {
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.kill(CONTROLLER);
     cluster.proxy().close();
     let from = cluster.metadata_end();
     context.start_controller_with(ENDLESS_MS, "1");
-    outlast_the_grace(cluster, "1");
+    outlast_grace_period(cluster, "1");
     assert_eq!(fenced(cluster, from), [0; 0]);
     cluster.proxy().open();
     // With such a short grace period, a broker that opens its two connections in sequence may
@@ -58,7 +58,7 @@ pub(crate) fn controller_restart(context: &mut Context) {
 
 /// Waits until the timestamps in the metadata log show that the controller has run for longer than
 /// the grace period and the reconnect backoff.
-fn outlast_the_grace(cluster: &Cluster, grace_ms: &str) {
+fn outlast_grace_period(cluster: &Cluster, grace_ms: &str) {
     let from = cluster.metadata_end();
     cluster.wait("the grace period to pass", || {
         let records = cluster.metadata_since(from);
@@ -75,8 +75,8 @@ pub(crate) fn killed_and_back(context: &mut Context) {
     let names = [0; 2].map(|_| context.topic("failover"));
     let [clean, unclean] = &names;
     context.restart_controller_with(ENDLESS_MS, "300");
-    let behind = OutOfSync::made(context, unclean);
-    let cluster = context.whole();
+    let behind = OutOfSync::create(context, unclean);
+    let cluster = context.healthy_cluster();
     cluster.create_topic(clean, &[&[1, 2, 3]], &[]);
     cluster.admin("produce_start", json!({ "topic": clean }));
     cluster.kill(1);
@@ -102,7 +102,7 @@ pub(crate) fn new_incarnation(context: &mut Context) {
     const ID: i32 = 1;
     context.restart_controller_with(ENDLESS_MS, ENDLESS_MS);
     for controller_too in [false, true] {
-        let cluster = context.whole();
+        let cluster = context.healthy_cluster();
         let from = cluster.metadata_end();
         cluster.kill(ID as u32);
         if controller_too {
@@ -124,15 +124,15 @@ pub(crate) fn new_incarnation(context: &mut Context) {
 pub(crate) fn unclean_election_waits_for_session_expiry(context: &mut Context) {
     let name = context.topic("failover");
     context.restart_controller_with(SESSION_MS, "300");
-    let behind = OutOfSync::made(context, &name);
-    let cluster = context.whole();
+    let behind = OutOfSync::create(context, &name);
+    let cluster = context.healthy_cluster();
     let from = cluster.metadata_end();
     cluster.kill(1);
     cluster.wait_for_topic(&name, "an unclean leader", |p| p[0].leader == 2);
     let id = cluster.topic_id(&name);
     let records = cluster.metadata_since(from);
     let fenced = records.iter().find(|record| record.fences(1)).unwrap();
-    let elected = |record: &&Logged| record.new_leader(&id) == Some(2);
+    let elected = |record: &&MetadataRecord| record.new_leader(&id) == Some(2);
     let elected = records.iter().find(elected).unwrap();
     let waited = elected.time_ms - fenced.time_ms;
     // Record timestamps and timers use different clocks, which may differ by a millisecond.
@@ -156,8 +156,8 @@ impl<'a> OutOfSync<'a> {
     const LEADER: [&'static str; 4] = ["--entity-type", "brokers", "--entity-name", "1"];
     const RATE: &'static str = "leader.replication.throttled.rate";
 
-    fn made(context: &Context, name: &'a str) -> Self {
-        let cluster = context.whole();
+    fn create(context: &Context, name: &'a str) -> Self {
+        let cluster = context.healthy_cluster();
         let rate = format!("{}=1", Self::RATE);
         let throttle = ["--alter", "--add-config", &rate];
         let of_leader = [&throttle[..], &Self::LEADER].concat();
@@ -182,7 +182,7 @@ impl<'a> OutOfSync<'a> {
         // More than the one response that a follower gets before it is throttled.
         cluster.wait("records", || count() > 1_500);
         cluster.restart(2);
-        context.whole();
+        context.healthy_cluster();
         let before = count();
         cluster.wait("records", || count() > before + 500);
         let partitions = cluster.partitions(name);
@@ -192,7 +192,7 @@ impl<'a> OutOfSync<'a> {
 
     /// Removes the throttle, and waits until both replicas are in sync.
     fn catch_up(self, context: &Context) {
-        let cluster = context.whole();
+        let cluster = context.healthy_cluster();
         let free = ["--alter", "--delete-config", Self::RATE];
         let of_leader = [&free[..], &Self::LEADER].concat();
         tool(cluster, "ConfigCommand", &of_leader);
@@ -203,12 +203,14 @@ impl<'a> OutOfSync<'a> {
 /// The brokers that were fenced since an offset.
 fn fenced(cluster: &Cluster, from: i64) -> Vec<i64> {
     let records = cluster.metadata_since(from);
-    let fenced = |record: &Logged| (1..=3).find(|id| record.fences(*id));
+    let fenced = |record: &MetadataRecord| (1..=3).find(|id| record.fences(*id));
     records.iter().filter_map(fenced).map(i64::from).collect()
 }
 
 /// Checks that the controller accepts changes, and that the brokers apply them.
 fn assert_usable(context: &mut Context) {
     let name = context.topic("failover");
-    context.whole().create_topic(&name, &[&[1, 2, 3]], &[]);
+    context
+        .healthy_cluster()
+        .create_topic(&name, &[&[1, 2, 3]], &[]);
 }

@@ -11,14 +11,14 @@ const OF_FORMAT: &str = "00000000000000000000-";
 /// Apache Kafka's tool and `klamm explain` read all of it, and see the topics.
 pub(crate) fn read_by_tools(context: &mut Context) {
     let name = context.topic("files");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[1, 2, 3]], &[]);
     let segments = cluster.metadata_files("log");
-    let said = cluster.dump_metadata(&segments);
+    let output = cluster.dump_metadata(&segments);
     for what in ["REGISTER_BROKER_RECORD", "PARTITION_RECORD", &name] {
-        assert!(said.contains(what), "no {what} in the dump");
+        assert!(output.contains(what), "no {what} in the dump");
     }
-    assert_sound(&said);
+    assert_valid_dump(&output);
     let last = segments.last().unwrap().display().to_string();
     let explained = klamm(&["explain", "--file", &last]);
     assert!(explained.contains(&name), "{explained}");
@@ -27,7 +27,7 @@ pub(crate) fn read_by_tools(context: &mut Context) {
 /// The same tools read the snapshots, which are written after enough new records.
 pub(crate) fn snapshots(context: &mut Context) {
     let name = context.topic("files");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.admin("quotas_start", json!({}));
     // A snapshot that contains the topic then also contains a quota.
     cluster.wait("a quota", || {
@@ -48,7 +48,7 @@ pub(crate) fn snapshots(context: &mut Context) {
     });
     cluster.admin("quotas_stop", json!({}));
     let latest = latest.unwrap();
-    let said = cluster.dump_metadata(std::slice::from_ref(&latest));
+    let output = cluster.dump_metadata(std::slice::from_ref(&latest));
     for what in [
         "SnapshotHeader",
         "FEATURE_LEVEL_RECORD",
@@ -58,14 +58,14 @@ pub(crate) fn snapshots(context: &mut Context) {
         "SnapshotFooter",
         &name,
     ] {
-        assert!(said.contains(what), "no {what} in the dump");
+        assert!(output.contains(what), "no {what} in the dump");
     }
-    assert_sound(&said);
+    assert_valid_dump(&output);
     let explained = klamm(&["explain", "--file", &latest.display().to_string()]);
     assert!(explained.contains(&name), "{explained}");
 }
 
-fn assert_sound(dumped: &str) {
+fn assert_valid_dump(dumped: &str) {
     for wrong in ["Found", "isvalid: false", "Failed", "Error"] {
         assert!(!dumped.contains(wrong), "{wrong} in the dump: {dumped}");
     }

@@ -85,33 +85,33 @@ pub(crate) fn read_by_tools(context: &mut Context) {
     let checkpoint = formatted.path("a").join(CHECKPOINT);
     let file = checkpoint.display().to_string();
     let args = ["--cluster-metadata-decoder", "--files", &file];
-    let (status, said) = context.cluster.offline_tool("DumpLogSegments", &args);
-    assert_eq!(status, 0, "{said}");
+    let (status, output) = context.cluster.offline_tool("DumpLogSegments", &args);
+    assert_eq!(status, 0, "{output}");
     for what in [
         "KRaftVersion",
         "KRaftVoters",
         "SnapshotHeader",
         "SnapshotFooter",
     ] {
-        assert!(said.contains(what), "no {what} in {said}");
+        assert!(output.contains(what), "no {what} in {output}");
     }
     assert!(
-        said.contains("\"name\":\"metadata.version\",\"featureLevel\":33"),
-        "{said}"
+        output.contains("\"name\":\"metadata.version\",\"featureLevel\":33"),
+        "{output}"
     );
     let explained = klamm(&["explain", "--file", &file]);
     assert!(explained.contains("10 records in 3 batches"), "{explained}");
 
     let config = formatted.config.display().to_string();
-    let (status, said) = storage_tool(&context.cluster, &["info", "--config", &config]);
-    assert_eq!(status, 0, "{said}");
-    assert!(said.contains(CLUSTER), "{said}");
+    let (status, output) = storage_tool(&context.cluster, &["info", "--config", &config]);
+    assert_eq!(status, 0, "{output}");
+    assert!(output.contains(CLUSTER), "{output}");
     let apaches = Formatted::new(DYNAMIC);
     apaches.by_apache(&context.cluster, "--standalone");
-    let said = klamm(&["info", "--config", &apaches.config.display().to_string()]);
+    let output = klamm(&["info", "--config", &apaches.config.display().to_string()]);
     assert!(
-        said.contains("No problems") && said.contains(CLUSTER),
-        "{said}"
+        output.contains("No problems") && output.contains(CLUSTER),
+        "{output}"
     );
 }
 
@@ -149,8 +149,8 @@ impl Formatted {
 
     fn by_apache(&self, cluster: &Cluster, flags: &str) {
         let config = self.config.display().to_string();
-        let (status, said) = storage_tool(cluster, &self.args(&config, flags));
-        assert_eq!(status, 0, "{flags}: {said}");
+        let (status, output) = storage_tool(cluster, &self.args(&config, flags));
+        assert_eq!(status, 0, "{flags}: {output}");
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -174,7 +174,7 @@ impl Formatted {
     }
 
     /// The checkpoint's batches; `None` if there is none.
-    fn checkpoint(&self) -> Option<Vec<BatchSeen>> {
+    fn checkpoint(&self) -> Option<Vec<ComparableBatch>> {
         let bytes = std::fs::read(self.path("a").join(CHECKPOINT)).ok()?;
         let id = &self.properties("a")["directory.id"];
         let id = *id.parse::<klamm_protocol::Uuid>().unwrap().as_bytes();
@@ -205,7 +205,7 @@ fn collect(root: &Path, dir: &Path, files: &mut BTreeSet<PathBuf>) {
 
 /// A batch without timestamps and checksum.
 #[derive(Debug, PartialEq)]
-struct BatchSeen {
+struct ComparableBatch {
     base_offset: i64,
     epoch: i32,
     attributes: i16,
@@ -213,7 +213,7 @@ struct BatchSeen {
     records: Vec<(i64, Option<Bytes>, Option<Bytes>)>,
 }
 
-fn seen(batch: Batch, id: &[u8; 16]) -> BatchSeen {
+fn seen(batch: Batch, id: &[u8; 16]) -> ComparableBatch {
     let Batch::V2(batch) = batch else {
         panic!("unexpected legacy message format")
     };
@@ -226,11 +226,11 @@ fn seen(batch: Batch, id: &[u8; 16]) -> BatchSeen {
         let value = record.value_bytes().map(|value| {
             let is_header = is_control
                 && ControlKey::parse(record.key()).unwrap().kind == ControlType::SnapshotHeader;
-            without_chance(&value, id, is_header)
+            without_random_fields(&value, id, is_header)
         });
         (record.offset().0, record.key_bytes(), value)
     };
-    BatchSeen {
+    ComparableBatch {
         base_offset: header.base_offset.0,
         epoch: header.partition_leader_epoch.0,
         attributes: header.attributes.bits(),
@@ -244,7 +244,7 @@ fn seen(batch: Batch, id: &[u8; 16]) -> BatchSeen {
 }
 
 /// Zeroes the directory id, and the timestamp that follows the version in a snapshot header.
-fn without_chance(value: &[u8], id: &[u8; 16], is_header: bool) -> Bytes {
+fn without_random_fields(value: &[u8], id: &[u8; 16], is_header: bool) -> Bytes {
     let mut value = value.to_vec();
     if is_header {
         value[2..10].fill(0);

@@ -18,7 +18,7 @@ pub(crate) fn match_the_cluster_state(context: &mut Context) {
     const GONE: u32 = 3;
     let names = [0; 2].map(|_| context.topic("gauges"));
     let [alone, shared] = &names;
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(alone, &[&[3], &[3]], &[]);
     cluster.create_topic(shared, &[&[3, 1, 2], &[1, 2, 3]], &[]);
     cluster.kill(GONE);
@@ -27,13 +27,13 @@ pub(crate) fn match_the_cluster_state(context: &mut Context) {
         let others = |id| id != -1 && id != GONE as i32;
         partitions.iter().all(|p| others(p.leader))
     });
-    let mut told = BTreeMap::new();
+    let mut exported_metrics = BTreeMap::new();
     let mut differences = Vec::new();
     cluster.wait("the gauges to match", || {
         let expected = expected(cluster, GONE);
-        told = tell(context);
+        exported_metrics = scrape(context);
         let differs = |(name, value): &(String, f64)| {
-            let is = told.get(name).copied();
+            let is = exported_metrics.get(name).copied();
             (is != Some(*value)).then(|| format!("{name} is {is:?}, expected {value}"))
         };
         let now: Vec<String> = expected.iter().filter_map(differs).collect();
@@ -53,11 +53,14 @@ pub(crate) fn match_the_cluster_state(context: &mut Context) {
     let names: Vec<&str> = names.filter(|name| name.starts_with("kafka_")).collect();
     assert!(names.len() > 20, "the reference has {names:?}");
     let is_told = |name: &str| {
-        let of_name = |told: &String| told.split('{').next() == Some(name);
-        told.keys().any(of_name)
+        let of_name = |exported_metrics: &String| exported_metrics.split('{').next() == Some(name);
+        exported_metrics.keys().any(of_name)
     };
     let missing: Vec<&&str> = names.iter().filter(|name| !is_told(name)).collect();
-    assert!(missing.is_empty(), "{missing:?} are not among {told:#?}");
+    assert!(
+        missing.is_empty(),
+        "{missing:?} are not among {exported_metrics:#?}"
+    );
     cluster.restart(GONE);
     context.in_sync(&[alone, shared]);
 }
@@ -111,7 +114,7 @@ fn expected(cluster: &Cluster, gone: u32) -> Vec<(String, f64)> {
 }
 
 /// Lowercase metric names with labels, and their values.
-fn tell(context: &Context) -> BTreeMap<String, f64> {
+fn scrape(context: &Context) -> BTreeMap<String, f64> {
     let port = context.cluster.metrics_port(CONTROLLER);
     match context.program {
         Program::Klamm(_) => by_http(port),
@@ -127,10 +130,10 @@ fn by_http(port: u16) -> BTreeMap<String, f64> {
     let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     connection.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    let lines = answer.lines().filter(|line| line.starts_with("kafka_"));
+    let mut response = String::new();
+    connection.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    let lines = response.lines().filter(|line| line.starts_with("kafka_"));
     let numbers = lines.map(|line| {
         let (name, value) = line.rsplit_once(' ').unwrap();
         (name.to_lowercase(), value.parse().unwrap())
@@ -172,11 +175,11 @@ fn exported(bean: &Value) -> Vec<(String, f64)> {
         if value.is_string() {
             labels.push(format!("{attribute}={value}"));
         }
-        let mut told = format!("{domain}_{kind}_{}", parts.join("_"));
+        let mut exported_metrics = format!("{domain}_{kind}_{}", parts.join("_"));
         if !labels.is_empty() {
-            told = format!("{told}{{{}}}", labels.join(","));
+            exported_metrics = format!("{exported_metrics}{{{}}}", labels.join(","));
         }
-        (told, value.as_f64().unwrap_or(1.0))
+        (exported_metrics, value.as_f64().unwrap_or(1.0))
     });
     numbers.collect()
 }

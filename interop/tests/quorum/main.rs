@@ -42,7 +42,7 @@ const JBOD: u32 = 3;
 const SESSION_MS: &str = "12000";
 
 /// The topic that a client produces to while the other tests run.
-const ALL_ALONG: &str = "all-along";
+const BACKGROUND_TOPIC: &str = "all-along";
 
 struct Context {
     cluster: Cluster,
@@ -91,20 +91,22 @@ impl Context {
             topics: 0,
         };
         let replicas: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
-        context.cluster.create_topic(ALL_ALONG, &replicas, &[]);
-        let run = json!({ "topic": ALL_ALONG, "pause_ms": 10 });
+        context
+            .cluster
+            .create_topic(BACKGROUND_TOPIC, &replicas, &[]);
+        let run = json!({ "topic": BACKGROUND_TOPIC, "pause_ms": 10 });
         context.cluster.admin("produce_start", run);
         context
     }
 
     /// Stops the cluster, and starts a new one in its place.
     fn replace(&mut self, spec: Spec) {
-        self.cluster.end();
+        self.cluster.kill_all();
         self.cluster = spec.controllers(self.program.clone()).start();
     }
 
     /// The cluster with all nodes running, and unfenced according to the controller.
-    fn whole(&self) -> &Cluster {
+    fn healthy_cluster(&self) -> &Cluster {
         self.cluster.wait_for_brokers(&[1, 2, 3]);
         self.cluster.wait_for_observers(&[1, 2, 3]);
         &self.cluster
@@ -112,7 +114,7 @@ impl Context {
 
     /// Waits until all replicas of topics are in sync.
     fn in_sync(&self, topics: &[&str]) {
-        self.whole();
+        self.healthy_cluster();
         for topic in topics {
             self.cluster
                 .wait_for_topic(topic, "full ISRs", |partitions| {
@@ -234,11 +236,11 @@ fn main() -> ExitCode {
         ]);
     }
     tests.extend([
-        Test("takeover::both_ways", takeover::both_ways),
+        Test("takeover::in_both_directions", takeover::in_both_directions),
         Test("moves::fourth_broker", moves::fourth_broker),
         Test(
             "clients::background_producer_loses_no_records",
-            clients::all_along,
+            clients::background_producer,
         ),
         // These run last, because they replace the cluster.
         Test("voters::dynamic_quorum", voters::dynamic),

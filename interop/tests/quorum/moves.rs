@@ -1,6 +1,6 @@
 //! Controlled shutdown, addition and removal of brokers.
 
-use klamm_harness::Logged;
+use klamm_harness::MetadataRecord;
 use klamm_harness::java::json;
 
 use crate::Context;
@@ -10,7 +10,7 @@ use crate::tools::tool;
 pub(crate) fn controlled_shutdown(context: &mut Context) {
     const LEAVING: i32 = 2;
     let name = context.topic("shutdown");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[2, 3, 1], &[2, 1, 3], &[1, 2, 3]], &[]);
     let id = cluster.topic_id(&name);
     let topic = json!({ "topic": name });
@@ -29,19 +29,19 @@ pub(crate) fn controlled_shutdown(context: &mut Context) {
         records = cluster.metadata_since(from);
         records.iter().any(|record| record.fences(LEAVING))
     });
-    let at = |found: &dyn Fn(&Logged) -> bool| records.iter().position(found);
-    let told =
+    let at = |found: &dyn Fn(&MetadataRecord) -> bool| records.iter().position(found);
+    let shutting_down =
         at(&|record| record.changes_broker(LEAVING) && record.data["inControlledShutdown"] == 1);
     let fenced = at(&|record| record.fences(LEAVING));
-    let (told, fenced) = (told.unwrap(), fenced.unwrap());
-    assert!(told < fenced, "{records:?}");
-    let leaders = |records: &[Logged]| -> Vec<i64> {
+    let (shutting_down, fenced) = (shutting_down.unwrap(), fenced.unwrap());
+    assert!(shutting_down < fenced, "{records:?}");
+    let leaders = |records: &[MetadataRecord]| -> Vec<i64> {
         records
             .iter()
             .filter_map(|record| record.new_leader(&id))
             .collect()
     };
-    let moved = leaders(&records[told..fenced]);
+    let moved = leaders(&records[shutting_down..fenced]);
     assert_eq!(moved.len(), 2, "{records:?}");
     let elsewhere = |leader: &i64| [1, 3].contains(leader);
     assert!(moved.iter().all(elsewhere), "{records:?}");
@@ -60,7 +60,7 @@ pub(crate) fn fourth_broker(context: &mut Context) {
     const NEW: i32 = 4;
     let names = [0; 2].map(|_| context.topic("fourth"));
     let [old, new] = &names;
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(old, &[&[1, 2, 3]], &[]);
     cluster.admin("produce_start", json!({ "topic": old }));
     cluster.join(NEW as u32);
@@ -90,8 +90,8 @@ pub(crate) fn fourth_broker(context: &mut Context) {
     cluster.stop(NEW as u32);
     let servers = cluster.bootstrap();
     let unregister = ["unregister", "--bootstrap-server", &servers, "--id", "4"];
-    let (status, said) = cluster.offline_tool("ClusterTool", &unregister);
-    assert_eq!(status, 0, "{said}");
-    context.whole();
+    let (status, output) = cluster.offline_tool("ClusterTool", &unregister);
+    assert_eq!(status, 0, "{output}");
+    context.healthy_cluster();
     context.assert_nothing_lost(old);
 }

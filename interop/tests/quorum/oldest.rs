@@ -16,11 +16,16 @@ pub(crate) fn smoke(context: &mut Context) {
             .format_args(&["--release-version", "4.0"]),
     );
     let name = context.topic("oldest");
-    let cluster = context.whole();
-    let said = tool(cluster, "FeatureCommand", &["describe"]);
-    let version = said.lines().find(|line| line.contains("metadata.version"));
-    let version = version.unwrap_or_else(|| panic!("{said}"));
-    assert!(version.contains("FinalizedVersionLevel: 4.0-IV3"), "{said}");
+    let cluster = context.healthy_cluster();
+    let output = tool(cluster, "FeatureCommand", &["describe"]);
+    let version = output
+        .lines()
+        .find(|line| line.contains("metadata.version"));
+    let version = version.unwrap_or_else(|| panic!("{output}"));
+    assert!(
+        version.contains("FinalizedVersionLevel: 4.0-IV3"),
+        "{output}"
+    );
     cluster.create_topic(&name, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[]);
     let topic = json!({ "topic": name });
     cluster.admin("produce_start", topic.clone());
@@ -49,7 +54,7 @@ pub(crate) fn smoke(context: &mut Context) {
     });
     wait_for_more("records after the election");
     context.assert_nothing_lost(&name);
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.stop(3);
     cluster.wait_for_brokers(&[1, 2]);
     cluster.restart(3);

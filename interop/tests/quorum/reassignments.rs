@@ -14,7 +14,7 @@ const RECORDS: u64 = 500;
 /// Generates, executes and verifies a reassignment.
 pub(crate) fn executed(context: &mut Context) {
     let name = context.topic("reassignments");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[1, 2], &[2, 1], &[1, 2]], &[]);
     let topics = json!({ "version": 1, "topics": [{ "topic": name }] });
     let topics = file(cluster, &topics.to_string());
@@ -28,11 +28,11 @@ pub(crate) fn executed(context: &mut Context) {
     let proposed = generated.lines().rfind(|line| line.starts_with('{'));
     let plan = file(cluster, proposed.unwrap());
     let of_plan = ["--reassignment-json-file", &plan];
-    let said = tool_in_time(cluster, TOOL, &[&["--execute"], &of_plan[..]].concat());
-    assert!(said.contains("Successfully started"), "{said}");
+    let output = tool_in_time(cluster, TOOL, &[&["--execute"], &of_plan[..]].concat());
+    assert!(output.contains("Successfully started"), "{output}");
     cluster.wait("the reassignment to complete", || {
-        let said = tool_in_time(cluster, TOOL, &[&["--verify"], &of_plan[..]].concat());
-        (0..3).all(|index| said.contains(&format!("{name}-{index} is completed")))
+        let output = tool_in_time(cluster, TOOL, &[&["--verify"], &of_plan[..]].concat());
+        (0..3).all(|index| output.contains(&format!("{name}-{index} is completed")))
     });
     let on_both = |ids: &[i32]| ids.len() == 2 && ids.contains(&2) && ids.contains(&3);
     cluster.wait_for_topic(&name, "its new replicas", |partitions| {
@@ -45,7 +45,7 @@ pub(crate) fn executed(context: &mut Context) {
 /// keep the reassignment's order, in which the two original ones are ordered as before.
 pub(crate) fn cancelled(context: &mut Context) {
     let name = context.topic("reassignments");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.create_topic(&name, &[&[1, 2]], &[]);
     cluster.admin(
         "produce_start",
@@ -60,14 +60,14 @@ pub(crate) fn cancelled(context: &mut Context) {
     let plan = file(cluster, &plan.to_string());
     let of_plan = ["--reassignment-json-file", &plan];
     let execute = ["--execute", "--throttle", "1000"];
-    let said = tool_in_time(cluster, TOOL, &[&execute[..], &of_plan[..]].concat());
-    assert!(said.contains("Successfully started"), "{said}");
+    let output = tool_in_time(cluster, TOOL, &[&execute[..], &of_plan[..]].concat());
+    assert!(output.contains("Successfully started"), "{output}");
     let listed = tool_in_time(cluster, TOOL, &["--list"]);
     assert!(listed.contains(&format!("{name}-0")), "{listed}");
-    let said = tool_in_time(cluster, TOOL, &[&["--verify"], &of_plan[..]].concat());
-    assert!(said.contains("still in progress"), "{said}");
-    let said = tool_in_time(cluster, TOOL, &[&["--cancel"], &of_plan[..]].concat());
-    assert!(said.contains("Successfully cancelled"), "{said}");
+    let output = tool_in_time(cluster, TOOL, &[&["--verify"], &of_plan[..]].concat());
+    assert!(output.contains("still in progress"), "{output}");
+    let output = tool_in_time(cluster, TOOL, &[&["--cancel"], &of_plan[..]].concat());
+    assert!(output.contains("Successfully cancelled"), "{output}");
     cluster.wait_for_topic(&name, "its original replicas", |partitions| {
         partitions[0].replicas == [1, 2] && partitions[0].isr.len() == 2
     });

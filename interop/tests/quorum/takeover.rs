@@ -10,7 +10,7 @@ const MANY: i32 = 1_000;
 
 /// Switches to the other implementation and back, with 1,000 partitions and ACLs. Each sees its
 /// predecessor's changes, and modifies them.
-pub(crate) fn both_ways(context: &mut Context) {
+pub(crate) fn in_both_directions(context: &mut Context) {
     let klamm = Program::Klamm(klamm_harness::binary().to_owned());
     let other = match context.program {
         Program::Apache => klamm,
@@ -19,12 +19,12 @@ pub(crate) fn both_ways(context: &mut Context) {
     let many = context.topic("many");
     let mut gone = context.topic("takeover");
     let topic = |name: &str, partitions| json!({ "topic": name, "partitions": partitions, "replication": 3 });
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     cluster.admin("create_topic", topic(&many, MANY));
     cluster.admin("create_topic", topic(&gone, 3));
     cluster.wait_for_topic(&many, "leaders and full ISRs", |partitions| {
-        let whole = |p: &Partition| p.leader >= 0 && p.isr.len() == 3;
-        partitions.len() == MANY as usize && partitions.iter().all(whole)
+        let is_healthy = |p: &Partition| p.leader >= 0 && p.isr.len() == 3;
+        partitions.len() == MANY as usize && partitions.iter().all(is_healthy)
     });
     assert_spread(&cluster.partitions(&many));
     let mut kept = vec![(many, MANY as usize)];

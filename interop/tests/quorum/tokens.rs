@@ -38,12 +38,12 @@ pub(crate) fn allowed(context: &mut Context) {
         assert_eq!(&*created.token_requester_principal_name, "ANONYMOUS");
     }
     let nothing = Bytes::from_static(b"nothing");
-    let answer = wire.call(2, &renewal(&nothing));
-    assert_eq!(ErrorCode(answer.error_code), not_allowed);
-    assert_eq!(answer.expiry_timestamp_ms, -1);
-    let answer = wire.call(2, &expiry(&nothing));
-    assert_eq!(ErrorCode(answer.error_code), not_allowed);
-    assert_eq!(answer.expiry_timestamp_ms, -1);
+    let response = wire.call(2, &renewal(&nothing));
+    assert_eq!(ErrorCode(response.error_code), not_allowed);
+    assert_eq!(response.expiry_timestamp_ms, -1);
+    let response = wire.call(2, &expiry(&nothing));
+    assert_eq!(ErrorCode(response.error_code), not_allowed);
+    assert_eq!(response.expiry_timestamp_ms, -1);
 
     let by_token = forwarded(&mut wire, "alice", true, 3, &creation());
     assert_eq!(ErrorCode(by_token.error_code), not_allowed);
@@ -56,8 +56,8 @@ pub(crate) fn allowed(context: &mut Context) {
     assert_eq!(hmac.len(), 64, "SHA-512");
 
     let mut renew = |user, hmac: &Bytes| {
-        let answer = forwarded(&mut wire, user, false, 2, &renewal(hmac));
-        (ErrorCode(answer.error_code), answer.expiry_timestamp_ms)
+        let response = forwarded(&mut wire, user, false, 2, &renewal(hmac));
+        (ErrorCode(response.error_code), response.expiry_timestamp_ms)
     };
     let mismatch = ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH;
     let not_found = ErrorCode::DELEGATION_TOKEN_NOT_FOUND;
@@ -71,13 +71,13 @@ pub(crate) fn allowed(context: &mut Context) {
     let (code, until) = renew("alice", &hmac);
     assert_eq!(code, ErrorCode::NONE);
     assert!(until >= created.expiry_timestamp_ms, "{until}");
-    let answer = forwarded(&mut wire, "mallory", false, 2, &expiry(&hmac));
-    assert_eq!(ErrorCode(answer.error_code), mismatch);
-    let answer = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
-    assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
+    let response = forwarded(&mut wire, "mallory", false, 2, &expiry(&hmac));
+    assert_eq!(ErrorCode(response.error_code), mismatch);
+    let response = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
     cluster.wait("the token to be removed", || {
-        let answer = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
-        ErrorCode(answer.error_code) == not_found
+        let response = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
+        ErrorCode(response.error_code) == not_found
     });
 }
 
@@ -128,9 +128,9 @@ fn forwarded<R: Request>(
         client_host_address: Bytes::from_static(&[10, 0, 0, 1]),
         ..EnvelopeRequest::default()
     };
-    let answer = wire.call(0, &envelope);
-    assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
-    let inner = answer.response_data.unwrap();
+    let response = wire.call(0, &envelope);
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
+    let inner = response.response_data.unwrap();
     let (_, body) = frame::decode_response::<R>(&inner, version).unwrap();
     body.value
 }

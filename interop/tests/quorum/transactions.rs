@@ -13,7 +13,7 @@ const PARTITIONS: usize = 10_001;
 pub(crate) fn large_topic(context: &mut Context) {
     const PHANTOM: i32 = 9;
     let name = context.topic("large");
-    let cluster = context.whole();
+    let cluster = context.healthy_cluster();
     // Reading the log is slow, and must not use up the scripted broker's only session.
     let from = cluster.metadata_end();
     let mut connection = Wire::connect(&cluster.controller(CONTROLLER));

@@ -39,7 +39,7 @@ struct Quorum<'a> {
     directory: Uuid,
     /// The directory id that the quorum reports: zero for a static quorum.
     described: Uuid,
-    said: String,
+    transcript: String,
 }
 
 impl<'a> Quorum<'a> {
@@ -53,13 +53,13 @@ impl<'a> Quorum<'a> {
             epoch: -1,
             directory: directory_id(&cluster.data_dir(CONTROLLER)).parse().unwrap(),
             described: Uuid::ZERO,
-            said: String::new(),
+            transcript: String::new(),
         };
-        quorum.look();
+        quorum.describe();
         quorum
     }
 
-    fn look(&mut self) {
+    fn describe(&mut self) {
         let request = DescribeQuorumRequest {
             topics: vec![RequestTopicData {
                 topic_name: "__cluster_metadata".into(),
@@ -68,15 +68,15 @@ impl<'a> Quorum<'a> {
             }],
             ..Default::default()
         };
-        let answer = self.wire.call(2, &request);
-        let partition = &answer.topics[0].partitions[0];
-        assert_eq!(partition.current_voters.len(), 1, "{answer:?}");
+        let response = self.wire.call(2, &request);
+        let partition = &response.topics[0].partitions[0];
+        assert_eq!(partition.current_voters.len(), 1, "{response:?}");
         self.epoch = partition.leader_epoch;
         self.described = partition.current_voters[0].replica_directory_id;
     }
 
     fn note(&mut self, what: &str, code: i16) {
-        writeln!(self.said, "{what}: {}", ErrorCode(code)).unwrap();
+        writeln!(self.transcript, "{what}: {}", ErrorCode(code)).unwrap();
     }
 
     fn add(&mut self, what: &str, change: impl Fn(&mut AddRaftVoterRequest)) {
@@ -94,8 +94,8 @@ impl<'a> Quorum<'a> {
             ..Default::default()
         };
         change(&mut request);
-        let answer = self.wire.call(1, &request);
-        self.note(&format!("add {what}"), answer.error_code);
+        let response = self.wire.call(1, &request);
+        self.note(&format!("add {what}"), response.error_code);
     }
 
     fn remove(&mut self, what: &str, change: impl Fn(&mut RemoveRaftVoterRequest)) {
@@ -106,8 +106,8 @@ impl<'a> Quorum<'a> {
             ..Default::default()
         };
         change(&mut request);
-        let answer = self.wire.call(0, &request);
-        self.note(&format!("remove {what}"), answer.error_code);
+        let response = self.wire.call(0, &request);
+        self.note(&format!("remove {what}"), response.error_code);
     }
 
     /// An update of the only voter that changes nothing.
@@ -130,13 +130,13 @@ impl<'a> Quorum<'a> {
             ..Default::default()
         };
         change(&mut request);
-        let answer = self.wire.call(0, &request);
-        let leader = &answer.current_leader;
+        let response = self.wire.call(0, &request);
+        let leader = &response.current_leader;
         let is_right = (leader.leader_id, leader.leader_epoch, leader.port)
             == (CONTROLLER as i32, self.epoch, i32::from(self.port));
-        let code = ErrorCode(answer.error_code);
+        let code = ErrorCode(response.error_code);
         let leader = if is_right { "leader" } else { "no leader" };
-        writeln!(self.said, "update {what}: {code}, {leader}").unwrap();
+        writeln!(self.transcript, "update {what}: {code}, {leader}").unwrap();
     }
 
     /// An update of the level of `kraft.version`.
@@ -152,14 +152,14 @@ impl<'a> Quorum<'a> {
             validate_only,
             ..Default::default()
         };
-        let answer = self.wire.call(2, &request);
+        let response = self.wire.call(2, &request);
         let check = if validate_only { ", only a check" } else { "" };
         let what = format!("kraft.version {level} by {upgrade_type}{check}");
-        self.note(&what, answer.error_code);
+        self.note(&what, response.error_code);
     }
 
     /// Sends every kind of request that leaves the voter set unchanged.
-    fn every_question(&mut self) -> String {
+    fn send_all_requests(&mut self) -> String {
         let (own, port) = (CONTROLLER as i32, self.port);
         let directory = self.directory;
         let other_cluster = "AAAAAAAAAAAAAAAAAAAAAQ";
@@ -176,15 +176,17 @@ impl<'a> Quorum<'a> {
             (r.voter_id, r.voter_directory_id) = (own, directory)
         });
         self.add("the voter with another directory", |r| r.voter_id = own);
-        self.add("who is not there", |_| {});
-        self.add("who is not there, of no cluster", |r| r.cluster_id = None);
-        self.add("who has fetched nothing", |r| r.listeners[0].port = port);
+        self.add("an absent node", |_| {});
+        self.add("an absent node without a cluster id", |r| {
+            r.cluster_id = None
+        });
+        self.add("a node that never fetched", |r| r.listeners[0].port = port);
         self.remove("of another cluster", |r| {
             r.cluster_id = Some(other_cluster.into())
         });
         self.remove("without an id", |r| r.voter_id = -1);
         self.remove("without a directory", |r| r.voter_directory_id = Uuid::ZERO);
-        self.remove("who is no voter", |_| {});
+        self.remove("a non-voter", |_| {});
         self.remove("the voter with another directory", |r| r.voter_id = own);
         self.update("of another cluster", |r| {
             r.cluster_id = Some(other_cluster.into())
@@ -208,7 +210,7 @@ impl<'a> Quorum<'a> {
 
     /// The responses so far.
     fn take(&mut self) -> String {
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.transcript)
     }
 }
 
@@ -217,8 +219,8 @@ pub(crate) fn dynamic(context: &mut Context) {
     let spec = Spec::separate(1, 0).dynamic_quorum();
     let cluster = spec.controllers(context.program.clone()).start();
     let mut quorum = Quorum::of(&cluster);
-    in_the_log().assert_eq(&quorum.every_question());
-    quorum.update("who is no voter", |r| r.voter_id = OTHER);
+    in_the_log().assert_eq(&quorum.send_all_requests());
+    quorum.update("a non-voter", |r| r.voter_id = OTHER);
     quorum.update("with another directory", |r| {
         r.voter_directory_id = STRANGE;
     });
@@ -226,7 +228,7 @@ pub(crate) fn dynamic(context: &mut Context) {
         r.k_raft_version_feature.max_supported_version = 0;
     });
     expect![[r#"
-        update who is no voter: VOTER_NOT_FOUND (127), leader
+        update a non-voter: VOTER_NOT_FOUND (127), leader
         update with another directory: VOTER_NOT_FOUND (127), leader
         update without the level: INVALID_REQUEST (42), leader
     "#]]
@@ -257,13 +259,13 @@ fn in_the_log() -> Expect {
         add with another endpoint: INVALID_REQUEST (42)
         add the voter: DUPLICATE_VOTER (126)
         add the voter with another directory: DUPLICATE_VOTER (126)
-        add who is not there: REQUEST_TIMED_OUT (7)
-        add who is not there, of no cluster: REQUEST_TIMED_OUT (7)
-        add who has fetched nothing: REQUEST_TIMED_OUT (7)
+        add an absent node: REQUEST_TIMED_OUT (7)
+        add an absent node without a cluster id: REQUEST_TIMED_OUT (7)
+        add a node that never fetched: REQUEST_TIMED_OUT (7)
         remove of another cluster: INCONSISTENT_CLUSTER_ID (104)
         remove without an id: INVALID_REQUEST (42)
         remove without a directory: INVALID_REQUEST (42)
-        remove who is no voter: VOTER_NOT_FOUND (127)
+        remove a non-voter: VOTER_NOT_FOUND (127)
         remove the voter with another directory: VOTER_NOT_FOUND (127)
         update of another cluster: INCONSISTENT_CLUSTER_ID (104), leader
         update in an earlier epoch: FENCED_LEADER_EPOCH (74), leader
@@ -292,13 +294,13 @@ pub(crate) fn configured(context: &mut Context) {
         add with another endpoint: INVALID_REQUEST (42)
         add the voter: UNSUPPORTED_VERSION (35)
         add the voter with another directory: UNSUPPORTED_VERSION (35)
-        add who is not there: UNSUPPORTED_VERSION (35)
-        add who is not there, of no cluster: UNSUPPORTED_VERSION (35)
-        add who has fetched nothing: UNSUPPORTED_VERSION (35)
+        add an absent node: UNSUPPORTED_VERSION (35)
+        add an absent node without a cluster id: UNSUPPORTED_VERSION (35)
+        add a node that never fetched: UNSUPPORTED_VERSION (35)
         remove of another cluster: INCONSISTENT_CLUSTER_ID (104)
         remove without an id: INVALID_REQUEST (42)
         remove without a directory: INVALID_REQUEST (42)
-        remove who is no voter: UNSUPPORTED_VERSION (35)
+        remove a non-voter: UNSUPPORTED_VERSION (35)
         remove the voter with another directory: UNSUPPORTED_VERSION (35)
         update of another cluster: INCONSISTENT_CLUSTER_ID (104), leader
         update in an earlier epoch: FENCED_LEADER_EPOCH (74), leader
@@ -310,7 +312,7 @@ pub(crate) fn configured(context: &mut Context) {
         update with levels turned around: INVALID_REQUEST (42), leader
         update with a negative level: INVALID_REQUEST (42), leader
     "#]]
-    .assert_eq(&quorum.every_question());
+    .assert_eq(&quorum.send_all_requests());
     if let Program::Apache = context.program {
         return;
     }
@@ -318,14 +320,14 @@ pub(crate) fn configured(context: &mut Context) {
     quorum.level(1, SAFE_DOWNGRADE, false);
     quorum.level(2, UPGRADE, false);
     quorum.level(1, UPGRADE, true);
-    quorum.look();
+    quorum.describe();
     assert_eq!(
         quorum.described,
         Uuid::ZERO,
         "validation must not change the quorum"
     );
     quorum.level(1, UPGRADE, false);
-    quorum.look();
+    quorum.describe();
     assert_eq!(quorum.described, quorum.directory);
     quorum.level(1, UPGRADE, false);
     quorum.level(0, UNSAFE_DOWNGRADE, false);
@@ -339,5 +341,5 @@ pub(crate) fn configured(context: &mut Context) {
         kraft.version 0 by 3: INVALID_UPDATE_VERSION (95)
     "#]]
     .assert_eq(&quorum.take());
-    in_the_log().assert_eq(&quorum.every_question());
+    in_the_log().assert_eq(&quorum.send_all_requests());
 }

@@ -6,7 +6,7 @@ use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 
 use crate::history::BEHIND;
 use crate::log::Entry;
-use crate::operations::How;
+use crate::operations::RequestOptions;
 use crate::side::Side;
 
 /// The filter value for any resource type, pattern type, operation or permission type.
@@ -40,8 +40,8 @@ impl Side {
             permission_type: ANY,
             ..Default::default()
         };
-        let said = self.ask(How::default(), &all);
-        let resources = said.response["resources"].as_array();
+        let exchange = self.send(RequestOptions::default(), &all);
+        let resources = exchange.response["resources"].as_array();
         let acls = resources.into_iter().flatten();
         acls.filter_map(|resource| resource["acls"].as_array())
             .map(Vec::len)

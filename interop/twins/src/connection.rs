@@ -71,12 +71,12 @@ impl Connection {
             name: principal.into(),
             ..Default::default()
         };
-        let mut whole = BytesMut::new();
-        whole.put_i16(0);
-        whole.put(encode(&data, 0)?);
+        let mut buffer = BytesMut::new();
+        buffer.put_i16(0);
+        buffer.put(encode(&data, 0)?);
         let envelope = EnvelopeRequest {
             request_data: bytes.slice(LENGTH..),
-            request_principal: Some(whole.freeze()),
+            request_principal: Some(buffer.freeze()),
             client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
             ..Default::default()
         };
@@ -113,11 +113,11 @@ fn record<R: Request>(version: i16, request: &Bytes, response: Option<&Bytes>) -
         None => "the connection was closed".into(),
         Some(response) => {
             Wire::decode::<R>(response, version, CORRELATION_ID);
-            let mut whole = BytesMut::with_capacity(LENGTH + response.len());
-            whole.put_u32(u32::try_from(response.len()).expect("a frame's length is an int32"));
-            whole.put_slice(response);
+            let mut buffer = BytesMut::with_capacity(LENGTH + response.len());
+            buffer.put_u32(u32::try_from(response.len()).expect("a frame's length is an int32"));
+            buffer.put_slice(response);
             let api = R::api_version(version);
-            body(&decode::response(whole.freeze(), api, &options))
+            body(&decode::response(buffer.freeze(), api, &options))
         }
     };
     Exchange {

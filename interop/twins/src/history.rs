@@ -29,14 +29,14 @@ pub(crate) struct Difference {
 
 /// One controller's response to an operation, and the records that it wrote.
 pub(crate) struct Outcome {
-    pub(crate) said: Exchange,
+    pub(crate) exchange: Exchange,
     pub(crate) response: Value,
     pub(crate) records: Vec<Value>,
 }
 
 /// Counts of what was compared.
 #[derive(Default)]
-pub(crate) struct Tally {
+pub(crate) struct Counts {
     pub(crate) operations: usize,
     pub(crate) records: usize,
     pub(crate) known: BTreeMap<&'static str, usize>,
@@ -46,7 +46,7 @@ pub(crate) struct Tally {
     pub(crate) errors: BTreeMap<i64, usize>,
 }
 
-impl Tally {
+impl Counts {
     /// Adds the counts of `other`.
     pub(crate) fn add(&mut self, other: &Self) {
         self.operations += other.operations;
@@ -54,9 +54,9 @@ impl Tally {
         for (row, times) in &other.known {
             *self.known.entry(row).or_default() += times;
         }
-        for (api, (asked, changed)) in &other.apis {
+        for (api, (sent, changed)) in &other.apis {
             let own = self.apis.entry(api).or_default();
-            *own = (own.0 + asked, own.1 + changed);
+            *own = (own.0 + sent, own.1 + changed);
         }
         for (code, times) in &other.errors {
             *self.errors.entry(*code).or_default() += times;
@@ -70,7 +70,7 @@ pub(crate) fn random(
     seed: u64,
     count: usize,
     steps: &mut Vec<Step>,
-    tally: &mut Tally,
+    tally: &mut Counts,
 ) -> Option<Difference> {
     let mut rng = Rng::with_seed(seed);
     for at in 0..count {
@@ -85,13 +85,13 @@ pub(crate) fn random(
 
 /// Runs the given operations until the first difference.
 pub(crate) fn replay(pair: &mut Pair, steps: &[&Step]) -> Option<Difference> {
-    let mut tally = Tally::default();
+    let mut tally = Counts::default();
     let mut each = steps.iter().enumerate();
     each.find_map(|(at, step)| compare(pair, at, step, &mut tally))
         .or_else(|| images(pair, steps.len()))
 }
 
-fn compare(pair: &mut Pair, at: usize, step: &Step, tally: &mut Tally) -> Option<Difference> {
+fn compare(pair: &mut Pair, at: usize, step: &Step, tally: &mut Counts) -> Option<Difference> {
     let before = pair.apache.image().clone();
     let mut apache = outcome(&mut pair.apache, step);
     let mut klamm = outcome(&mut pair.klamm, step);
@@ -104,21 +104,21 @@ fn compare(pair: &mut Pair, at: usize, step: &Step, tally: &mut Tally) -> Option
     }
     tally.operations += 1;
     tally.records += apache.records.len();
-    let (asked, changed) = tally.apis.entry(apache.said.api).or_default();
-    *asked += 1;
+    let (sent, changed) = tally.apis.entry(apache.exchange.api).or_default();
+    *sent += 1;
     *changed += usize::from(!apache.records.is_empty());
     errors(&apache.response, &mut tally.errors);
     let mut other_topics = Vec::new();
     if !is_same(&apache, &klamm) {
-        let text = told(step, &before, &apache, &klamm);
-        let excused = known::excuse(&before, pair.klamm.image(), &mut apache, &mut klamm);
+        let text = describe_difference(step, &before, &apache, &klamm);
+        let recognized = known::recognize(&before, pair.klamm.image(), &mut apache, &mut klamm);
         if !is_same(&apache, &klamm) {
             let kind = Kind::of(&apache, &klamm);
             return Some(Difference { at, kind, text });
         }
-        for excuse in excused {
-            *tally.known.entry(excuse.what).or_default() += 1;
-            other_topics.extend(excuse.topic);
+        for known in recognized {
+            *tally.known.entry(known.what).or_default() += 1;
+            other_topics.extend(known.topic);
         }
     }
     if step.operation.spread().is_some() {
@@ -134,8 +134,8 @@ fn is_same(apache: &Outcome, klamm: &Outcome) -> bool {
 }
 
 fn outcome(side: &mut Side, step: &Step) -> Outcome {
-    let said = step.operation.ask(side, step.how);
-    let entries = side.news();
+    let exchange = step.operation.send(side, step.options);
+    let entries = side.fetch_new_records();
     let spread = step.operation.spread();
     let shown = |entry: &Entry| match spread {
         Some(spread) => spread.shown(entry, side.image().cluster()),
@@ -147,17 +147,17 @@ fn outcome(side: &mut Side, step: &Step) -> Outcome {
         .collect();
     records.sort_by_cached_key(Value::to_string);
     side.wait_for_acls(&entries);
-    side.tell_again(&entries);
+    side.repeat_heartbeats(&entries);
     Outcome {
-        response: side.named(said.response.clone()),
-        said,
+        response: side.named(exchange.response.clone()),
+        exchange,
         records,
     }
 }
 
 /// Counts the error codes in a response.
-fn errors(answer: &Value, counts: &mut BTreeMap<i64, usize>) {
-    match answer {
+fn errors(response: &Value, counts: &mut BTreeMap<i64, usize>) {
+    match response {
         Value::Object(fields) => {
             for (name, value) in fields {
                 if let (true, Some(code)) = (name == "errorCode", value.as_i64()) {
@@ -187,10 +187,10 @@ fn images(pair: &Pair, at: usize) -> Option<Difference> {
     })
 }
 
-fn told(step: &Step, before: &Image, apache: &Outcome, klamm: &Outcome) -> String {
-    let said = &apache.said;
-    let principal = said.principal.unwrap_or("ANONYMOUS");
-    let mut text = format!("{} v{} of {principal}\n", said.api, said.version);
+fn describe_difference(step: &Step, before: &Image, apache: &Outcome, klamm: &Outcome) -> String {
+    let exchange = &apache.exchange;
+    let principal = exchange.principal.unwrap_or("ANONYMOUS");
+    let mut text = format!("{} v{} of {principal}\n", exchange.api, exchange.version);
     let mut line = |what: &str, value: &dyn std::fmt::Display| {
         writeln!(text, "  {what}: {value}").expect("writing to a String cannot fail");
     };
@@ -198,7 +198,7 @@ fn told(step: &Step, before: &Image, apache: &Outcome, klamm: &Outcome) -> Strin
     line("before", &state(before));
     for (name, side) in [("apache", apache), ("klamm", klamm)] {
         line(name, &"");
-        line("  request ", &side.said.request);
+        line("  request ", &side.exchange.request);
         line("  response", &side.response);
         for record in &side.records {
             line("  record  ", record);

@@ -19,7 +19,7 @@ impl Kind {
         let mut parts = BTreeSet::new();
         fields("response", &apache.response, &klamm.response, &mut parts);
         records(&apache.records, &klamm.records, &mut parts);
-        let api = apache.said.api;
+        let api = apache.exchange.api;
         Self { api, parts }
     }
 

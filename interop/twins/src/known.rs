@@ -13,7 +13,7 @@ use crate::history::Outcome;
 use crate::names::order_again;
 
 /// An occurrence of a known difference.
-pub(crate) struct Excuse {
+pub(crate) struct KnownDifference {
     pub(crate) what: &'static str,
     /// A topic that has diverged as a result.
     pub(crate) topic: Option<String>,
@@ -41,13 +41,13 @@ const LAST_DIR: &str = "a broker's last directory fails: a no-op record is writt
 
 /// Removes the intentional differences from both outcomes, and returns them. `before` is Apache
 /// Kafka's image before the operation, and `after` is klamm's image after it.
-pub(crate) fn excuse(
+pub(crate) fn recognize(
     before: &Image,
     after: &Image,
     apache: &mut Outcome,
     klamm: &mut Outcome,
-) -> Vec<Excuse> {
-    let mut met = match apache.said.api {
+) -> Vec<KnownDifference> {
+    let mut met = match apache.exchange.api {
         "BrokerHeartbeatRequest" => heartbeat(before, apache, klamm),
         "AssignReplicasToDirsRequest" => {
             let mut met = partitions::names_offline(apache, klamm);
@@ -64,8 +64,8 @@ pub(crate) fn excuse(
     met
 }
 
-fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<Excuse> {
-    let request = &apache.said.request;
+fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<KnownDifference> {
+    let request = &apache.exchange.request;
     let id = BrokerId(number(&request["brokerId"]));
     let broker = before.cluster().broker(id);
     let stops = request["wantShutDown"] == true && broker.is_some_and(|broker| broker.fenced);
@@ -76,7 +76,7 @@ fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<Excus
         let at = apache.records.iter().position(is_it);
         if let Some(at) = at.filter(|_| is_meant && !klamm.records.iter().any(is_it)) {
             apache.records.remove(at);
-            met.push(Excuse { what, topic: None });
+            met.push(KnownDifference { what, topic: None });
         }
     };
     leave_out(stops, json!({ "fenced": 1 }), FENCED_STOPS);
@@ -95,12 +95,12 @@ fn registration_change(record: &Value) -> Option<Value> {
 
 /// A topic name and partition index.
 #[derive(Clone, PartialEq)]
-struct Place {
+struct TopicPartition {
     topic: String,
     index: i32,
 }
 
-impl Place {
+impl TopicPartition {
     fn of(change: &Map<String, Value>) -> Self {
         let id = change["topicId"].as_str().unwrap_or_default();
         let name = id
@@ -122,9 +122,9 @@ impl Place {
         topic.partition(self.index.into())
     }
 
-    fn excuse(&self, what: &'static str) -> Excuse {
+    fn known_difference(&self, what: &'static str) -> KnownDifference {
         let topic = Some(self.topic.clone());
-        Excuse { what, topic }
+        KnownDifference { what, topic }
     }
 
     /// Returns this partition's change, if there is exactly one.

@@ -36,17 +36,20 @@ impl Log {
 
     /// Returns the records since the last call. They include those of every completed request,
     /// because a controller responds only after the commit.
-    pub(crate) fn news(&mut self, connection: &mut Connection) -> Result<Vec<Entry>, ErrorCode> {
-        let mut news = Vec::new();
-        while self.fetch(connection, &mut news)? {}
-        Ok(news)
+    pub(crate) fn fetch_new_records(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Result<Vec<Entry>, ErrorCode> {
+        let mut fetch_new_records = Vec::new();
+        while self.fetch(connection, &mut fetch_new_records)? {}
+        Ok(fetch_new_records)
     }
 
     /// Fetches the next records, and returns whether there may be more.
     fn fetch(
         &mut self,
         connection: &mut Connection,
-        news: &mut Vec<Entry>,
+        fetch_new_records: &mut Vec<Entry>,
     ) -> Result<bool, ErrorCode> {
         let request = FetchRequest {
             replica_state: ReplicaState {
@@ -68,9 +71,9 @@ impl Log {
             }],
             ..Default::default()
         };
-        let answer = connection.request(FetchRequest::STABLE.max, &request);
-        let mut answer = answer.ok().flatten().expect("no response to Fetch");
-        let mut topic = answer
+        let response = connection.request(FetchRequest::STABLE.max, &request);
+        let mut response = response.ok().flatten().expect("no response to Fetch");
+        let mut topic = response
             .responses
             .pop()
             .expect("the response has the metadata topic");
@@ -106,7 +109,7 @@ impl Log {
                 self.left_dirs.extend(self.dirs_left_by(&entry.record));
                 let fits = self.loader.apply(entry.record.clone());
                 fits.unwrap_or_else(|e| panic!("{e}: {}", entry.shown()));
-                news.push(entry);
+                fetch_new_records.push(entry);
             }
         }
         Ok(is_old || self.end < partition.high_watermark)

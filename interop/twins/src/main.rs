@@ -50,8 +50,8 @@ fn main() -> ExitCode {
         passed,
         different,
     } = &report;
-    for (api, (asked, changed)) in &tally.apis {
-        println!("  {api}: {asked} times, {changed} with records");
+    for (api, (sent, changed)) in &tally.apis {
+        println!("  {api}: {sent} times, {changed} with records");
     }
     println!("  errors: {:?}", tally.errors);
     let mut is_met = true;

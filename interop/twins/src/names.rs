@@ -30,7 +30,7 @@ const SETS: [&str; 3] = [
 
 impl Names {
     /// Clears the previous history's registrations, so that their numbering restarts at one.
-    pub(crate) fn start_over(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.runs.clear();
     }
 
@@ -69,12 +69,12 @@ impl Names {
     }
 
     /// Substitutes the symbolic names, and sorts unordered lists.
-    pub(crate) fn put_into(&self, said: &mut Value) {
-        self.walk("", said);
+    pub(crate) fn substitute(&self, json: &mut Value) {
+        self.walk("", json);
     }
 
-    fn walk(&self, key: &str, said: &mut Value) {
-        match said {
+    fn walk(&self, key: &str, json: &mut Value) {
+        match json {
             Value::Object(fields) => {
                 // Error messages are implementation-specific, but must match on success.
                 let code = fields.get("errorCode").and_then(Value::as_i64);
@@ -112,7 +112,7 @@ impl Names {
             Value::Number(number) => {
                 let number = number.as_i64();
                 if let Some(name) = number.and_then(|number| self.number(key, number)) {
-                    *said = name.into();
+                    *json = name.into();
                 }
             }
             _ => {}
@@ -132,8 +132,8 @@ impl Names {
 }
 
 /// Sorts unordered lists again after a modification.
-pub(crate) fn order_again(key: &str, said: &mut Value) {
-    match said {
+pub(crate) fn order_again(key: &str, json: &mut Value) {
+    match json {
         Value::Object(fields) => {
             for (name, value) in fields {
                 order_again(name, value);

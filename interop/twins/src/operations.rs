@@ -24,7 +24,7 @@ pub(crate) use spread::{Spread, TOPIC as PLACED};
 /// A request that has the same meaning on both sides, because it uses symbolic names.
 pub(crate) trait Operation: Debug {
     /// Sends the request with this side's ids and epochs.
-    fn ask(&self, side: &mut Side, how: How) -> Exchange;
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange;
 
     /// Whether the response of Apache Kafka's controller may be stale.
     fn may_be_behind(&self) -> bool {
@@ -39,7 +39,7 @@ pub(crate) trait Operation: Debug {
 
 /// How a request is sent.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct How {
+pub(crate) struct RequestOptions {
     /// The number of versions below the latest, wrapping around to the latest.
     pub(crate) version: u8,
     /// The client's principal, if a broker forwards the request.
@@ -49,7 +49,7 @@ pub(crate) struct How {
 /// One operation of a history.
 #[derive(Debug)]
 pub(crate) struct Step {
-    pub(crate) how: How,
+    pub(crate) options: RequestOptions,
     pub(crate) operation: Box<dyn Operation>,
 }
 
@@ -85,8 +85,8 @@ impl Step {
         };
         let principal = (principal && rng.u8(..6) == 0).then(|| pick(rng, &PRINCIPALS));
         let version = if rng.u8(..4) == 0 { rng.u8(..) } else { 0 };
-        let how = How { version, principal };
-        Self { how, operation }
+        let options = RequestOptions { version, principal };
+        Self { options, operation }
     }
 }
 
@@ -95,7 +95,7 @@ fn pick<T: Copy>(rng: &mut Rng, of: &[T]) -> T {
 }
 
 /// Returns true with a probability of one in the given number.
-fn once_in(rng: &mut Rng, times: u8) -> bool {
+fn one_in(rng: &mut Rng, times: u8) -> bool {
     rng.u8(..times) == 0
 }
 
@@ -114,7 +114,7 @@ fn topic(rng: &mut Rng, image: &Image) -> &'static str {
         .into_iter()
         .filter(|name| image.topics().by_name(name).is_some())
         .collect();
-    match there.is_empty() || once_in(rng, 20) {
+    match there.is_empty() || one_in(rng, 20) {
         true => pick(rng, &["a", "b", "c", "nowhere"]),
         false => pick(rng, &there),
     }
@@ -127,7 +127,7 @@ fn place(rng: &mut Rng, image: &Image) -> (&'static str, i32) {
         .topics()
         .by_name(topic)
         .map_or(1, |topic| topic.partition_count());
-    let beyond = i32::from(once_in(rng, 30));
+    let beyond = i32::from(one_in(rng, 30));
     let count = i32::try_from(count).unwrap_or(1);
     (topic, rng.i32(0..count) + beyond)
 }
@@ -143,7 +143,7 @@ fn replicas(rng: &mut Rng, image: &Image) -> Vec<i32> {
         .brokers()
         .map(|broker| broker.id.0)
         .collect();
-    if once_in(rng, 12) {
+    if one_in(rng, 12) {
         all.push(rng.i32(1..9));
     }
     rng.shuffle(&mut all);

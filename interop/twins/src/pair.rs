@@ -20,7 +20,7 @@ use klamm_protocol::messages::incremental_alter_configs::{
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 
 use crate::acls::ANY;
-use crate::operations::{BROKERS, How, Operation, Register};
+use crate::operations::{BROKERS, Operation, Register, RequestOptions};
 use crate::side::Side;
 
 /// Apache Kafka's controller and klamm's, with the same cluster state.
@@ -80,8 +80,8 @@ fn delete_topics(side: &mut Side, is_meant: impl Fn(&str) -> bool) {
         ..Default::default()
     };
     if !request.topics.is_empty() {
-        side.ask(How::default(), &request);
-        side.news();
+        side.send(RequestOptions::default(), &request);
+        side.fetch_new_records();
     }
 }
 
@@ -95,8 +95,8 @@ fn clean(side: &mut Side) {
         .collect();
     for id in brokers.into_iter().filter(|id| BROKERS.contains(id)) {
         if side.broker(id).is_none() {
-            Register::of(id).ask(side, How::default());
-            side.news();
+            Register::of(id).send(side, RequestOptions::default());
+            side.fetch_new_records();
         }
     }
     let acls = DeleteAclsRequest {
@@ -112,8 +112,8 @@ fn clean(side: &mut Side) {
         }],
         ..Default::default()
     };
-    side.ask(How::default(), &acls);
-    let gone = side.news();
+    side.send(RequestOptions::default(), &acls);
+    let gone = side.fetch_new_records();
     side.wait_for_acls(&gone);
     let resources = side.image().configs().resources();
     let configs = resources.map(|resource| {
@@ -138,7 +138,7 @@ fn clean(side: &mut Side) {
         resources: configs.collect(),
         ..Default::default()
     };
-    side.ask(How::default(), &configs);
+    side.send(RequestOptions::default(), &configs);
     let quotas = side.image().client_quotas();
     let entries = quotas.entities().map(|entity| RequestEntryData {
         entity: entity
@@ -164,7 +164,7 @@ fn clean(side: &mut Side) {
         entries: entries.collect(),
         ..Default::default()
     };
-    side.ask(How::default(), &quotas);
+    side.send(RequestOptions::default(), &quotas);
     // A request may name each user only once.
     let mut credentials: BTreeMap<i8, Vec<SmallString>> = BTreeMap::new();
     for (mechanism, user, _) in side.image().scram_credentials().iter() {
@@ -181,7 +181,7 @@ fn clean(side: &mut Side) {
             deletions: users.into_iter().map(deletion).collect(),
             ..Default::default()
         };
-        side.ask(How::default(), &scram);
+        side.send(RequestOptions::default(), &scram);
     }
     let brokers = side.image().cluster().brokers();
     for broker_id in brokers.map(|broker| broker.id.0).collect::<Vec<_>>() {
@@ -189,10 +189,10 @@ fn clean(side: &mut Side) {
             broker_id,
             ..Default::default()
         };
-        side.ask(How::default(), &request);
+        side.send(RequestOptions::default(), &request);
     }
-    side.news();
-    side.start_over();
+    side.fetch_new_records();
+    side.reset();
     let records = |image: &Image| {
         let records = image.snapshot();
         let records = records.filter(|record| !matches!(record, Record::ProducerIds(_)));

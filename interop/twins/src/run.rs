@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use crate::args::Args;
-use crate::history::{self, Tally};
+use crate::history::{self, Counts};
 use crate::pair::Pair;
 use crate::shrink;
 
@@ -14,7 +14,7 @@ const MAX_DIFFERENCES: usize = 12;
 /// The results of a set of histories.
 #[derive(Default)]
 pub(crate) struct Report {
-    pub(crate) tally: Tally,
+    pub(crate) tally: Counts,
     pub(crate) passed: usize,
     /// The seeds of the histories that found a difference.
     pub(crate) different: Vec<u64>,
@@ -54,7 +54,7 @@ pub(crate) fn run(levels: &'static [&'static str], seeds: &[u64], args: &Args) -
             }
             Err(_) => {
                 let at = steps.len().saturating_sub(1);
-                println!("\nseed {seed}, operation {at}: a controller ended as said above");
+                println!("\nseed {seed}, operation {at}: a controller exited; see the log above");
                 let shown = if args.shrink { steps.len() } else { 1 };
                 steps
                     .iter()

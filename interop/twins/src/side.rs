@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::connection::{Connection, Exchange};
 use crate::log::{Entry, Log};
 use crate::names::Names;
-use crate::operations::How;
+use crate::operations::RequestOptions;
 
 /// The controller's id.
 pub(crate) const NODE: i32 = 101;
@@ -37,7 +37,7 @@ pub(crate) struct Side {
     /// The number of previous histories.
     histories: u32,
     /// The metadata offset that each broker last reported.
-    told: BTreeMap<i32, i64>,
+    reported_offsets: BTreeMap<i32, i64>,
     /// The other side's directories that held out-of-sync replicas of deleted topics.
     left_dirs: BTreeSet<Uuid>,
     pub(crate) names: Names,
@@ -83,7 +83,7 @@ impl Side {
             log: Log::default(),
             first: Image::new(),
             histories: 0,
-            told: BTreeMap::new(),
+            reported_offsets: BTreeMap::new(),
             left_dirs: BTreeSet::new(),
             names: Names::default(),
             cluster,
@@ -95,10 +95,10 @@ impl Side {
         side.names.text(address, "<address>");
         let data = side.cluster.data_dir(NODE.unsigned_abs());
         side.names.text(data.display().to_string(), "<data>");
-        side.news();
+        side.fetch_new_records();
         while side.log.end < FIRST_OFFSETS {
-            side.write_something();
-            side.news();
+            side.pad_log();
+            side.fetch_new_records();
         }
         side.first = side.image().clone();
         side
@@ -119,46 +119,53 @@ impl Side {
     }
 
     /// Fetches the records since the last call.
-    pub(crate) fn news(&mut self) -> Vec<Entry> {
-        let news = self.log.news(&mut self.connection);
-        let news = news.unwrap_or_else(|code| {
+    pub(crate) fn fetch_new_records(&mut self) -> Vec<Entry> {
+        let fetch_new_records = self.log.fetch_new_records(&mut self.connection);
+        let fetch_new_records = fetch_new_records.unwrap_or_else(|code| {
             let (name, tails) = (self.name, self.cluster.tails());
             panic!("{name}: the log cannot be read: {code}\n{tails}")
         });
-        news.iter().for_each(|entry| self.names.learn(entry));
-        news
+        fetch_new_records
+            .iter()
+            .for_each(|entry| self.names.learn(entry));
+        fetch_new_records
     }
 
     /// Sends a request in a version that can encode it.
-    pub(crate) fn ask<R: Request>(&mut self, how: How, request: &R) -> Exchange {
-        ask(&mut self.connection, how, request)
+    pub(crate) fn send<R: Request>(&mut self, options: RequestOptions, request: &R) -> Exchange {
+        send(&mut self.connection, options, request)
     }
 
     /// Sends a request on a broker's connection.
-    pub(crate) fn ask_as<R: Request>(&mut self, broker: i32, how: How, request: &R) -> Exchange {
+    pub(crate) fn send_as<R: Request>(
+        &mut self,
+        broker: i32,
+        options: RequestOptions,
+        request: &R,
+    ) -> Exchange {
         let address = &self.address;
         let connection = self.brokers.entry(broker);
-        ask(
+        send(
             connection.or_insert_with(|| Connection::connect(address)),
-            how,
+            options,
             request,
         )
     }
 
     /// Sends a request as a new incarnation of a broker. On success, its connection replaces that
     /// of the previous incarnation.
-    pub(crate) fn ask_as_new<R: Request>(
+    pub(crate) fn send_as_new<R: Request>(
         &mut self,
         broker: i32,
-        how: How,
+        options: RequestOptions,
         request: &R,
     ) -> Exchange {
         let mut connection = Connection::connect(&self.address);
-        let said = ask(&mut connection, how, request);
-        if said.response["errorCode"] == 0 {
+        let exchange = send(&mut connection, options, request);
+        if exchange.response["errorCode"] == 0 {
             self.brokers.insert(broker, connection);
         }
-        said
+        exchange
     }
 
     pub(crate) fn broker(&self, id: i32) -> Option<&Broker> {
@@ -166,8 +173,8 @@ impl Side {
     }
 
     /// Starts a new history, and resets the numbering of symbolic names.
-    pub(crate) fn start_over(&mut self) {
-        self.names.start_over();
+    pub(crate) fn reset(&mut self) {
+        self.names.reset();
         self.histories += 1;
     }
 
@@ -196,15 +203,20 @@ impl Side {
     }
 
     /// Sends a broker's heartbeat on its own connection.
-    pub(crate) fn beat(&mut self, how: How, heartbeat: &BrokerHeartbeatRequest) -> Exchange {
+    pub(crate) fn send_heartbeat(
+        &mut self,
+        options: RequestOptions,
+        heartbeat: &BrokerHeartbeatRequest,
+    ) -> Exchange {
         let id = heartbeat.broker_id;
-        self.told.insert(id, heartbeat.current_metadata_offset);
-        self.ask_as(id, how, heartbeat)
+        self.reported_offsets
+            .insert(id, heartbeat.current_metadata_offset);
+        self.send_as(id, options, heartbeat)
     }
 
     /// Resends the metadata offset of each broker whose registration changed, because Apache
     /// Kafka's controller discards it on such a change.
-    pub(crate) fn tell_again(&mut self, changes: &[Entry]) {
+    pub(crate) fn repeat_heartbeats(&mut self, changes: &[Entry]) {
         let changed = changes.iter().filter_map(|entry| match &entry.record {
             Record::RegisterBroker(broker) => Some(broker.broker_id),
             Record::BrokerRegistrationChange(change) => Some(change.broker_id),
@@ -217,10 +229,14 @@ impl Side {
             let heartbeat = BrokerHeartbeatRequest {
                 broker_id,
                 broker_epoch: broker.epoch.0,
-                current_metadata_offset: self.told.get(&broker_id).copied().unwrap_or(-1),
+                current_metadata_offset: self
+                    .reported_offsets
+                    .get(&broker_id)
+                    .copied()
+                    .unwrap_or(-1),
                 ..Default::default()
             };
-            self.beat(How::default(), &heartbeat);
+            self.send_heartbeat(RequestOptions::default(), &heartbeat);
         }
     }
 
@@ -254,9 +270,9 @@ impl Side {
     }
 
     /// Returns the value with symbolic names substituted.
-    pub(crate) fn named(&self, mut said: Value) -> Value {
-        self.names.put_into(&mut said);
-        said
+    pub(crate) fn named(&self, mut exchange: Value) -> Value {
+        self.names.substitute(&mut exchange);
+        exchange
     }
 
     /// Returns the image as records, with symbolic names substituted.
@@ -275,7 +291,7 @@ impl Side {
     }
 
     /// Advances the log with many records that have no net effect.
-    fn write_something(&mut self) {
+    fn pad_log(&mut self) {
         for remove in [false, true] {
             let entries = (0..200).map(|number| RequestEntryData {
                 entity: vec![RequestEntityData {
@@ -295,22 +311,22 @@ impl Side {
                 entries: entries.collect(),
                 ..Default::default()
             };
-            let answer = self.connection.request(1, &request).ok().flatten();
-            let first = &answer.expect("failed to alter quotas").entries[0];
+            let response = self.connection.request(1, &request).ok().flatten();
+            let first = &response.expect("failed to alter quotas").entries[0];
             let code = ErrorCode(first.error_code);
             assert_eq!(code, ErrorCode::NONE, "{first:?}");
         }
     }
 }
 
-fn ask<R: Request>(connection: &mut Connection, how: How, request: &R) -> Exchange {
+fn send<R: Request>(connection: &mut Connection, options: RequestOptions, request: &R) -> Exchange {
     let latest = R::STABLE.max;
     let count = latest - R::STABLE.min + 1;
-    let chosen = latest - i16::from(how.version) % count;
-    let mut ask = |version| match how.principal {
+    let chosen = latest - i16::from(options.version) % count;
+    let mut send = |version| match options.principal {
         None => connection.call(version, request),
         Some(principal) => connection.forward(version, request, principal),
     };
-    let said = ask(chosen).or_else(|_| ask(latest));
-    said.unwrap_or_else(|e| panic!("{}: {e}", R::NAME))
+    let exchange = send(chosen).or_else(|_| send(latest));
+    exchange.unwrap_or_else(|e| panic!("{}: {e}", R::NAME))
 }

@@ -35,9 +35,9 @@ func main() {
 
 func client(args records.Args, options ...kgo.Opt) *kgo.Client {
 	seeds := kgo.SeedBrokers(strings.Split(args.Bootstrap, ",")...)
-	made, err := kgo.NewClient(append(options, seeds)...)
+	created, err := kgo.NewClient(append(options, seeds)...)
 	records.Check(err)
-	return made
+	return created
 }
 
 func deadline() (context.Context, context.CancelFunc) {

@@ -25,7 +25,7 @@ type Args struct {
 // Operation is what a client can do.
 type Operation func(Args)
 
-// Main carries out what the command line asks for.
+// Main runs the operation that the command line names.
 func Main(operations map[string]Operation) {
 	args := Args{Bootstrap: os.Args[2], Topic: os.Args[3], More: os.Args[4:]}
 	operations[os.Args[1]](args)
@@ -47,7 +47,7 @@ func (a Args) Numbers() []int {
 	return numbers
 }
 
-// Idempotent is whether an idempotent producer is asked for.
+// Idempotent reports whether the command line requests an idempotent producer.
 func (a Args) Idempotent() bool {
 	return a.More[3] == "idempotent"
 }

@@ -59,7 +59,7 @@ impl Java {
 
     /// A JVM with the options of Apache Kafka's start script (`kafka-run-class.sh`), for
     /// comparisons. The caller adds the arguments of `class`.
-    pub fn as_scripts_do(&self, class: &str, options: &[&str]) -> Command {
+    pub fn command_with_script_options(&self, class: &str, options: &[&str]) -> Command {
         let mut command = Command::new("java");
         command
             .args(options)

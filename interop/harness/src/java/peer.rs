@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Java;
 
 /// The timeout of one call. The slowest calls are tools that wait for a dead broker.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(180);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Lines of the child's standard error that are kept for an error message.
 const STDERR_LINES: usize = 40;
 
@@ -22,7 +22,7 @@ const STDERR_LINES: usize = 40;
 pub struct Peer {
     child: Child,
     stdin: BufWriter<ChildStdin>,
-    answers: Receiver<String>,
+    responses: Receiver<String>,
     stderr: Arc<Mutex<VecDeque<String>>>,
 }
 
@@ -30,7 +30,7 @@ pub struct Peer {
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// Apache Kafka's code threw an exception.
-    #[error("Apache Kafka says: {message} (at {at})")]
+    #[error("Apache Kafka threw {message} (at {at})")]
     Refused {
         /// The exception.
         message: String,
@@ -38,7 +38,7 @@ pub enum PeerError {
         at: String,
     },
     /// The JVM has exited, or its response is missing or malformed.
-    #[error("the Java helper broke ({cause}); its standard error ends with:\n{stderr}")]
+    #[error("the Java helper failed ({cause}); its standard error ends with:\n{stderr}")]
     Broken {
         /// The observed failure.
         cause: String,
@@ -68,7 +68,7 @@ impl Peer {
         let stdin = BufWriter::new(child.stdin.take().expect("stdin is piped"));
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let errors = BufReader::new(child.stderr.take().expect("stderr is piped"));
-        let (sender, answers) = channel();
+        let (sender, responses) = channel();
         thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
                 if sender.send(line).is_err() {
@@ -90,7 +90,7 @@ impl Peer {
         Self {
             child,
             stdin,
-            answers,
+            responses,
             stderr,
         }
     }
@@ -101,37 +101,37 @@ impl Peer {
         if let Err(e) = writeln!(self.stdin, "{args}").and_then(|()| self.stdin.flush()) {
             return Err(self.broken(format!("{op} could not be sent: {e}")));
         }
-        let line = match self.answers.recv_timeout(ANSWER_DEADLINE) {
+        let line = match self.responses.recv_timeout(RESPONSE_TIMEOUT) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => {
                 // A late response would be mistaken for the response to the next call.
                 let _ = self.child.kill();
-                return Err(self.broken(format!("no response to {op} in {ANSWER_DEADLINE:?}")));
+                return Err(self.broken(format!("no response to {op} in {RESPONSE_TIMEOUT:?}")));
             }
             Err(RecvTimeoutError::Disconnected) => {
                 let status = self.child.wait();
                 return Err(self.broken(format!("it exited during {op}: {status:?}")));
             }
         };
-        let mut answer: Value = serde_json::from_str(&line)
+        let mut response: Value = serde_json::from_str(&line)
             .map_err(|e| self.broken(format!("invalid response to {op}: {line:?}: {e}")))?;
-        if let Some(error) = answer.get("error") {
+        if let Some(error) = response.get("error") {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
             return Err(PeerError::Refused {
                 message: text(error),
-                at: text(&answer["at"]),
+                at: text(&response["at"]),
             });
         }
-        Ok(answer["ok"].take())
+        Ok(response["ok"].take())
     }
 
     /// Runs a class of `org.apache.kafka.tools` inside the peer. Returns its exit status and
     /// output.
     pub fn tool(&mut self, tool: &str, args: &[&str]) -> Result<(i64, String), PeerError> {
-        let answer = self.call("tool", json!({ "tool": tool, "args": args }))?;
-        let text = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();
+        let response = self.call("tool", json!({ "tool": tool, "args": args }))?;
+        let text = |name: &str| response[name].as_str().unwrap_or_default().to_owned();
         Ok((
-            answer["status"].as_i64().unwrap_or(-1),
+            response["status"].as_i64().unwrap_or(-1),
             text("stdout") + &text("stderr"),
         ))
     }

@@ -9,14 +9,14 @@ use crate::poll;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Both ends of a connection through a proxy.
-struct Ends {
+struct ProxiedConnection {
     proxy: Proxy,
     listener: TcpListener,
     client: TcpStream,
     server: TcpStream,
 }
 
-impl Ends {
+impl ProxiedConnection {
     fn new() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let proxy = Proxy::start(listener.local_addr().unwrap().port());
@@ -51,7 +51,7 @@ fn byte(mut stream: &TcpStream) -> u8 {
 
 #[test]
 fn stalled_data_is_delivered_in_order() {
-    let ends = Ends::new();
+    let ends = ProxiedConnection::new();
     (&ends.client).write_all(&[1]).unwrap();
     assert_eq!(byte(&ends.server), 1);
     ends.proxy.stall();
@@ -70,7 +70,7 @@ fn stalled_data_is_delivered_in_order() {
 
 #[test]
 fn stalled_data_is_discarded_with_its_connection() {
-    let ends = Ends::new();
+    let ends = ProxiedConnection::new();
     ends.proxy.stall();
     (&ends.client).write_all(&[1]).unwrap();
     ends.proxy.cut();
@@ -84,12 +84,12 @@ fn stalled_data_is_discarded_with_its_connection() {
 
 #[test]
 fn stall_delays_a_disconnect() {
-    let Ends {
+    let ProxiedConnection {
         proxy,
         client,
         server,
         ..
-    } = Ends::new();
+    } = ProxiedConnection::new();
     proxy.stall();
     drop(client);
     server.set_nonblocking(true).unwrap();
@@ -103,7 +103,7 @@ fn stall_delays_a_disconnect() {
 
 #[test]
 fn closed_proxy_drops_existing_and_new_connections() {
-    let ends = Ends::new();
+    let ends = ProxiedConnection::new();
     ends.proxy.close();
     assert_eq!((&ends.client).read(&mut [0]).unwrap(), 0);
     let refused = TcpStream::connect(address(&ends.proxy)).unwrap();

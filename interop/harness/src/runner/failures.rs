@@ -2,13 +2,14 @@ use std::panic;
 use std::sync::{Mutex, PoisonError};
 
 /// The message and location of the first panic since the last `take`.
-static SAID: Mutex<Option<String>> = Mutex::new(None);
+static LAST_MESSAGE: Mutex<Option<String>> = Mutex::new(None);
 
 /// Records panic messages, in addition to running the existing panic hook.
-pub(crate) fn keep() {
+pub(crate) fn record() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
-        SAID.lock()
+        LAST_MESSAGE
+            .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .get_or_insert_with(|| info.to_string());
         before(info);
@@ -17,5 +18,8 @@ pub(crate) fn keep() {
 
 /// Returns the message of the first panic since the last call.
 pub(crate) fn take() -> Option<String> {
-    SAID.lock().unwrap_or_else(PoisonError::into_inner).take()
+    LAST_MESSAGE
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .take()
 }

@@ -7,27 +7,27 @@ use super::{Fault, History};
 pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
     let mut last: BTreeMap<(u32, usize), i32> = BTreeMap::new();
     let mut leaders: BTreeMap<(usize, i32), i32> = BTreeMap::new();
-    for told in &history.told {
-        let before = last.insert((told.broker, told.partition), told.epoch);
-        if let Some(before) = before.filter(|before| *before > told.epoch) {
+    for reported in &history.leaders {
+        let before = last.insert((reported.broker, reported.partition), reported.epoch);
+        if let Some(before) = before.filter(|before| *before > reported.epoch) {
             faults.push(Fault::EpochBack {
-                broker: told.broker,
-                partition: told.partition,
+                broker: reported.broker,
+                partition: reported.partition,
                 before,
-                now: told.epoch,
+                now: reported.epoch,
             });
         }
     }
-    let told = history
-        .told
+    let reported = history
+        .leaders
         .iter()
-        .map(|told| (told.partition, told.epoch, told.leader));
+        .map(|reported| (reported.partition, reported.epoch, reported.leader));
     // A broker that returns an offset claims to be the leader.
     let seen = history
-        .seen
+        .offsets
         .iter()
         .map(|seen| (seen.partition, seen.epoch, seen.broker as i32));
-    for (partition, epoch, leader) in told.chain(seen) {
+    for (partition, epoch, leader) in reported.chain(seen) {
         if leader < 0 {
             continue;
         }
@@ -45,14 +45,14 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{faults, sound};
+    use super::super::{faults, valid_history};
     use super::*;
 
     #[test]
     fn decreasing_epoch_is_reported() {
-        let mut history = sound();
-        let first = history.told[0];
-        history.told.push(first);
+        let mut history = valid_history();
+        let first = history.leaders[0];
+        history.leaders.push(first);
         let expected = Fault::EpochBack {
             broker: 1,
             partition: 0,
@@ -70,15 +70,15 @@ mod tests {
             one: 2,
             other,
         };
-        let mut history = sound();
-        history.told.last_mut().unwrap().leader = 3;
+        let mut history = valid_history();
+        history.leaders.last_mut().unwrap().leader = 3;
         assert_eq!(faults(&history), [expected(3)]);
-        let mut history = sound();
-        history.seen[5].broker = 1;
+        let mut history = valid_history();
+        history.offsets[5].broker = 1;
         assert_eq!(faults(&history), [expected(1)]);
         // A partition may be reported as leaderless in any epoch.
-        let mut history = sound();
-        history.told.last_mut().unwrap().leader = -1;
+        let mut history = valid_history();
+        history.leaders.last_mut().unwrap().leader = -1;
         assert_eq!(faults(&history), []);
     }
 }

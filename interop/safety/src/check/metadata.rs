@@ -27,7 +27,7 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{faults, sound};
+    use super::super::{faults, valid_history};
     use super::*;
 
     #[test]
@@ -39,7 +39,7 @@ mod tests {
             (["ba", "ba"], Some(Fault::ChangeReordered("b".into()))),
             (["ab", "axb"], Some(Fault::MetadataDiverged(1, 2))),
         ] {
-            let mut history = sound();
+            let mut history = valid_history();
             history.changes.acked = vec![entries("ab")];
             history.changes.lists = (1..).zip(lists.map(entries)).collect();
             assert_eq!(faults(&history), Vec::from_iter(expected));

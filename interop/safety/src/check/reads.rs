@@ -2,22 +2,28 @@
 
 use super::{Fault, History};
 use crate::reader::Read;
-use crate::record::Placed;
+use crate::record::StoredRecord;
 
 pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
-    steady("the reader of all along", &history.along, faults);
-    steady("the last reader", &history.there, faults);
-    let partitions = history.along.records.iter().zip(&history.there.records);
-    for (partition, (along, there)) in partitions.enumerate() {
-        for Placed { offset, id } in along {
-            let at = usize::try_from(*offset).ok().and_then(|at| there.get(at));
+    check_contiguous("the reader of all along", &history.live_read, faults);
+    check_contiguous("the last reader", &history.final_read, faults);
+    let partitions = history
+        .live_read
+        .records
+        .iter()
+        .zip(&history.final_read.records);
+    for (partition, (live_read, final_read)) in partitions.enumerate() {
+        for StoredRecord { offset, id } in live_read {
+            let at = usize::try_from(*offset)
+                .ok()
+                .and_then(|at| final_read.get(at));
             let now = at.and_then(|placed| placed.id);
             if at.is_none() || now != *id {
                 faults.push(Fault::Changed {
                     partition,
                     offset: *offset,
                     read: *id,
-                    there: now,
+                    final_read: now,
                 });
             }
         }
@@ -25,12 +31,12 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
 }
 
 /// Offsets have no gaps, because the topic has neither compaction nor transactions.
-fn steady(reader: &'static str, read: &Read, faults: &mut Vec<Fault>) {
-    let complaints = read.complaints.iter();
-    faults.extend(complaints.map(|text| Fault::Complaint(reader, text.clone())));
+fn check_contiguous(reader: &'static str, read: &Read, faults: &mut Vec<Fault>) {
+    let errors = read.errors.iter();
+    faults.extend(errors.map(|text| Fault::ReadError(reader, text.clone())));
     for (partition, records) in read.records.iter().enumerate() {
         let mut before = -1;
-        for Placed { offset, .. } in records {
+        for StoredRecord { offset, .. } in records {
             if *offset != before + 1 {
                 faults.push(Fault::Jump {
                     reader,
@@ -46,11 +52,11 @@ fn steady(reader: &'static str, read: &Read, faults: &mut Vec<Fault>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{faults, sound};
+    use super::super::{faults, valid_history};
     use super::*;
 
     fn found(doctor: impl FnOnce(&mut History)) -> Vec<Fault> {
-        let mut history = sound();
+        let mut history = valid_history();
         doctor(&mut history);
         faults(&history)
     }
@@ -67,35 +73,38 @@ mod tests {
     #[test]
     fn offset_jumps_are_reported() {
         let skipped = found(|history| {
-            history.along.records[0].remove(1);
+            history.live_read.records[0].remove(1);
         });
         assert_eq!(skipped, [jump(0, 2)]);
         let back = found(|history| {
-            let again = history.along.records[0][1];
-            history.along.records[0].push(again);
+            let again = history.live_read.records[0][1];
+            history.live_read.records[0].push(again);
         });
         assert_eq!(back, [jump(2, 1)]);
     }
 
     #[test]
     fn consumed_record_that_changed_is_reported() {
-        let changed = found(|history| history.along.records[0][1].id = None);
-        let expected = |offset, there| Fault::Changed {
+        let changed = found(|history| history.live_read.records[0][1].id = None);
+        let expected = |offset, final_read| Fault::Changed {
             partition: 0,
             offset,
             read: None,
-            there,
+            final_read,
         };
-        assert_eq!(changed, [expected(1, sound().there.records[0][1].id)]);
+        assert_eq!(
+            changed,
+            [expected(1, valid_history().final_read.records[0][1].id)]
+        );
         // The consumed record is beyond the end of the final log.
         let gone = found(|history| {
-            let mut record = history.along.records[0][2];
+            let mut record = history.live_read.records[0][2];
             for offset in 3..=4 {
                 record.offset = offset;
-                record.id = history.there.records[0]
+                record.id = history.final_read.records[0]
                     .get(offset as usize)
                     .and_then(|it| it.id);
-                history.along.records[0].push(record);
+                history.live_read.records[0].push(record);
             }
         });
         assert_eq!(gone, [expected(4, None)]);
@@ -103,10 +112,10 @@ mod tests {
 
     #[test]
     fn consumer_errors_are_reported() {
-        let said = found(|history| history.there.complaints.push("truncated".to_owned()));
+        let violations = found(|history| history.final_read.errors.push("truncated".to_owned()));
         assert_eq!(
-            said,
-            [Fault::Complaint("the last reader", "truncated".to_owned())]
+            violations,
+            [Fault::ReadError("the last reader", "truncated".to_owned())]
         );
     }
 }

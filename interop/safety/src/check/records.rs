@@ -7,17 +7,17 @@ use crate::load::Outcome;
 use crate::record::Id;
 
 pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
-    for (partition, records) in history.there.records.iter().enumerate() {
+    for (partition, records) in history.final_read.records.iter().enumerate() {
         let mut found: BTreeMap<Id, i64> = BTreeMap::new();
         let mut last: BTreeMap<usize, usize> = BTreeMap::new();
         for placed in records {
             let id = placed.id.filter(|id| is_sent(history, partition, *id));
             let Some(id) = id else {
-                faults.push(Fault::Alien(partition, placed.offset));
+                faults.push(Fault::NeverSent(partition, placed.offset));
                 continue;
             };
             if let Some(first) = found.get(&id) {
-                faults.push(Fault::Doubled(id, *first, placed.offset));
+                faults.push(Fault::Duplicated(id, *first, placed.offset));
                 continue;
             }
             found.insert(id, placed.offset);
@@ -56,10 +56,12 @@ fn acknowledged(
             };
             let fault = match (&sent.outcome, found.get(&id)) {
                 (Outcome::Acked(_), None) => Fault::Lost(id),
-                (Outcome::Acked(Some(told)), Some(at)) if told != at => {
-                    Fault::Misplaced(id, *at, *told)
+                (Outcome::Acked(Some(acknowledged_at)), Some(at)) if acknowledged_at != at => {
+                    Fault::Misplaced(id, *at, *acknowledged_at)
                 }
-                (Outcome::Denied(why), Some(at)) => Fault::Denied(id, *at, why.clone()),
+                (Outcome::WrittenDespiteFailure(why), Some(at)) => {
+                    Fault::WrittenDespiteFailure(id, *at, why.clone())
+                }
                 _ => continue,
             };
             faults.push(fault);
@@ -69,7 +71,7 @@ fn acknowledged(
 
 #[cfg(test)]
 mod tests {
-    use super::super::{faults, sound};
+    use super::super::{faults, valid_history};
     use super::*;
 
     fn id(producer: usize, number: usize) -> Id {
@@ -82,24 +84,24 @@ mod tests {
 
     /// Returns the violations after a change to both the final log and the consumed records.
     fn found(doctor: impl FnOnce(&mut History)) -> Vec<Fault> {
-        let mut history = sound();
+        let mut history = valid_history();
         doctor(&mut history);
-        history.along.records = history.there.records.clone();
+        history.live_read.records = history.final_read.records.clone();
         faults(&history)
     }
 
     #[test]
     fn lost_record_is_reported() {
         let lost = found(|history| {
-            history.there.records[0].remove(2);
-            history.there.records[0][2].offset = 2;
-            history.seen.pop();
+            history.final_read.records[0].remove(2);
+            history.final_read.records[0][2].offset = 2;
+            history.offsets.pop();
         });
         assert_eq!(lost, [Fault::Lost(id(0, 2))]);
         // An unacknowledged record may be missing.
         let unknown = found(|history| {
-            history.there.records[0].pop();
-            history.seen.pop();
+            history.final_read.records[0].pop();
+            history.offsets.pop();
         });
         assert_eq!(unknown, []);
     }
@@ -107,17 +109,17 @@ mod tests {
     #[test]
     fn duplicate_record_is_reported() {
         let doubled = found(|history| {
-            let mut again = history.there.records[0][2];
+            let mut again = history.final_read.records[0][2];
             again.offset = 4;
-            history.there.records[0].push(again);
+            history.final_read.records[0].push(again);
         });
-        assert_eq!(doubled, [Fault::Doubled(id(0, 2), 2, 4)]);
+        assert_eq!(doubled, [Fault::Duplicated(id(0, 2), 2, 4)]);
     }
 
     #[test]
     fn reordered_record_is_reported() {
         let swapped = found(|history| {
-            let records = &mut history.there.records[0];
+            let records = &mut history.final_read.records[0];
             (records[0].id, records[2].id) = (records[2].id, records[0].id);
         });
         let expected = [
@@ -130,30 +132,37 @@ mod tests {
     #[test]
     fn stored_record_of_a_failed_send_is_reported() {
         let denied = found(|history| {
-            let mut record = history.there.records[0][0];
+            let mut record = history.final_read.records[0][0];
             record.id.as_mut().unwrap().number = 1;
             // Insert it before number 2 to keep the order valid.
-            let records = &mut history.there.records[0];
+            let records = &mut history.final_read.records[0];
             records.insert(1, record);
             for (offset, record) in records.iter_mut().enumerate() {
                 record.offset = offset as i64;
             }
             history.sent[1][0][0].outcome = Outcome::Acked(None);
         });
-        assert_eq!(denied, [Fault::Denied(id(0, 1), 1, "no".to_owned())]);
+        assert_eq!(
+            denied,
+            [Fault::WrittenDespiteFailure(id(0, 1), 1, "no".to_owned())]
+        );
     }
 
     #[test]
     fn record_that_was_never_sent_is_reported() {
-        let damaged = found(|history| history.there.records[0][3].id = None);
-        assert_eq!(damaged, [Fault::Alien(0, 3)]);
+        let damaged = found(|history| history.final_read.records[0][3].id = None);
+        assert_eq!(damaged, [Fault::NeverSent(0, 3)]);
         let of_another = found(|history| {
-            history.there.records[0][3].id.as_mut().unwrap().partition = 1;
+            history.final_read.records[0][3]
+                .id
+                .as_mut()
+                .unwrap()
+                .partition = 1;
         });
-        assert_eq!(of_another, [Fault::Alien(0, 3)]);
+        assert_eq!(of_another, [Fault::NeverSent(0, 3)]);
         let beyond = found(|history| {
-            history.there.records[0][3].id.as_mut().unwrap().number = 2;
+            history.final_read.records[0][3].id.as_mut().unwrap().number = 2;
         });
-        assert_eq!(beyond, [Fault::Alien(0, 3)]);
+        assert_eq!(beyond, [Fault::NeverSent(0, 3)]);
     }
 }

@@ -1,11 +1,10 @@
 //! The nodes of a lifecycle run, and the administrative operations on them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::time::Duration;
 
 use klamm_client::{
-    Admin, BrokerId, Consumer, ConsumerOptions, ElectionScope, ElectionType, ErrorCode, NewTopic,
+    Admin, Consumer, ConsumerOptions, ElectionScope, ElectionType, ErrorCode, NewTopic,
     OffsetReset, Placement, ServerAddress,
 };
 use klamm_harness::Nodes;
@@ -20,14 +19,14 @@ use tokio::time::Instant;
 
 use super::check::Logs;
 use super::plan::{Partition, Plan, RETENTION, Topic};
-use crate::patience::{LIMIT, eventually};
 use crate::plan::BROKERS;
-use crate::stage::{are_in_service, config, klamm_spec, servers};
-use crate::witness::connect;
+use crate::poller::connect;
+use crate::testbed::{
+    Attempt, are_ready, config, klamm_spec, rotated_replicas, servers, try_create_topics,
+};
+use crate::timeouts::{POLL, TIMEOUT};
 
-const POLL: Duration = Duration::from_millis(100);
-
-type Attempt<T = ()> = Result<T, Box<dyn Error>>;
+const CONSUMER_POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
@@ -41,7 +40,7 @@ impl Cluster {
     pub(super) fn start(plan: &Plan, runtime: &Runtime) -> Self {
         let nodes = klamm_spec(&plan.properties)
             .stallable_disks()
-            .start_nodes(|nodes| runtime.block_on(are_in_service(nodes, false)));
+            .start_nodes(|nodes| runtime.block_on(are_ready(nodes, false)));
         let cluster = Self {
             servers: BROKERS.into_iter().zip(servers(&nodes)).collect(),
             running: BROKERS.into(),
@@ -89,9 +88,9 @@ impl Cluster {
             ..Default::default()
         };
         for server in self.running_servers() {
-            eventually("deleting records", async || -> Attempt {
+            POLL.eventually("deleting records", async || -> Attempt {
                 let (connection, _) = connect(&server).await?;
-                let deadline = Instant::now() + LIMIT;
+                let deadline = Instant::now() + TIMEOUT;
                 let response = connection.call(2, &request, deadline, |_| Duration::ZERO);
                 Ok(response.await.map(drop)?)
             })
@@ -101,7 +100,7 @@ impl Cluster {
 
     /// Deletes and creates a topic, and waits until every running broker knows the new one.
     pub(super) async fn recreate(&self, topic: Topic) {
-        eventually("deleting a topic", async || -> Attempt {
+        POLL.eventually("deleting a topic", async || -> Attempt {
             let (admin, names) = (self.admin().await?, [topic.name().into()]);
             let results = admin.delete_topics(&names, Default::default()).await?;
             let mut errors = results.into_values().filter_map(Result::err);
@@ -142,7 +141,8 @@ impl Cluster {
     /// Reads each partition from its log start offset to at least the given offset.
     pub(super) async fn read(&self, ends: impl Iterator<Item = (Partition, i64)>) -> Logs {
         let ends = Vec::from_iter(ends);
-        eventually("reading the logs", async || self.try_read(&ends).await).await
+        POLL.eventually("reading the logs", async || self.try_read(&ends).await)
+            .await
     }
 
     async fn try_read(&self, ends: &[(Partition, i64)]) -> Attempt<Logs> {
@@ -153,7 +153,7 @@ impl Cluster {
         let mut consumer = Consumer::connect(config(&self.running_servers()), options).await?;
         consumer.assign(Partition::all().map(Partition::id));
         let mut logs: Logs = Partition::all().map(|it| (it, BTreeMap::new())).collect();
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         while let Some((partition, end)) = ends.iter().find(|(partition, end)| {
             let position = consumer.position(&partition.id());
             position.is_none_or(|position| position.0 < *end)
@@ -161,7 +161,7 @@ impl Cluster {
             if Instant::now() > deadline {
                 return Err(format!("{partition} does not reach offset {end}").into());
             }
-            for fetched in consumer.poll(POLL).await? {
+            for fetched in consumer.poll(CONSUMER_POLL).await? {
                 let log = logs
                     .iter_mut()
                     .find(|(it, _)| it.id() == *fetched.partition());
@@ -178,17 +178,14 @@ impl Cluster {
 
     async fn create(&self, topic: Topic) {
         let mut new_topic = NewTopic::new(topic.name(), 1, 1);
-        new_topic.placement = Placement::Assigned((0..BROKERS.len()).map(replicas).collect());
+        new_topic.placement =
+            Placement::Assigned((0..BROKERS.len()).map(rotated_replicas).collect());
         if topic == Topic::Expiring {
             let retention = RETENTION.as_millis().to_string();
             new_topic.configs = [("retention.ms".into(), retention.as_str().into())].into();
         }
-        eventually("creating a topic", async || -> Attempt {
-            let (admin, topics) = (self.admin().await?, [new_topic.clone()]);
-            let results = admin.create_topics(&topics, Default::default()).await?;
-            let mut errors = results.into_values().filter_map(Result::err);
-            let error = errors.find(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS);
-            error.map_or(Ok(()), |error| Err(error.into()))
+        POLL.eventually("creating a topic", async || -> Attempt {
+            try_create_topics(&self.admin().await?, std::slice::from_ref(&new_topic)).await
         })
         .await;
         self.until("creating a topic", |it| has_topic(it, topic))
@@ -197,9 +194,9 @@ impl Cluster {
 
     /// Makes the broker at position `first` of [`BROKERS`] each partition's leader.
     async fn reorder(&self, first: impl Fn(Partition) -> usize) {
-        let targets = Partition::all().map(|it| (it.id(), Some(replicas(first(it)))));
+        let targets = Partition::all().map(|it| (it.id(), Some(rotated_replicas(first(it)))));
         let targets = BTreeMap::from_iter(targets);
-        eventually("reordering replicas", async || -> Attempt {
+        POLL.eventually("reordering replicas", async || -> Attempt {
             let admin = self.admin().await?;
             let results = admin.alter_partition_reassignments(&targets, Default::default());
             Ok(results.await?.into_values().collect::<Result<(), _>>()?)
@@ -218,7 +215,7 @@ impl Cluster {
 
     /// Repeats an election until every running broker reports the goal for every partition.
     async fn elect(&self, kind: ElectionType, goal: fn(&MetadataResponsePartition) -> bool) {
-        eventually("electing leaders", async || -> Attempt {
+        POLL.eventually("electing leaders", async || -> Attempt {
             let admin = self.admin().await?;
             let election = admin.elect_leaders(kind, ElectionScope::All, Default::default());
             election.partitions().await?;
@@ -233,8 +230,8 @@ impl Cluster {
         what: &str,
         condition: impl Fn(&MetadataResponse) -> bool,
     ) -> MetadataResponse {
-        eventually(what, async || {
-            assert_eq!(self.nodes.ended(), None, "while {what}");
+        POLL.eventually(what, async || {
+            assert_eq!(self.nodes.unexpected_exit(), None, "while {what}");
             self.check(&condition).await
         })
         .await
@@ -251,7 +248,7 @@ impl Cluster {
         let mut last = MetadataResponse::default();
         for server in self.running_servers() {
             let (connection, _) = connect(&server).await?;
-            let deadline = Instant::now() + LIMIT;
+            let deadline = Instant::now() + TIMEOUT;
             last = connection
                 .call(12, &request, deadline, |_| Duration::ZERO)
                 .await?;
@@ -272,13 +269,6 @@ impl Cluster {
         let running = self.running.iter();
         running.map(|id| self.servers[id].clone()).collect()
     }
-}
-
-/// Returns all brokers, starting with the one at position `first`.
-fn replicas(first: usize) -> Vec<BrokerId> {
-    let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
-    replicas.rotate_left(first);
-    replicas
 }
 
 fn state(metadata: &MetadataResponse, partition: Partition) -> Option<&MetadataResponsePartition> {

@@ -86,7 +86,7 @@ impl Partition {
 
 impl Plan {
     pub(super) fn new(seed: u64) -> Self {
-        let mut draw = Draw {
+        let mut draw = Generator {
             rng: Rng::with_seed(seed),
             steps: Vec::new(),
         };
@@ -122,12 +122,12 @@ fn properties(rng: &mut Rng) -> Vec<(&'static str, u64)> {
     ]
 }
 
-struct Draw {
+struct Generator {
     rng: Rng,
     steps: Vec<Step>,
 }
 
-impl Draw {
+impl Generator {
     /// Takes brokers down one after another, restarts them in any order, and verifies the logs.
     fn round(&mut self) {
         let mut brokers = BROKERS.to_vec();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use klamm_client::Compression;
 
-use super::{Action, BROKERS, CONTROLLERS, Load, Plan, Sender, Step, Ways, all_links};
+use super::{Action, BROKERS, CONTROLLERS, LinkSet, Load, Plan, Sender, Step, all_links};
 
 /// The duration of the fault injection phase.
 const FAULTY_MS: std::ops::Range<u64> = 3_500..5_500;
@@ -13,14 +13,14 @@ const FAULTY_MS: std::ops::Range<u64> = 3_500..5_500;
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
-        let forgetful = (rng.u8(..4) == 0).then(|| BROKERS[rng.usize(..BROKERS.len())]);
+        let lossy_broker = (rng.u8(..4) == 0).then(|| BROKERS[rng.usize(..BROKERS.len())]);
         Self {
             seed,
             dynamic_quorum: rng.bool(),
             properties: properties(rng),
             load: load(rng),
-            forgetful,
-            steps: steps(rng, forgetful),
+            lossy_broker,
+            steps: steps(rng, lossy_broker),
         }
     }
 }
@@ -90,31 +90,31 @@ fn sender(rng: &mut Rng) -> Sender {
     }
 }
 
-fn steps(rng: &mut Rng, forgetful: Option<u32>) -> Vec<Step> {
+fn steps(rng: &mut Rng, lossy_broker: Option<u32>) -> Vec<Step> {
     let end = rng.u64(FAULTY_MS);
     // The maximum number of concurrent faults, and the frequency of steps.
     let most = rng.usize(1..=4);
     let pause = rng.u64(60..500);
     let mut steps = Vec::new();
-    let mut broken: Vec<Action> = Vec::new();
+    let mut active_faults: Vec<Action> = Vec::new();
     let mut at = rng.u64(100..500);
     while at < end {
-        let mends = !broken.is_empty() && (broken.len() >= most || rng.bool());
+        let mends = !active_faults.is_empty() && (active_faults.len() >= most || rng.bool());
         let action = match () {
             () if rng.u8(..8) == 0 => Action::Elect,
-            () if mends => mend(rng, &broken),
-            () => break_something(rng, &broken, forgetful),
+            () if mends => pick_heal(rng, &active_faults),
+            () => pick_fault(rng, &active_faults, lossy_broker),
         };
-        action.note(&mut broken);
+        action.note(&mut active_faults);
         steps.push(Step {
             at: Duration::from_millis(at),
             action,
         });
         at += rng.u64(10..2 * pause);
     }
-    while !broken.is_empty() {
-        let action = mend(rng, &broken);
-        action.note(&mut broken);
+    while !active_faults.is_empty() {
+        let action = pick_heal(rng, &active_faults);
+        action.note(&mut active_faults);
         steps.push(Step {
             at: Duration::from_millis(at),
             action,
@@ -124,32 +124,32 @@ fn steps(rng: &mut Rng, forgetful: Option<u32>) -> Vec<Step> {
     steps
 }
 
-fn mend(rng: &mut Rng, broken: &[Action]) -> Action {
-    let action = broken[rng.usize(..broken.len())];
+fn pick_heal(rng: &mut Rng, active_faults: &[Action]) -> Action {
+    let action = active_faults[rng.usize(..active_faults.len())];
     action
         .undone_by()
         .expect("an active fault has an action that heals it")
 }
 
 /// Picks a fault that is not already active.
-fn break_something(rng: &mut Rng, broken: &[Action], forgetful: Option<u32>) -> Action {
+fn pick_fault(rng: &mut Rng, active_faults: &[Action], lossy_broker: Option<u32>) -> Action {
     loop {
         let node = node(rng);
         let action = match rng.u8(..10) {
-            0..=2 if BROKERS.contains(&node) => Action::Kill(forgetful.unwrap_or(node)),
+            0..=2 if BROKERS.contains(&node) => Action::Kill(lossy_broker.unwrap_or(node)),
             0..=2 => Action::Kill(node),
             3..=4 => Action::Pause(node),
-            5..=7 => Action::Cut(ways(rng)),
-            _ => Action::Stall(ways(rng)),
+            5..=7 => Action::Cut(link_set(rng)),
+            _ => Action::Stall(link_set(rng)),
         };
         let is_possible = match action {
-            Action::Kill(node) => !broken.contains(&Action::Kill(node)),
+            Action::Kill(node) => !active_faults.contains(&Action::Kill(node)),
             Action::Pause(node) => {
                 let down = [Action::Kill(node), Action::Pause(node)];
-                !down.iter().any(|action| broken.contains(action))
+                !down.iter().any(|action| active_faults.contains(action))
             }
             // Healing a set of links heals every fault on that set.
-            action => !broken
+            action => !active_faults
                 .iter()
                 .any(|other| other.undone_by() == action.undone_by()),
         };
@@ -164,17 +164,17 @@ fn node(rng: &mut Rng) -> u32 {
     nodes[rng.usize(..nodes.len())]
 }
 
-fn ways(rng: &mut Rng) -> Ways {
+fn link_set(rng: &mut Rng) -> LinkSet {
     let node = node(rng);
     match rng.u8(..10) {
         0..=2 => {
             let links: Vec<_> = all_links().collect();
             let (from, to) = links[rng.usize(..links.len())];
-            Ways::One { from, to }
+            LinkSet::One { from, to }
         }
-        3..=4 => Ways::Quorum(node),
-        5 => Ways::To(node),
-        6 => Ways::From(node),
-        _ => Ways::Around(node),
+        3..=4 => LinkSet::Quorum(node),
+        5 => LinkSet::To(node),
+        6 => LinkSet::From(node),
+        _ => LinkSet::Around(node),
     }
 }

@@ -11,7 +11,7 @@ const SEEDS: u64 = 3_000;
 struct Model {
     killed: BTreeSet<u32>,
     paused: BTreeSet<u32>,
-    broken: Vec<Ways>,
+    active_faults: Vec<LinkSet>,
 }
 
 impl Model {
@@ -27,13 +27,19 @@ impl Model {
                 assert!(self.paused.insert(node), "{action}: node is already paused");
             }
             Action::Resume(node) => assert!(self.paused.remove(&node), "{action}: not paused"),
-            Action::Cut(ways) | Action::Stall(ways) => {
-                assert!(!self.broken.contains(&ways), "{action}: already broken");
-                self.broken.push(ways);
+            Action::Cut(link_set) | Action::Stall(link_set) => {
+                assert!(
+                    !self.active_faults.contains(&link_set),
+                    "{action}: already broken"
+                );
+                self.active_faults.push(link_set);
             }
-            Action::Heal(ways) => {
-                let at = self.broken.iter().position(|other| *other == ways);
-                self.broken.remove(at.unwrap());
+            Action::Heal(link_set) => {
+                let at = self
+                    .active_faults
+                    .iter()
+                    .position(|other| *other == link_set);
+                self.active_faults.remove(at.unwrap());
             }
             Action::Elect => {}
         }
@@ -59,10 +65,10 @@ fn plans_are_valid_and_heal_all_faults() {
         let Model {
             killed,
             paused,
-            broken,
+            active_faults,
         } = model;
         assert!(
-            killed.is_empty() && paused.is_empty() && broken.is_empty(),
+            killed.is_empty() && paused.is_empty() && active_faults.is_empty(),
             "{plan}"
         );
         assert!(plan.steps.is_sorted_by_key(|step| step.at), "{plan}");
@@ -75,16 +81,16 @@ fn plans_are_valid_and_heal_all_faults() {
 
 #[test]
 fn power_loss_plan_kills_no_other_broker() {
-    let forgetful = (0..SEEDS)
+    let lossy_broker = (0..SEEDS)
         .map(Plan::new)
-        .filter(|plan| plan.forgetful.is_some());
+        .filter(|plan| plan.lossy_broker.is_some());
     let mut killed = BTreeSet::new();
-    for plan in forgetful {
+    for plan in lossy_broker {
         for step in &plan.steps {
             if let Action::Kill(node) = step.action
                 && BROKERS.contains(&node)
             {
-                assert_eq!(Some(node), plan.forgetful, "{plan}");
+                assert_eq!(Some(node), plan.lossy_broker, "{plan}");
                 killed.insert(node);
             }
         }
@@ -100,21 +106,21 @@ fn every_action_occurs_in_some_plan() {
         .map(|step| step.action)
         .collect();
     let nodes = BROKERS.into_iter().chain(CONTROLLERS);
-    let mut ways: Vec<Ways> = all_links()
-        .map(|(from, to)| Ways::One { from, to })
+    let mut link_set: Vec<LinkSet> = all_links()
+        .map(|(from, to)| LinkSet::One { from, to })
         .collect();
-    ways.extend(nodes.clone().flat_map(|node| {
+    link_set.extend(nodes.clone().flat_map(|node| {
         [
-            Ways::To(node),
-            Ways::From(node),
-            Ways::Around(node),
-            Ways::Quorum(node),
+            LinkSet::To(node),
+            LinkSet::From(node),
+            LinkSet::Around(node),
+            LinkSet::Quorum(node),
         ]
     }));
     let of_nodes = nodes.flat_map(|node| [Action::Kill(node), Action::Pause(node)]);
-    let of_ways = ways
+    let of_ways = link_set
         .into_iter()
-        .flat_map(|ways| [Action::Cut(ways), Action::Stall(ways)]);
+        .flat_map(|link_set| [Action::Cut(link_set), Action::Stall(link_set)]);
     for action in of_nodes.chain(of_ways).chain([Action::Elect]) {
         assert!(actions.contains(&action), "{action}");
     }
@@ -122,8 +128,8 @@ fn every_action_occurs_in_some_plan() {
 
 #[test]
 fn most_severe_fault_determines_link_state() {
-    let cut = Action::Cut(Ways::One { from: 1, to: 2 });
-    let stall = Action::Stall(Ways::Around(1));
+    let cut = Action::Cut(LinkSet::One { from: 1, to: 2 });
+    let stall = Action::Stall(LinkSet::Around(1));
     assert_eq!(link_state(&[stall, cut], (1, 2)), LinkState::Cut);
     assert_eq!(link_state(&[cut, stall], (2, 1)), LinkState::Stalled);
     assert_eq!(
@@ -134,7 +140,7 @@ fn most_severe_fault_determines_link_state() {
     assert_eq!(link_state(&[], (1, 2)), LinkState::Open);
     assert_eq!(all_links().count(), 21);
     assert_eq!(
-        Ways::Quorum(101).links(),
+        LinkSet::Quorum(101).links(),
         [(101, 102), (101, 103), (102, 101), (103, 101)]
     );
 }

@@ -23,7 +23,7 @@ use super::group::{Member, fetch_offsets};
 use super::router::Target::{self, GroupCoordinator, Leader, TransactionCoordinator};
 use super::router::{BACKOFF, Router};
 use super::{Entry, LEDGER, Outcome, TOPICS, Transaction, plain_commit_topic};
-use crate::patience::LIMIT;
+use crate::timeouts::TIMEOUT;
 
 /// Runs transactions until one commits after `stopped` is set. Application 0 uses transaction
 /// version 1, and application 1 version 2.
@@ -43,7 +43,7 @@ pub(super) async fn run(
         sequence: 0,
     };
     let mut transactions = Vec::new();
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + TIMEOUT;
     while let Err(error) = application.run_session(&mut transactions, &stopped).await {
         assert!(
             Instant::now() < deadline,

@@ -11,7 +11,7 @@ use klamm_protocol::{Request, SmallString};
 use tokio::time::{Instant, sleep};
 
 use crate::plan::BROKERS;
-use crate::witness::connect;
+use crate::poller::connect;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Long enough for most failovers, so that transactions stay open across them.

@@ -10,7 +10,7 @@ use klamm_protocol::Uuid;
 use klamm_protocol::data::metadata::AccessControlEntryRecord;
 use klamm_protocol::messages::{create_acls, delete_acls};
 
-use super::{Asked, apply, choice, text};
+use super::{DecidedRequest, apply, choice, text};
 
 fn random_acl(rng: &mut Rng) -> AccessControlEntryRecord {
     AccessControlEntryRecord {
@@ -33,18 +33,18 @@ fn stored_acls(rng: &mut Rng, image: &mut Image) -> Vec<Value> {
     let mut stored = Vec::new();
     let mut known = BTreeSet::new();
     for acl in acls {
-        let said = said_acl(&acl);
-        let mut without_id = said.clone();
+        let text_form = acl_json(&acl);
+        let mut without_id = text_form.clone();
         without_id.as_object_mut().unwrap().remove("id");
         if ids.insert(acl.id) && known.insert(without_id.to_string()) {
-            stored.push(json!([18, said]));
+            stored.push(json!([18, text_form]));
             apply(image, acl);
         }
     }
     stored
 }
 
-fn said_acl(record: &AccessControlEntryRecord) -> Value {
+fn acl_json(record: &AccessControlEntryRecord) -> Value {
     json!({
         "id": record.id.to_string(), "resourceType": record.resource_type,
         "resourceName": record.resource_name.to_string(), "patternType": record.pattern_type,
@@ -53,7 +53,11 @@ fn said_acl(record: &AccessControlEntryRecord) -> Value {
     })
 }
 
-pub(super) fn created_acls(rng: &mut Rng, image: &mut Image, config: &ControllerConfig) -> Asked {
+pub(super) fn created_acls(
+    rng: &mut Rng,
+    image: &mut Image,
+    config: &ControllerConfig,
+) -> DecidedRequest {
     let stored = stored_acls(rng, image);
     let creations = (0..rng.usize(1..4)).map(|_| {
         let acl = random_acl(rng);
@@ -85,20 +89,20 @@ pub(super) fn created_acls(rng: &mut Rng, image: &mut Image, config: &Controller
         creations: creations.collect(),
         ..Default::default()
     };
-    let asked = CreateAcls {
+    let input = CreateAcls {
         request: &request,
         is_enabled: true,
     };
     let view = View::new(image, config).unwrap();
-    let decision = asked.decide(&view, || Uuid::from_bytes(rng.u128(..).to_be_bytes()));
+    let decision = input.decide(&view, || Uuid::from_bytes(rng.u128(..).to_be_bytes()));
     let results = decision.response.results.iter();
     let results = results.map(|result| {
         // On success, the error message is empty on the wire and null in Apache Kafka's classes.
-        let said = text(&result.error_message).filter(|_| result.error_code != 0);
-        json!([result.error_code, said])
+        let text_form = text(&result.error_message).filter(|_| result.error_code != 0);
+        json!([result.error_code, text_form])
     });
     let records = decision.records.iter().map(|record| match record {
-        Record::AccessControlEntry(record) => said_acl(record),
+        Record::AccessControlEntry(record) => acl_json(record),
         other => panic!("{other:?}"),
     });
     let creations = request.creations.iter().map(|creation| {
@@ -110,17 +114,21 @@ pub(super) fn created_acls(rng: &mut Rng, image: &mut Image, config: &Controller
             "operation": creation.operation, "permissionType": creation.permission_type,
         })
     });
-    let asked = json!({ "creations": creations.collect::<Vec<_>>() });
-    Asked {
+    let input = json!({ "creations": creations.collect::<Vec<_>>() });
+    DecidedRequest {
         what: "create_acls",
         stored,
-        request: asked,
+        request: input,
         results: results.collect(),
         records: records.collect(),
     }
 }
 
-pub(super) fn deleted_acls(rng: &mut Rng, image: &mut Image, config: &ControllerConfig) -> Asked {
+pub(super) fn deleted_acls(
+    rng: &mut Rng,
+    image: &mut Image,
+    config: &ControllerConfig,
+) -> DecidedRequest {
     let stored = stored_acls(rng, image);
     let filters = (0..rng.usize(1..4)).map(|_| {
         let of = |rng: &mut Rng, names: &[&str]| rng.bool().then(|| choice(rng, names).into());
@@ -139,11 +147,11 @@ pub(super) fn deleted_acls(rng: &mut Rng, image: &mut Image, config: &Controller
         filters: filters.collect(),
         ..Default::default()
     };
-    let asked = DeleteAcls {
+    let input = DeleteAcls {
         request: &request,
         is_enabled: true,
     };
-    let decision = asked.decide(&View::new(image, config).unwrap());
+    let decision = input.decide(&View::new(image, config).unwrap());
     let results = decision.response.filter_results.iter();
     let results = results.map(|result| Value::from(result.matching_acls.len()));
     // Both identify the ACLs to remove by their existing ids.
@@ -161,11 +169,11 @@ pub(super) fn deleted_acls(rng: &mut Rng, image: &mut Image, config: &Controller
             "operation": filter.operation, "permissionType": filter.permission_type,
         })
     });
-    let asked = json!({ "filters": filters.collect::<Vec<_>>() });
-    Asked {
+    let input = json!({ "filters": filters.collect::<Vec<_>>() });
+    DecidedRequest {
         what: "delete_acls",
         stored,
-        request: asked,
+        request: input,
         results: results.collect(),
         records: records.collect(),
     }

@@ -10,9 +10,13 @@ use klamm_protocol::data::metadata::ClientQuotaRecord;
 use klamm_protocol::data::metadata::client_quota_record::EntityData;
 use klamm_protocol::messages::alter_client_quotas as quotas;
 
-use super::{Asked, apply, choice, text};
+use super::{DecidedRequest, apply, choice, text};
 
-pub(super) fn altered_quotas(rng: &mut Rng, image: &mut Image, config: &ControllerConfig) -> Asked {
+pub(super) fn altered_quotas(
+    rng: &mut Rng,
+    image: &mut Image,
+    config: &ControllerConfig,
+) -> DecidedRequest {
     const KEYS: &[&str] = &[
         "consumer_byte_rate",
         "producer_byte_rate",
@@ -55,7 +59,7 @@ pub(super) fn altered_quotas(rng: &mut Rng, image: &mut Image, config: &Controll
                 value: 5.0,
                 ..Default::default()
             };
-            stored.push(json!([14, said_quota(&record)]));
+            stored.push(json!([14, quota_json(&record)]));
             apply(image, record);
         }
     }
@@ -127,11 +131,11 @@ pub(super) fn altered_quotas(rng: &mut Rng, image: &mut Image, config: &Controll
         })
     });
     let records = decision.records.iter().map(|record| match record {
-        Record::ClientQuota(record) => said_quota(record),
+        Record::ClientQuota(record) => quota_json(record),
         other => panic!("{other:?}"),
     });
     let request = json!({ "entries": entries, "validateOnly": false });
-    Asked {
+    DecidedRequest {
         what: "quotas",
         stored,
         request,
@@ -140,7 +144,7 @@ pub(super) fn altered_quotas(rng: &mut Rng, image: &mut Image, config: &Controll
     }
 }
 
-fn said_quota(record: &ClientQuotaRecord) -> Value {
+fn quota_json(record: &ClientQuotaRecord) -> Value {
     let entity = record.entity.iter().map(|part| {
         let (kind, name) = (part.entity_type.to_string(), text(&part.entity_name));
         json!({ "entityType": kind, "entityName": name })

@@ -7,9 +7,13 @@ use klamm_metadata::{Image, Record};
 use klamm_protocol::data::metadata::UserScramCredentialRecord;
 use klamm_protocol::messages::alter_user_scram_credentials as scram;
 
-use super::{Asked, apply, choice, text};
+use super::{DecidedRequest, apply, choice, text};
 
-pub(super) fn altered_scram(rng: &mut Rng, image: &mut Image, config: &ControllerConfig) -> Asked {
+pub(super) fn altered_scram(
+    rng: &mut Rng,
+    image: &mut Image,
+    config: &ControllerConfig,
+) -> DecidedRequest {
     const USERS: &[&str] = &["alice", "bob", "carol", ""];
     let mut stored = Vec::new();
     for (name, mechanism) in [("alice", 1), ("alice", 2), ("bob", 1)] {
@@ -20,7 +24,7 @@ pub(super) fn altered_scram(rng: &mut Rng, image: &mut Image, config: &Controlle
                 iterations: 4096,
                 ..Default::default()
             };
-            stored.push(json!([11, said_scram(&record)]));
+            stored.push(json!([11, scram_json(&record)]));
             apply(image, record);
         }
     }
@@ -51,7 +55,7 @@ pub(super) fn altered_scram(rng: &mut Rng, image: &mut Image, config: &Controlle
         })
     });
     let records = decision.records.iter().map(|record| match record {
-        Record::UserScramCredential(record) => said_scram(record),
+        Record::UserScramCredential(record) => scram_json(record),
         Record::RemoveUserScramCredential(record) => {
             json!({ "name": record.name.to_string(), "mechanism": record.mechanism })
         }
@@ -67,19 +71,19 @@ pub(super) fn altered_scram(rng: &mut Rng, image: &mut Image, config: &Controlle
             "saltedPassword": base64(&upsertion.salted_password),
         })
     });
-    let asked = json!({
+    let input = json!({
         "deletions": deletions.collect::<Vec<_>>(), "upsertions": upsertions.collect::<Vec<_>>(),
     });
-    Asked {
+    DecidedRequest {
         what: "scram",
         stored,
-        request: asked,
+        request: input,
         results: results.collect(),
         records: records.collect(),
     }
 }
 
-fn said_scram(record: &UserScramCredentialRecord) -> Value {
+fn scram_json(record: &UserScramCredentialRecord) -> Value {
     json!({
         "name": record.name.to_string(), "mechanism": record.mechanism,
         "salt": base64(&record.salt), "storedKey": base64(&record.stored_key),

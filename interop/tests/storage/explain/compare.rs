@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_harness::java::{Value, json};
 
-use super::dump::{self, Batch, Record, Says, field};
+use super::dump::{self, Batch, Payload, Record, field};
 use super::klamm::{self, explain, of_kind};
 use crate::{Context, partitions};
 
@@ -144,7 +144,7 @@ fn compare_file(file: &Path, dumped: &[Batch]) -> usize {
 }
 
 fn compare_record(record: &Value, dumped: &Record, place: &str) {
-    let place = format!("{place}: {record}\n{}\n{:?}", dumped.line, dumped.says);
+    let place = format!("{place}: {record}\n{}\n{:?}", dumped.line, dumped.payload);
     assert_eq!(record["offset"], field(&dumped.line, "offset"), "{place}");
     assert_eq!(
         record["timestamp"],
@@ -169,23 +169,23 @@ fn compare_record(record: &Value, dumped: &Record, place: &str) {
         "{place}"
     );
     let value = &record["value"];
-    match &dumped.says {
-        Says::EndTransaction(kind) => assert_eq!(record["type"], **kind, "{place}"),
-        Says::Control(kind, fields) => {
-            assert_eq!(shouted(kind), record["type"], "{place}");
+    match &dumped.payload {
+        Payload::EndTransaction(kind) => assert_eq!(record["type"], **kind, "{place}"),
+        Payload::Control(kind, fields) => {
+            assert_eq!(screaming_snake_case(kind), record["type"], "{place}");
             assert_eq!(value["fields"], *fields, "{place}");
         }
-        Says::Text(key, text) => {
+        Payload::Text(key, text) => {
             assert_eq!(record["key"]["text"], json!(key), "{place}");
             assert_eq!(value["text"], json!(text), "{place}");
         }
-        Says::Json(None, Some(payload)) => {
+        Payload::Json(None, Some(payload)) => {
             let kind = record["type"].as_str().unwrap();
-            assert_eq!(payload["type"], shouted(kind), "{place}");
+            assert_eq!(payload["type"], screaming_snake_case(kind), "{place}");
             assert_eq!(record["version"], payload["version"], "{place}");
             assert_eq!(value["fields"], payload["data"], "{place}");
         }
-        Says::Json(Some(key), payload) => {
+        Payload::Json(Some(key), payload) => {
             let kind = record["type"].as_str().unwrap();
             assert_eq!(key["type"], klamm::code(kind).to_string(), "{place}");
             assert_eq!(record["key"]["fields"], key["data"], "{place}");
@@ -199,20 +199,20 @@ fn compare_record(record: &Value, dumped: &Record, place: &str) {
                 }
             }
         }
-        Says::Json(None, None) => panic!("{place}: neither key nor value"),
+        Payload::Json(None, None) => panic!("{place}: neither key nor value"),
     }
 }
 
 /// Converts `TopicRecord` to Apache Kafka's enum spelling, `TOPIC_RECORD`.
-fn shouted(name: &str) -> String {
-    let mut shouted = String::new();
+fn screaming_snake_case(name: &str) -> String {
+    let mut screaming_snake_case = String::new();
     for letter in name.chars() {
-        if letter.is_uppercase() && !shouted.is_empty() {
-            shouted.push('_');
+        if letter.is_uppercase() && !screaming_snake_case.is_empty() {
+            screaming_snake_case.push('_');
         }
-        shouted.push(letter.to_ascii_uppercase());
+        screaming_snake_case.push(letter.to_ascii_uppercase());
     }
-    shouted
+    screaming_snake_case
 }
 
 /// klamm's fields and Apache Kafka's, for records that the tool prints in a custom format.

@@ -11,11 +11,11 @@ pub(crate) struct Batch {
 /// A record: its numeric fields by name, and its content.
 pub(crate) struct Record {
     pub(crate) line: String,
-    pub(crate) says: Says,
+    pub(crate) payload: Payload,
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Says {
+pub(crate) enum Payload {
     /// A control record that ends a transaction.
     EndTransaction(String),
     /// Another control record, by Apache Kafka's name for it.
@@ -60,12 +60,12 @@ impl Record {
         let rest = rest.trim_start();
         Self {
             line: format!("{head}headerKeys: {headers}"),
-            says: Says::read(rest, is_json),
+            payload: Payload::read(rest, is_json),
         }
     }
 }
 
-impl Says {
+impl Payload {
     fn read(text: &str, is_json: bool) -> Self {
         if let Some(marker) = text.strip_prefix("endTxnMarker: ") {
             let (kind, _) = marker.split_once(' ').unwrap();

@@ -4,7 +4,7 @@ use klamm_metadata::{Image, Topic};
 use klamm_protocol::ErrorCode;
 use serde_json::Value;
 
-use super::Excuse;
+use super::KnownDifference;
 use crate::history::Outcome;
 
 pub(super) const FACTOR: &str =
@@ -12,15 +12,19 @@ pub(super) const FACTOR: &str =
 
 /// Removes the results that only one side rejected because each side took the replication factor
 /// from a different partition.
-pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) -> Vec<Excuse> {
+pub(super) fn factor(
+    before: &Image,
+    apache: &mut Outcome,
+    klamm: &mut Outcome,
+) -> Vec<KnownDifference> {
     let mut met = Vec::new();
-    let request = apache.said.request.clone();
-    for asked in request["topics"].as_array().into_iter().flatten() {
-        let name = asked["name"].as_str().unwrap_or_default();
+    let request = apache.exchange.request.clone();
+    for requested in request["topics"].as_array().into_iter().flatten() {
+        let name = requested["name"].as_str().unwrap_or_default();
         let Some(topic) = before.topics().by_name(name) else {
             continue;
         };
-        let counts = counts(asked);
+        let counts = counts(requested);
         let first = counts_of(topic).next();
         let is_klamms = counts.iter().all(|count| Some(*count) == first);
         let is_anothers = counts_of(topic).any(|other| counts.iter().all(|count| *count == other));
@@ -35,10 +39,10 @@ pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) 
             _ => false,
         };
         if is_met {
-            leave_out(name, apache);
-            leave_out(name, klamm);
+            remove_topic(name, apache);
+            remove_topic(name, klamm);
             let topic = Some(name.to_owned());
-            met.push(Excuse {
+            met.push(KnownDifference {
                 what: FACTOR,
                 topic,
             });
@@ -48,8 +52,8 @@ pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) 
 }
 
 /// Returns the replica count of each new partition.
-fn counts(asked: &Value) -> Vec<usize> {
-    let assignments = asked["assignments"].as_array().into_iter().flatten();
+fn counts(requested: &Value) -> Vec<usize> {
+    let assignments = requested["assignments"].as_array().into_iter().flatten();
     let ids = assignments.filter_map(|assignment| assignment["brokerIds"].as_array());
     ids.map(Vec::len).collect()
 }
@@ -68,7 +72,7 @@ fn code(outcome: &Outcome, topic: &str) -> Option<Value> {
 }
 
 /// Removes a topic's result and new partition records from an outcome.
-fn leave_out(topic: &str, outcome: &mut Outcome) {
+fn remove_topic(topic: &str, outcome: &mut Outcome) {
     let id = format!("<id of {topic}>");
     outcome.records.retain(|record| {
         let mut kinds = record.as_object().into_iter().flatten();

@@ -6,7 +6,7 @@ use klamm_metadata::{Image, LeaderRecoveryState, Partition};
 use klamm_protocol::{BrokerId, ErrorCode};
 use serde_json::Value;
 
-use super::{Excuse, Place, ids, number};
+use super::{KnownDifference, TopicPartition, ids, number};
 use crate::history::Outcome;
 
 pub(super) const REPLACED: &str = "a reassignment replaces another: their changes are merged";
@@ -20,20 +20,20 @@ pub(super) fn moves(
     after: &Image,
     apache: &mut Outcome,
     klamm: &mut Outcome,
-) -> Vec<Excuse> {
+) -> Vec<KnownDifference> {
     let mut met = Vec::new();
-    let request = apache.said.request.clone();
+    let request = apache.exchange.request.clone();
     for topic in request["topics"].as_array().into_iter().flatten() {
-        for asked in topic["partitions"].as_array().into_iter().flatten() {
-            let place = Place {
+        for requested in topic["partitions"].as_array().into_iter().flatten() {
+            let place = TopicPartition {
                 topic: topic["name"].as_str().unwrap_or_default().to_owned(),
-                index: number(&asked["partitionIndex"]),
+                index: number(&requested["partitionIndex"]),
             };
             let (Some(was), Some(is)) = (place.partition(before), place.partition(after)) else {
                 continue;
             };
-            let replicas = asked["replicas"].as_array();
-            let target = replicas.map(|_| ids(&asked["replicas"]));
+            let replicas = requested["replicas"].as_array();
+            let target = replicas.map(|_| ids(&requested["replicas"]));
             let what = match target {
                 _ if !was.is_reassigning() || !differs(&place, apache, klamm) => None,
                 Some(target) => is_replaced(&place, was, &target, is, apache).then_some(REPLACED),
@@ -44,16 +44,18 @@ pub(super) fn moves(
             if let Some(what) = what {
                 for outcome in [&mut *apache, &mut *klamm] {
                     let records = &mut outcome.records;
-                    records.retain(|record| Place::of_change(record).as_ref() != Some(&place));
+                    records.retain(|record| {
+                        TopicPartition::of_change(record).as_ref() != Some(&place)
+                    });
                 }
-                met.push(place.excuse(what));
+                met.push(place.known_difference(what));
             }
         }
     }
     met
 }
 
-fn differs(place: &Place, apache: &Outcome, klamm: &Outcome) -> bool {
+fn differs(place: &TopicPartition, apache: &Outcome, klamm: &Outcome) -> bool {
     place.change(&apache.records) != place.change(&klamm.records)
 }
 
@@ -66,7 +68,7 @@ fn set(ids: &[BrokerId]) -> BTreeSet<BrokerId> {
 /// includes it. Apache Kafka's controller computes the adding and removing replicas by comparing
 /// the target with all current replicas, including those that are still being added.
 fn is_replaced(
-    place: &Place,
+    place: &TopicPartition,
     was: &Partition,
     target: &[BrokerId],
     is: &Partition,
@@ -97,7 +99,7 @@ fn is_replaced(
 /// Whether Apache Kafka's controller rejected a cancellation that klamm accepted. If so, replaces
 /// its result with klamm's.
 fn is_refused(
-    place: &Place,
+    place: &TopicPartition,
     was: &Partition,
     is: &Partition,
     apache: &mut Outcome,
@@ -107,9 +109,9 @@ fn is_refused(
     let is_changed = apache
         .records
         .iter()
-        .any(|record| Place::of_change(record).as_ref() == Some(place));
-    let answers = answer(place, apache).zip(answer(place, klamm));
-    let Some((refused, done)) = answers.filter(|_| is_cancelled && !is_changed) else {
+        .any(|record| TopicPartition::of_change(record).as_ref() == Some(place));
+    let results = partition_result(place, apache).zip(partition_result(place, klamm));
+    let Some((refused, done)) = results.filter(|_| is_cancelled && !is_changed) else {
         return false;
     };
     let is_refused = refused["errorCode"] == ErrorCode::INVALID_REPLICA_ASSIGNMENT.0
@@ -122,7 +124,12 @@ fn is_refused(
 
 /// Whether Apache Kafka's controller put the first replica in the ISR, while klamm left the ISR
 /// empty, or elected a leader that is from the ELR or is marked as recovering.
-fn is_first_counted(place: &Place, was: &Partition, is: &Partition, apache: &Outcome) -> bool {
+fn is_first_counted(
+    place: &TopicPartition,
+    was: &Partition,
+    is: &Partition,
+    apache: &Outcome,
+) -> bool {
     let change = place.change(&apache.records);
     let isr = change.and_then(|change| change.get("isr")).map(ids);
     let leader = is.leader();
@@ -135,7 +142,7 @@ fn is_first_counted(place: &Place, was: &Partition, is: &Partition, apache: &Out
 }
 
 /// Returns a partition's result in an outcome's response.
-fn answer<'a>(place: &Place, outcome: &'a mut Outcome) -> Option<&'a mut Value> {
+fn partition_result<'a>(place: &TopicPartition, outcome: &'a mut Outcome) -> Option<&'a mut Value> {
     let topics = outcome.response["responses"].as_array_mut()?.iter_mut();
     let topics = topics.filter(|topic| topic["name"] == *place.topic);
     let mut partitions = topics

@@ -4,7 +4,7 @@ use klamm_metadata::{Image, Partition};
 use klamm_protocol::BrokerId;
 use serde_json::{Map, Value};
 
-use super::{Excuse, Place, ids, number, partition_change, partition_change_mut};
+use super::{KnownDifference, TopicPartition, ids, number, partition_change, partition_change_mut};
 use crate::history::Outcome;
 
 pub(super) const OFFLINE_NAMED: &str =
@@ -17,15 +17,15 @@ pub(super) const REMOVED_ELIGIBLE: &str =
 const ELR: &str = "eligibleLeaderReplicas";
 
 /// An assignment to an offline directory is one change record in klamm, and two in Apache Kafka.
-pub(super) fn names_offline(apache: &mut Outcome, klamm: &Outcome) -> Vec<Excuse> {
+pub(super) fn names_offline(apache: &mut Outcome, klamm: &Outcome) -> Vec<KnownDifference> {
     let mut met = Vec::new();
     for record in &klamm.records {
         let Some(change) = partition_change(record) else {
             continue;
         };
-        let place = Place::of(change);
+        let place = TopicPartition::of(change);
         let is_part = |other: &Value| {
-            let other = partition_change(other).filter(|other| Place::of(other) == place);
+            let other = partition_change(other).filter(|other| TopicPartition::of(other) == place);
             other.is_some_and(|other| {
                 other
                     .iter()
@@ -43,7 +43,7 @@ pub(super) fn names_offline(apache: &mut Outcome, klamm: &Outcome) -> Vec<Excuse
         if parts.len() == 2 && all == *change {
             apache.records.retain(|record| !is_part(record));
             apache.records.push(record.clone());
-            met.push(place.excuse(OFFLINE_NAMED));
+            met.push(place.known_difference(OFFLINE_NAMED));
         }
     }
     met
@@ -57,21 +57,21 @@ pub(super) fn counts_offline(
     after: &Image,
     apache: &mut Outcome,
     klamm: &mut Outcome,
-) -> Vec<Excuse> {
-    let teller = BrokerId(number(&apache.said.request["brokerId"]));
-    let is_meant = |place: &Place| {
+) -> Vec<KnownDifference> {
+    let reporter = BrokerId(number(&apache.exchange.request["brokerId"]));
+    let is_meant = |place: &TopicPartition| {
         let is = place.partition(after);
-        let directory = is.and_then(|is| is.directory(teller));
-        let told = before.cluster().broker(teller).zip(directory);
-        let is_offline = told.is_some_and(|(broker, id)| !broker.has_online_dir(id));
+        let directory = is.and_then(|is| is.directory(reporter));
+        let reported = before.cluster().broker(reporter).zip(directory);
+        let is_offline = reported.is_some_and(|(broker, id)| !broker.has_online_dir(id));
         // The last in-sync replica stays in the ISR, but is not the leader.
         let is_out = is.is_some_and(|is| {
-            is.leader() != teller && (!is.isr().contains(&teller) || is.isr().len() == 1)
+            is.leader() != reporter && (!is.isr().contains(&reporter) || is.isr().len() == 1)
         });
         is_offline && is_out
     };
-    let of = |outcome: &Outcome, place: &Place| {
-        let its = |record: &&Value| Place::of_change(record).as_ref() == Some(place);
+    let of = |outcome: &Outcome, place: &TopicPartition| {
+        let its = |record: &&Value| TopicPartition::of_change(record).as_ref() == Some(place);
         outcome
             .records
             .iter()
@@ -79,17 +79,18 @@ pub(super) fn counts_offline(
             .cloned()
             .collect::<Vec<_>>()
     };
-    let told = klamm.records.iter().filter_map(Place::of_change);
-    let met: Vec<Place> = told
+    let reported = klamm.records.iter().filter_map(TopicPartition::of_change);
+    let met: Vec<TopicPartition> = reported
         .filter(|place| is_meant(place) && of(apache, place) != of(klamm, place))
         .collect();
     for outcome in [apache, klamm] {
-        let is_its =
-            |record: &Value| Place::of_change(record).is_some_and(|its| met.contains(&its));
+        let is_its = |record: &Value| {
+            TopicPartition::of_change(record).is_some_and(|its| met.contains(&its))
+        };
         outcome.records.retain(|record| !is_its(record));
     }
     met.iter()
-        .map(|place| place.excuse(OFFLINE_COUNTS))
+        .map(|place| place.known_difference(OFFLINE_COUNTS))
         .collect()
 }
 
@@ -99,20 +100,20 @@ pub(super) fn eligible(
     after: &Image,
     apache: &mut Outcome,
     klamm: &Outcome,
-) -> Vec<Excuse> {
+) -> Vec<KnownDifference> {
     let mut met = Vec::new();
     for record in &mut apache.records {
         let Some(change) = partition_change_mut(record) else {
             continue;
         };
-        let place = Place::of(change);
+        let place = TopicPartition::of(change);
         let (Some(was), Some(is)) = (place.partition(before), place.partition(after)) else {
             continue;
         };
         let none = Map::new();
         let own = place.change(&klamm.records).unwrap_or(&none);
         let what = without_removed(change, own, was, is);
-        met.extend(what.map(|what| place.excuse(what)));
+        met.extend(what.map(|what| place.known_difference(what)));
     }
     met
 }

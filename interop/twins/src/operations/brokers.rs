@@ -10,7 +10,7 @@ use klamm_protocol::messages::broker_registration::{
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use klamm_protocol::{BrokerId, Uuid};
 
-use super::{How, Operation, off, once_in, pick};
+use super::{Operation, RequestOptions, off, one_in, pick};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -25,7 +25,7 @@ fn broker(rng: &mut Rng, image: &Image) -> i32 {
         .brokers()
         .map(|broker| broker.id.0)
         .collect();
-    match known.is_empty() || once_in(rng, 25) {
+    match known.is_empty() || one_in(rng, 25) {
         true => rng.i32(BROKERS),
         false => pick(rng, &known),
     }
@@ -51,7 +51,7 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let unknown: Vec<i32> = BROKERS
         .filter(|id| image.cluster().broker(BrokerId(*id)).is_none())
         .collect();
-    let broker = match unknown.is_empty() || once_in(rng, 2) {
+    let broker = match unknown.is_empty() || one_in(rng, 2) {
         true => broker(rng, image),
         false => pick(rng, &unknown),
     };
@@ -59,7 +59,7 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let last = known.map_or(0, |broker| broker.incarnation.as_bytes()[1]);
     let dirs = pick(rng, &[1, 1, 2, DIRS]);
     let mut dirs: Vec<u8> = (0..dirs).collect();
-    if once_in(rng, 30) {
+    if one_in(rng, 30) {
         dirs = pick(rng, &[[].as_slice(), &[1, 1], &[2, 0]]).to_vec();
     }
     Box::new(Register {
@@ -68,7 +68,7 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
             // The previous incarnation is still connected. A disconnected one is a known
             // difference, as is re-registering during a controlled shutdown.
             Some(known) => {
-                let is_new = known.in_controlled_shutdown || once_in(rng, 4);
+                let is_new = known.in_controlled_shutdown || one_in(rng, 4);
                 last.wrapping_add(u8::from(is_new))
             }
             None => rng.u8(..),
@@ -77,9 +77,9 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
         dirs,
         knows_epoch: rng.bool(),
         epoch_off: off(rng),
-        other_cluster: once_in(rng, 40),
-        is_old: once_in(rng, 40),
-        listeners: if once_in(rng, 30) { rng.u8(..3) } else { 1 },
+        other_cluster: one_in(rng, 40),
+        is_old: one_in(rng, 40),
+        listeners: if one_in(rng, 30) { rng.u8(..3) } else { 1 },
     })
 }
 
@@ -101,7 +101,7 @@ impl Register {
 }
 
 impl Operation for Register {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let mut incarnation = [0x11; 16];
         incarnation[0] = u8::try_from(self.broker).unwrap_or(0);
         incarnation[1] = self.run;
@@ -155,15 +155,15 @@ impl Operation for Register {
         };
         let known = side.broker(self.broker);
         let is_new = known.is_none_or(|known| known.incarnation != request.incarnation_id);
-        let said = match is_new {
-            true => side.ask_as_new(self.broker, how, &request),
-            false => side.ask_as(self.broker, how, &request),
+        let exchange = match is_new {
+            true => side.send_as_new(self.broker, options, &request),
+            false => side.send_as(self.broker, options, &request),
         };
         // Send the first heartbeat, so that the controller associates the connection with the
         // broker.
         if let (Some(0), Some(broker_epoch)) = (
-            said.response["errorCode"].as_i64(),
-            said.response["brokerEpoch"].as_i64(),
+            exchange.response["errorCode"].as_i64(),
+            exchange.response["brokerEpoch"].as_i64(),
         ) {
             let heartbeat = BrokerHeartbeatRequest {
                 broker_id: self.broker,
@@ -171,9 +171,9 @@ impl Operation for Register {
                 want_fence: true,
                 ..Default::default()
             };
-            side.beat(How::default(), &heartbeat);
+            side.send_heartbeat(RequestOptions::default(), &heartbeat);
         }
-        said
+        exchange
     }
 }
 
@@ -194,14 +194,14 @@ pub(super) fn heartbeat(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let known = image.cluster().broker(BrokerId(broker));
     let is_active = known.is_some_and(|broker| broker.is_active());
     // A directory failure combined with another change is a known difference.
-    let offline = match is_active && once_in(rng, 10) {
+    let offline = match is_active && one_in(rng, 10) {
         true => vec![rng.u8(..DIRS)],
         false => Vec::new(),
     };
     // So is withdrawing a shutdown request.
     let stops = known.is_some_and(|broker| broker.in_controlled_shutdown);
-    let want_fence = offline.is_empty() && !stops && once_in(rng, 6);
-    let want_shut_down = stops || offline.is_empty() && once_in(rng, 8);
+    let want_fence = offline.is_empty() && !stops && one_in(rng, 6);
+    let want_shut_down = stops || offline.is_empty() && one_in(rng, 8);
     let cordoned = match rng.u8(..15) {
         0 => Some(vec![rng.u8(..DIRS)]),
         1 => Some(Vec::new()),
@@ -210,7 +210,7 @@ pub(super) fn heartbeat(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     Box::new(Heartbeat {
         broker,
         epoch_off: off(rng),
-        is_caught_up: !once_in(rng, 6),
+        is_caught_up: !one_in(rng, 6),
         want_fence,
         want_shut_down,
         offline,
@@ -219,7 +219,7 @@ pub(super) fn heartbeat(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Heartbeat {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let epoch = side.epoch(self.broker);
         let dirs = |numbers: &[u8]| -> Vec<Uuid> {
             let dirs = numbers.iter().map(|number| side.dir(self.broker, *number));
@@ -240,7 +240,7 @@ impl Operation for Heartbeat {
             cordoned_log_dirs: self.cordoned.as_deref().map(dirs),
             ..Default::default()
         };
-        side.beat(how, &request)
+        side.send_heartbeat(options, &request)
     }
 }
 
@@ -253,12 +253,12 @@ pub(super) fn unregistration(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for Unregister {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let request = UnregisterBrokerRequest {
             broker_id: self.0,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -277,12 +277,12 @@ pub(super) fn producer_ids(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for ProducerIds {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let request = AllocateProducerIdsRequest {
             broker_id: self.broker,
             broker_epoch: side.epoch(self.broker) + i64::from(self.epoch_off),
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

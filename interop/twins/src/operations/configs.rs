@@ -11,19 +11,19 @@ use klamm_protocol::messages::incremental_alter_configs::{
 };
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
-use super::{How, Operation, TOPICS, once_in, pick};
+use super::{Operation, RequestOptions, TOPICS, one_in, pick};
 use crate::connection::Exchange;
 use crate::side::Side;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-const LEAST_ISR: &str = "min.insync.replicas";
+const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const COMPRESSION: &str = "compression.type";
 const KEYS: [&str; 8] = [
-    LEAST_ISR,
-    LEAST_ISR,
+    MIN_ISR,
+    MIN_ISR,
     UNCLEAN,
     UNCLEAN,
     "retention.ms",
@@ -39,7 +39,7 @@ pub(super) fn config(rng: &mut Rng) -> &'static str {
 /// Picks a configuration value, which may be invalid.
 pub(super) fn value(rng: &mut Rng, key: &str) -> &'static str {
     let values: &[&str] = match key {
-        LEAST_ISR => &["1", "2", "2", "3", "0", "x"],
+        MIN_ISR => &["1", "2", "2", "3", "0", "x"],
         UNCLEAN => &["true", "false", "true", "false", "perhaps"],
         "retention.ms" => &["1000", "-1", "-2", ""],
         "cleanup.policy" => &["compact", "delete", "compact,delete", "keep"],
@@ -75,20 +75,20 @@ struct AlterConfigs {
 }
 
 pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
-    let is_incremental = !once_in(rng, 4);
-    let validate_only = once_in(rng, 8);
+    let is_incremental = !one_in(rng, 4);
+    let validate_only = one_in(rng, 8);
     let resources = (0..rng.u8(1..=2)).map(|_| {
         let (kind, name) = resource(rng);
         let configs = (0..rng.u8(1..=2)).map(|_| {
             let key = config(rng);
             // An invalid operation is a known difference.
             let operation = pick(rng, &[0, 0, 0, 1, 1, 2, 3]);
-            let value = Some(value(rng, key)).filter(|_| operation < 2 && !once_in(rng, 30));
+            let value = Some(value(rng, key)).filter(|_| operation < 2 && !one_in(rng, 30));
             let value = value.or(Some("compact").filter(|_| operation >= 2));
             // So is the handling of invalid values by nodes.
             let value = value.map(|value| match key {
                 _ if kind != BROKER || validate_only => value,
-                LEAST_ISR if ["x", "0", "compact"].contains(&value) => "2",
+                MIN_ISR if ["x", "0", "compact"].contains(&value) => "2",
                 UNCLEAN if ["perhaps", "compact"].contains(&value) => "false",
                 COMPRESSION if ["tar", "compact"].contains(&value) => "gzip",
                 _ => value,
@@ -110,18 +110,18 @@ pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for AlterConfigs {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         // When min ISR is written, Apache Kafka's controller clears the partitions' ELRs but not
         // its ELR index, and resigns when it later finds an entry of a deleted topic.
         let may_clear = || {
             self.resources
                 .iter()
-                .any(|resource| resource.has_least_isr(side))
+                .any(|resource| resource.has_min_isr(side))
         };
         let validate_only = self.validate_only || side.has_eligible_replicas() && may_clear();
         match self.is_incremental {
-            true => side.ask(how, &self.incremental(validate_only)),
-            false => side.ask(how, &self.whole(validate_only)),
+            true => side.send(options, &self.incremental(validate_only)),
+            false => side.send(options, &self.non_incremental(validate_only)),
         }
     }
 }
@@ -150,7 +150,7 @@ impl AlterConfigs {
         }
     }
 
-    fn whole(&self, validate_only: bool) -> AlterConfigsRequest {
+    fn non_incremental(&self, validate_only: bool) -> AlterConfigsRequest {
         let resources = self.resources.iter().map(|resource| WholeResource {
             resource_type: resource.kind,
             resource_name: resource.name.into(),
@@ -175,10 +175,10 @@ impl AlterConfigs {
 
 impl Resource {
     /// Whether min ISR is among the resource's current or requested configurations.
-    fn has_least_isr(&self, side: &Side) -> bool {
+    fn has_min_isr(&self, side: &Side) -> bool {
         let known = ConfigResource::new(ConfigResourceKind(self.kind), self.name);
-        let is_known = side.image().configs().value(&known, LEAST_ISR).is_some();
-        is_known || self.configs.iter().any(|(name, ..)| *name == LEAST_ISR)
+        let is_known = side.image().configs().value(&known, MIN_ISR).is_some();
+        is_known || self.configs.iter().any(|(name, ..)| *name == MIN_ISR)
     }
 }
 
@@ -202,7 +202,7 @@ pub(super) fn description(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for DescribeConfigs {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let keys = self.keys.as_ref();
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
@@ -214,7 +214,7 @@ impl Operation for DescribeConfigs {
             include_synonyms: self.synonyms,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 
     // The response has only the configurations that the node has already applied.
@@ -256,7 +256,7 @@ pub(super) fn features(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for UpdateFeatures {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let request = UpdateFeaturesRequest {
             timeout_ms: 60_000,
             feature_updates: vec![FeatureUpdateKey {
@@ -269,6 +269,12 @@ impl Operation for UpdateFeatures {
             ..Default::default()
         };
         // Always use the latest version, because version 0 does not support `validate_only`.
-        side.ask(How { version: 0, ..how }, &request)
+        side.send(
+            RequestOptions {
+                version: 0,
+                ..options
+            },
+            &request,
+        )
     }
 }

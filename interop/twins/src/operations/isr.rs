@@ -11,7 +11,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
     RequestTopicData as DirectoryTopic,
 };
 
-use super::{How, Operation, off, once_in, partition, pick, place};
+use super::{Operation, RequestOptions, off, one_in, partition, pick, place};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -36,7 +36,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
         known.map_or(vec![1], |p| p.replicas().iter().map(|id| id.0).collect());
     let isr: Vec<i32> = known.map_or(vec![1], |p| p.isr().iter().map(|id| id.0).collect());
     let leader = known.map_or(-1, |p| p.leader().0);
-    let broker = match leader < 0 || once_in(rng, 20) {
+    let broker = match leader < 0 || one_in(rng, 20) {
         true => pick(rng, &replicas),
         false => leader,
     };
@@ -54,7 +54,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
             .filter(|id| *id == broker || rng.bool())
             .collect(),
     };
-    if once_in(rng, 30) {
+    if one_in(rng, 30) {
         new.push(rng.i32(1..=6));
     }
     // A replica in a failed directory is a known difference.
@@ -66,7 +66,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
             .is_none_or(|(broker, dir)| broker.has_online_dir(dir))
     };
     new.retain(|id| is_online(*id));
-    if once_in(rng, 40) {
+    if one_in(rng, 40) {
         new.retain(|id| *id != broker);
     }
     let is_recovering = known.is_some_and(|p| p.recovery().to_wire() == 1);
@@ -77,23 +77,23 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     };
     let isr = new.into_iter().map(|id| match rng.u8(..40) {
         0 => (id, None),
-        _ => (id, Some(off(rng) * i32::from(once_in(rng, 3)))),
+        _ => (id, Some(off(rng) * i32::from(one_in(rng, 3)))),
     });
     let isr = isr.collect();
     Box::new(AlterPartition {
         broker,
-        broker_epoch_off: off(rng) * i32::from(once_in(rng, 2)),
+        broker_epoch_off: off(rng) * i32::from(one_in(rng, 2)),
         topic: at.0,
         index: at.1,
-        leader_epoch_off: off(rng) * i32::from(once_in(rng, 2)),
-        partition_epoch_off: off(rng) * i32::from(once_in(rng, 2)),
+        leader_epoch_off: off(rng) * i32::from(one_in(rng, 2)),
+        partition_epoch_off: off(rng) * i32::from(one_in(rng, 2)),
         isr,
         recovery,
     })
 }
 
 impl Operation for AlterPartition {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let known = side.partition(self.topic, self.index);
         let epochs = known.map(|p| (p.leader_epoch().0, p.partition_epoch().0));
         let (leader_epoch, partition_epoch) = epochs.unwrap_or((0, 0));
@@ -120,7 +120,13 @@ impl Operation for AlterPartition {
             ..Default::default()
         };
         // Version 2 has no broker epochs for replicas.
-        side.ask(How { version: 0, ..how }, &request)
+        side.send(
+            RequestOptions {
+                version: 0,
+                ..options
+            },
+            &request,
+        )
     }
 }
 
@@ -152,7 +158,7 @@ pub(super) fn directories(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for AssignDirs {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let topics = self.places.iter().map(|(topic, index)| DirectoryTopic {
             topic_id: side.topic_id(topic),
             partitions: vec![DirectoryPartition {
@@ -171,6 +177,6 @@ impl Operation for AssignDirs {
             }],
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

@@ -4,7 +4,7 @@ use fastrand::Rng;
 use klamm_metadata::Image;
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 
-use super::{How, Operation, once_in, place};
+use super::{Operation, RequestOptions, one_in, place};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -15,11 +15,11 @@ struct Elect {
 }
 
 pub(super) fn election(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
-    let kind = match once_in(rng, 40) {
+    let kind = match one_in(rng, 40) {
         true => 2,
         false => rng.i8(0..=1),
     };
-    let places = (!once_in(rng, 6)).then(|| {
+    let places = (!one_in(rng, 6)).then(|| {
         // Name each topic and partition once: duplicates are a known difference.
         let mut places: Vec<(&'static str, Vec<i32>)> = Vec::new();
         for _ in 0..rng.u8(1..=3) {
@@ -36,7 +36,7 @@ pub(super) fn election(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Elect {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let topics = self.places.as_ref().map(|places| {
             let topics = places.iter().map(|(topic, indexes)| TopicPartitions {
                 topic: (*topic).into(),
@@ -51,6 +51,6 @@ impl Operation for Elect {
             timeout_ms: 60_000,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

@@ -9,7 +9,7 @@ use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
 };
 
-use super::{How, Operation, TOPICS, once_in, partition, pick, place, replicas};
+use super::{Operation, RequestOptions, TOPICS, one_in, partition, pick, place, replicas};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -33,20 +33,20 @@ pub(super) fn reassignment(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
         }
         let known = partition(image, (topic, index));
         let is_moving = known.is_some_and(|partition| partition.is_reassigning());
-        let cancels = once_in(rng, if is_moving { 2 } else { 15 });
+        let cancels = one_in(rng, if is_moving { 2 } else { 15 });
         let target = (!cancels).then(|| {
             let mut target = replicas(rng, image);
-            if once_in(rng, 25) {
+            if one_in(rng, 25) {
                 target.extend(target.first().copied());
             }
-            if once_in(rng, 50) {
+            if one_in(rng, 50) {
                 target.clear();
             }
             target
         });
         moves.push((topic, index, target));
     }
-    let may_change_factor = !once_in(rng, 5);
+    let may_change_factor = !one_in(rng, 5);
     Box::new(Reassign {
         moves,
         may_change_factor,
@@ -54,7 +54,7 @@ pub(super) fn reassignment(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Reassign {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let topics = self
             .moves
             .iter()
@@ -73,7 +73,7 @@ impl Operation for Reassign {
             topics: topics.collect(),
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -95,7 +95,7 @@ pub(super) fn list(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for ListReassignments {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let topics = self.0.as_ref().map(|places| {
             let topics = places
                 .iter()
@@ -111,6 +111,6 @@ impl Operation for ListReassignments {
             topics,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

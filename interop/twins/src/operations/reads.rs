@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 
-use super::{How, Operation, once_in};
+use super::{Operation, RequestOptions, one_in};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -17,19 +17,19 @@ struct DescribeCluster {
 pub(super) fn cluster(rng: &mut Rng) -> Box<dyn Operation> {
     Box::new(DescribeCluster {
         operations: rng.bool(),
-        endpoints: if once_in(rng, 4) { rng.i8(0..=3) } else { 2 },
+        endpoints: if one_in(rng, 4) { rng.i8(0..=3) } else { 2 },
         fenced: rng.bool(),
     })
 }
 
 impl Operation for DescribeCluster {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: self.operations,
             endpoint_type: self.endpoints,
             include_fenced_brokers: self.fenced,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

@@ -12,7 +12,7 @@ use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 
-use super::{How, Operation, TOPICS, once_in, pick};
+use super::{Operation, RequestOptions, TOPICS, one_in, pick};
 use crate::acls::ANY;
 use crate::connection::Exchange;
 use crate::side::Side;
@@ -40,7 +40,7 @@ fn acl(rng: &mut Rng) -> Acl {
         ),
         _ => (
             TOPIC,
-            if once_in(rng, 4) {
+            if one_in(rng, 4) {
                 "*"
             } else {
                 pick(rng, &TOPICS)
@@ -50,12 +50,12 @@ fn acl(rng: &mut Rng) -> Acl {
     Acl {
         kind,
         name,
-        pattern: if once_in(rng, 6) { 4 } else { 3 },
+        pattern: if one_in(rng, 6) { 4 } else { 3 },
         principal: pick(rng, &["User:alice", "User:bob", "User:*", "User:carol"]),
         host: pick(rng, &["*", "*", "127.0.0.1", "10.0.0.1"]),
         // From ALL to DESCRIBE_TOKENS; invalid operations are a known difference.
         operation: rng.i8(2..=14),
-        permission: if once_in(rng, 4) { 2 } else { 3 },
+        permission: if one_in(rng, 4) { 2 } else { 3 },
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn acls(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for CreateAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let creations = self.0.iter().map(|acl| AclCreation {
             resource_type: acl.kind,
             resource_name: acl.name.into(),
@@ -102,7 +102,7 @@ impl Operation for CreateAcls {
             creations: creations.collect(),
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -112,7 +112,7 @@ fn or_any(text: &'static str) -> Option<klamm_protocol::SmallString> {
 }
 
 impl Operation for DeleteAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let Self(acl) = self;
         let request = DeleteAclsRequest {
             filters: vec![DeleteAclsFilter {
@@ -127,12 +127,12 @@ impl Operation for DeleteAcls {
             }],
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
 impl Operation for DescribeAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let Self(acl) = self;
         let request = DescribeAclsRequest {
             resource_type_filter: acl.kind,
@@ -144,7 +144,7 @@ impl Operation for DescribeAcls {
             permission_type: acl.permission,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -163,7 +163,7 @@ pub(super) fn quotas(rng: &mut Rng) -> Box<dyn Operation> {
         0 => vec![("user", name), ("client-id", Some("c"))],
         1 => vec![("ip", Some("10.0.0.1"))],
         2 => vec![("client-id", name)],
-        3 if once_in(rng, 4) => vec![("nothing", name)],
+        3 if one_in(rng, 4) => vec![("nothing", name)],
         _ => vec![("user", name)],
     };
     let keys = [
@@ -173,19 +173,19 @@ pub(super) fn quotas(rng: &mut Rng) -> Box<dyn Operation> {
     ];
     Box::new(Quotas {
         entity,
-        key: if once_in(rng, 15) {
+        key: if one_in(rng, 15) {
             "x"
         } else {
             pick(rng, &keys)
         },
         value: pick(rng, &[1.0, 1.5, 1024.0, -1.0, 0.0]),
         remove: rng.bool(),
-        validate_only: once_in(rng, 6),
+        validate_only: one_in(rng, 6),
     })
 }
 
 impl Operation for Quotas {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let entity = self.entity.iter().map(|(kind, name)| RequestEntityData {
             entity_type: (*kind).into(),
             entity_name: name.map(Into::into),
@@ -205,7 +205,7 @@ impl Operation for Quotas {
             validate_only: self.validate_only,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -225,12 +225,12 @@ pub(super) fn scram(rng: &mut Rng) -> Box<dyn Operation> {
         mechanism: rng.i8(0..=3),
         iterations: pick(rng, &[4096, 8192, 4095, 20_000]),
         delete,
-        also_upsert: !delete || once_in(rng, 8),
+        also_upsert: !delete || one_in(rng, 8),
     })
 }
 
 impl Operation for Scram {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let deletion = self.delete.then(|| ScramCredentialDeletion {
             name: self.user.into(),
             mechanism: self.mechanism,
@@ -249,6 +249,6 @@ impl Operation for Scram {
             upsertions: upsertion.into_iter().collect(),
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

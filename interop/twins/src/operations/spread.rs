@@ -10,7 +10,7 @@ use klamm_protocol::{BrokerId, Request};
 use serde_json::{Value, json};
 
 use super::topics::create;
-use super::{How, Operation, once_in};
+use super::{Operation, RequestOptions, one_in};
 use crate::connection::Exchange;
 use crate::log::Entry;
 use crate::side::Side;
@@ -28,18 +28,18 @@ pub(crate) struct Spread {
 
 pub(super) fn spread(rng: &mut Rng) -> Box<dyn Operation> {
     Box::new(Spread {
-        partitions: if once_in(rng, 10) {
+        partitions: if one_in(rng, 10) {
             rng.i32(-2..=0)
         } else {
             rng.i32(1..=12)
         },
         factor: rng.i16(-1..=4),
-        validate_only: once_in(rng, 5),
+        validate_only: one_in(rng, 5),
     })
 }
 
 impl Operation for Spread {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: TOPIC.into(),
@@ -52,9 +52,9 @@ impl Operation for Spread {
             ..Default::default()
         };
         // Versions before 4 do not support defaults.
-        let is_old = CreateTopicsRequest::STABLE.max - i16::from(how.version % 6) < 4;
-        let version = if is_old { 0 } else { how.version };
-        create(side, How { version, ..how }, &request)
+        let is_old = CreateTopicsRequest::STABLE.max - i16::from(options.version % 6) < 4;
+        let version = if is_old { 0 } else { options.version };
+        create(side, RequestOptions { version, ..options }, &request)
     }
 
     fn spread(&self) -> Option<&Spread> {

@@ -12,7 +12,7 @@ use klamm_protocol::messages::create_topics::{
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 
 use super::configs::{config, value};
-use super::{How, Operation, TOPICS, once_in, pick, replicas, topic};
+use super::{Operation, RequestOptions, TOPICS, one_in, pick, replicas, topic};
 use crate::connection::Exchange;
 use crate::side::Side;
 
@@ -45,7 +45,7 @@ pub(super) fn creation(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     }
     Box::new(CreateTopics {
         topics,
-        validate_only: once_in(rng, 8),
+        validate_only: one_in(rng, 8),
     })
 }
 
@@ -55,26 +55,26 @@ fn new_topic(rng: &mut Rng, image: &Image) -> NewTopic {
     let mut assignment: Vec<(i32, Vec<i32>)> = (0..count)
         .map(|index| {
             let mut replicas = replicas(rng, image);
-            if !once_in(rng, 15) {
+            if !one_in(rng, 15) {
                 replicas.truncate(factor);
             }
-            if once_in(rng, 40) {
+            if one_in(rng, 40) {
                 replicas.extend(replicas.first().copied());
             }
             (index, replicas)
         })
         .collect();
-    if once_in(rng, 30) {
+    if one_in(rng, 30) {
         assignment[0].0 += rng.i32(-1..=1);
     }
     let (mut partitions, mut factor) = (-1, -1);
-    if once_in(rng, 20) {
+    if one_in(rng, 20) {
         partitions = rng.i32(-2..=3);
         factor = rng.i16(-2..=2);
     }
-    let count = if once_in(rng, 3) { rng.usize(1..=2) } else { 0 };
+    let count = if one_in(rng, 3) { rng.usize(1..=2) } else { 0 };
     NewTopic {
-        name: match once_in(rng, 25) {
+        name: match one_in(rng, 25) {
             true => pick(rng, &BAD_NAMES),
             false => pick(rng, &TOPICS),
         },
@@ -84,14 +84,14 @@ fn new_topic(rng: &mut Rng, image: &Image) -> NewTopic {
         configs: (0..count)
             .map(|_| {
                 let key = config(rng);
-                (key, Some(value(rng, key)).filter(|_| !once_in(rng, 20)))
+                (key, Some(value(rng, key)).filter(|_| !one_in(rng, 20)))
             })
             .collect(),
     }
 }
 
 impl Operation for CreateTopics {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let topics = self.topics.iter().map(|topic| CreatableTopic {
             name: topic.name.into(),
             num_partitions: topic.partitions,
@@ -122,14 +122,18 @@ impl Operation for CreateTopics {
             validate_only: self.validate_only,
             ..Default::default()
         };
-        create(side, how, &request)
+        create(side, options, &request)
     }
 }
 
 /// Sends CreateTopics. Masks the topic ids of a validate-only request, which identify no topic.
-pub(super) fn create(side: &mut Side, how: How, request: &CreateTopicsRequest) -> Exchange {
-    let mut said = side.ask(how, request);
-    let topics = said.response["topics"].as_array_mut();
+pub(super) fn create(
+    side: &mut Side,
+    options: RequestOptions,
+    request: &CreateTopicsRequest,
+) -> Exchange {
+    let mut exchange = side.send(options, request);
+    let topics = exchange.response["topics"].as_array_mut();
     for topic in topics
         .into_iter()
         .flatten()
@@ -140,7 +144,7 @@ pub(super) fn create(side: &mut Side, how: How, request: &CreateTopicsRequest) -
             *id = "<an id>".into();
         }
     }
-    said
+    exchange
 }
 
 #[derive(Debug)]
@@ -165,23 +169,23 @@ pub(super) fn more_partitions(rng: &mut Rng, image: &Image) -> Box<dyn Operation
     let more = rng.i32(1..=2);
     let assignment = (0..more).map(|_| {
         let mut replicas = replicas(rng, image);
-        if !once_in(rng, 10) {
+        if !one_in(rng, 10) {
             replicas.truncate(factor);
         }
         replicas
     });
     let assignment = assignment.collect();
-    let wrong = if once_in(rng, 8) { rng.i32(-4..=1) } else { 0 };
+    let wrong = if one_in(rng, 8) { rng.i32(-4..=1) } else { 0 };
     Box::new(CreatePartitions {
         topic,
         count: i32::try_from(now).unwrap_or(0) + more + wrong,
         assignment,
-        validate_only: once_in(rng, 6),
+        validate_only: one_in(rng, 6),
     })
 }
 
 impl Operation for CreatePartitions {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let assignments = self
             .assignment
             .iter()
@@ -200,7 +204,7 @@ impl Operation for CreatePartitions {
             validate_only: self.validate_only,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }
 
@@ -214,7 +218,7 @@ pub(super) fn deletion(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for DeleteTopics {
-    fn ask(&self, side: &mut Side, how: How) -> Exchange {
+    fn send(&self, side: &mut Side, options: RequestOptions) -> Exchange {
         let state = |(name, by_id): &(&str, bool)| match by_id {
             true => DeleteTopicState {
                 topic_id: side.topic_id(name),
@@ -230,6 +234,6 @@ impl Operation for DeleteTopics {
             timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
-        side.ask(how, &request)
+        side.send(options, &request)
     }
 }

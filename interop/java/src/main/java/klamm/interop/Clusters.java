@@ -35,11 +35,11 @@ import org.apache.kafka.common.resource.Resource;
 import org.apache.kafka.common.resource.ResourcePattern;
 import org.apache.kafka.common.resource.ResourceType;
 
-/** What Apache Kafka's own Admin client says of a cluster, and the changes tests prepare with. */
+/** Describes and changes a cluster with Apache Kafka's Admin client. */
 final class Clusters {
     private static final int TIMEOUT_MS = 30_000;
 
-    /** One client a cluster, kept: starting one costs more than most calls. */
+    /** One cached client per cluster: starting one costs more than most calls. */
     private final Map<String, Admin> admins = new HashMap<>();
 
     void register(Map<String, Peer.Op> ops) {
@@ -96,7 +96,7 @@ final class Clusters {
         return out;
     }
 
-    /** The topics that are named, all of which must be there; or, in the order of names, all. */
+    /** The named topics, which must exist, or else all topics, sorted by name. */
     private Collection<TopicDescription> described(JsonNode args) throws Exception {
         Admin admin = admin(args);
         if (args.has("topics")) {
@@ -110,7 +110,7 @@ final class Clusters {
             try {
                 all.put(topic.getKey(), get(topic.getValue()));
             } catch (UnknownTopicOrPartitionException e) {
-                // It was deleted since it was listed, or the broker that listed it is the last to know.
+                // It was deleted since it was listed, or the broker that listed it has stale metadata.
             }
         }
         return all.values();

@@ -24,7 +24,7 @@ import org.apache.kafka.metadata.KRaftMetadataCache;
 import org.apache.kafka.server.common.KRaftVersion;
 import scala.jdk.javaapi.CollectionConverters;
 
-/** What Apache Kafka's nodes say of the metadata that some records make. */
+/** Apache Kafka's describe responses for the metadata image of some records. */
 final class Descriptions {
     private static final short CONFIGS = 4;
     private static final short QUOTAS = 1;
@@ -34,7 +34,7 @@ final class Descriptions {
         ops.put("describe", Descriptions::describe);
     }
 
-    /** The answers to {@code asked}, each {@code [what, request]}, after {@code records}. */
+    /** The responses to {@code requests}, each {@code [what, request]}, after {@code records}. */
     private static JsonNode describe(JsonNode args) {
         MetadataDelta delta = new MetadataDelta.Builder().setImage(MetadataImage.EMPTY).build();
         for (JsonNode record : Peer.required(args, "records")) {
@@ -44,14 +44,14 @@ final class Descriptions {
         KRaftMetadataCache cache = new KRaftMetadataCache(100, () -> KRaftVersion.KRAFT_VERSION_1);
         cache.setImage(delta.apply(MetadataProvenance.EMPTY));
         ConfigHelper configs = new ConfigHelper(cache, config(args, cache), cache);
-        ArrayNode answers = Peer.NODES.arrayNode();
-        for (JsonNode asked : Peer.required(args, "asked")) {
-            answers.add(answer(asked.get(0).asText(), asked.get(1), configs, cache));
+        ArrayNode responses = Peer.NODES.arrayNode();
+        for (JsonNode requested : Peer.required(args, "requests")) {
+            responses.add(respond(requested.get(0).asText(), requested.get(1), configs, cache));
         }
-        return answers;
+        return responses;
     }
 
-    private static JsonNode answer(
+    private static JsonNode respond(
         String what, JsonNode request, ConfigHelper configs, KRaftMetadataCache cache
     ) {
         return switch (what) {
@@ -73,7 +73,7 @@ final class Descriptions {
                 cache.describeScramCredentials(
                     DescribeUserScramCredentialsRequestDataJsonConverter.read(request, SCRAM)),
                 SCRAM);
-            default -> throw new IllegalArgumentException("nobody describes " + what);
+            default -> throw new IllegalArgumentException("unknown request kind " + what);
         };
     }
 

@@ -11,7 +11,7 @@ import javax.management.remote.JMXConnector;
 import javax.management.remote.JMXConnectorFactory;
 import javax.management.remote.JMXServiceURL;
 
-/** The numbers and texts that a server of Apache Kafka tells by JMX. */
+/** Reads the JMX metrics of an Apache Kafka server. */
 final class Gauges {
     void register(Map<String, Peer.Op> ops) {
         ops.put("jmx", args -> read(Peer.required(args, "port").asInt()));
@@ -30,7 +30,7 @@ final class Gauges {
                 name.getKeyPropertyList().forEach(keys::put);
                 ObjectNode values = bean.putObject("values");
                 for (MBeanAttributeInfo attribute : server.getMBeanInfo(name).getAttributes()) {
-                    // Some are of what ended meanwhile.
+                    // The bean may have been unregistered meanwhile.
                     Object value = server.isRegistered(name)
                         ? server.getAttribute(name, attribute.getName())
                         : null;

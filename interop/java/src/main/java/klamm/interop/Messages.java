@@ -31,11 +31,11 @@ final class Messages {
     private JsonNode random(JsonNode args) throws Exception {
         long seed = Peer.required(args, "seed").asLong();
         int count = Peer.required(args, "count").asInt();
-        ArrayNode answer = Peer.NODES.arrayNode();
+        ArrayNode response = Peer.NODES.arrayNode();
         for (int i = 0; i < count; i++) {
-            answer.add(instance(args, new RandomSource(seed + i)));
+            response.add(instance(args, new RandomSource(seed + i)));
         }
-        return answer;
+        return response;
     }
 
     /** {@code message, version} gives the bytes of the smallest instance. */
@@ -53,16 +53,16 @@ final class Messages {
     private JsonNode decode(JsonNode args) throws Exception {
         Catalog.Entry entry = entry(args);
         short version = version(args);
-        ArrayNode answers = Peer.NODES.arrayNode();
+        ArrayNode responses = Peer.NODES.arrayNode();
         for (JsonNode bytes : Peer.required(args, "bytes")) {
             ByteBuffer buffer = ByteBuffer.wrap(Peer.HEX.parseHex(bytes.asText()));
             Message message = read(entry, buffer, version);
-            ObjectNode answer = answers.addObject();
-            answer.put("left", buffer.remaining());
-            answer.put("bytes", Peer.HEX.formatHex(write(message, version)));
-            answer.set("json", json(entry, message, version));
+            ObjectNode response = responses.addObject();
+            response.put("left", buffer.remaining());
+            response.put("bytes", Peer.HEX.formatHex(write(message, version)));
+            response.set("json", json(entry, message, version));
         }
-        return answers;
+        return responses;
     }
 
     /**
@@ -72,18 +72,18 @@ final class Messages {
     private JsonNode recode(JsonNode args) throws Exception {
         Catalog.Entry entry = entry(args);
         short to = (short) Peer.required(args, "to").asInt();
-        ArrayNode answers = Peer.NODES.arrayNode();
+        ArrayNode responses = Peer.NODES.arrayNode();
         for (JsonNode bytes : Peer.required(args, "bytes")) {
             ByteBuffer buffer = ByteBuffer.wrap(Peer.HEX.parseHex(bytes.asText()));
             Message message = read(entry, buffer, version(args));
             try {
-                answers.add(Peer.HEX.formatHex(write(message, to)));
+                responses.add(Peer.HEX.formatHex(write(message, to)));
             } catch (UnsupportedVersionException | NullPointerException e) {
                 // Kafka checks fields that a version lacks, and trips over null where none may be.
-                answers.addNull();
+                responses.addNull();
             }
         }
-        return answers;
+        return responses;
     }
 
     private Catalog.Entry entry(JsonNode args) {

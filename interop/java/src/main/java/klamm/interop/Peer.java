@@ -27,9 +27,9 @@ public final class Peer {
 
     private final Map<String, Op> ops = new HashMap<>();
 
-    /** What the peer can be asked for. */
+    /** An operation of the peer. */
     interface Op {
-        JsonNode answer(JsonNode args) throws Exception;
+        JsonNode respond(JsonNode args) throws Exception;
     }
 
     private Peer() {
@@ -55,34 +55,34 @@ public final class Peer {
     }
 
     public static void main(String[] args) throws Exception {
-        // Anything that prints, such as a tool, must not end up between the answers.
-        PrintStream answers = new PrintStream(
+        // Anything that prints, such as a tool, must not end up between the responses.
+        PrintStream responses = new PrintStream(
             new FileOutputStream(FileDescriptor.out), false, StandardCharsets.UTF_8);
         System.setOut(System.err);
         Peer peer = new Peer();
         BufferedReader in =
             new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = in.readLine(); line != null; line = in.readLine()) {
-            answers.println(JSON.writeValueAsString(peer.answer(line)));
-            answers.flush();
+            responses.println(JSON.writeValueAsString(peer.respond(line)));
+            responses.flush();
         }
         Runtime.getRuntime().halt(0);
     }
 
-    private ObjectNode answer(String line) {
-        ObjectNode answer = NODES.objectNode();
+    private ObjectNode respond(String line) {
+        ObjectNode response = NODES.objectNode();
         try {
             JsonNode args = JSON.readTree(line);
             Op op = ops.get(args.path("op").asText());
             if (op == null) {
                 throw new IllegalArgumentException("unknown op " + args.path("op"));
             }
-            answer.set("ok", op.answer(args));
+            response.set("ok", op.respond(args));
         } catch (Throwable e) {
-            answer.put("error", e.toString());
-            answer.put("at", at(e));
+            response.put("error", e.toString());
+            response.put("at", at(e));
         }
-        return answer;
+        return response;
     }
 
     private static String at(Throwable e) {

@@ -28,7 +28,7 @@ final class Quotas {
     void register(Map<String, Peer.Op> ops) {
         ops.put("quotas_start", args -> {
             if (run != null) {
-                throw new IllegalStateException("it changes quotas already");
+                throw new IllegalStateException("the quota workload is already running");
             }
             run = new Run(Peer.required(args, "bootstrap").asText());
             run.thread.start();

@@ -8,7 +8,7 @@ import java.util.TreeSet;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.protocol.types.RawTaggedField;
 
-/** Values drawn from a seed, with a taste for the ends of ranges. */
+/** Values drawn from a seed, biased towards the bounds of ranges. */
 final class RandomSource implements Instances.Source {
     private static final String[] TEXTS = {
         "", "a", "topic-1", "héron", "漢字かな", "🦩 flamingo", "nul\0inside", "line\nbreak\t\"quoted\\",

@@ -81,10 +81,10 @@ final class RecordBatches {
             size += batch.sizeInBytes();
             batches.add(describe(batch));
         }
-        ObjectNode answer = Peer.NODES.objectNode();
-        answer.set("batches", batches);
-        answer.put("left", records.sizeInBytes() - size);
-        return answer;
+        ObjectNode response = Peer.NODES.objectNode();
+        response.set("batches", batches);
+        response.put("left", records.sizeInBytes() - size);
+        return response;
     }
 
     private static ObjectNode describe(RecordBatch batch) {

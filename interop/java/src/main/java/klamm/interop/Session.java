@@ -34,9 +34,9 @@ final class Session {
         int records = Peer.required(call, "records").asInt();
         administer(bootstrap, topic);
         produce(bootstrap, topic, records);
-        ObjectNode answer = Peer.NODES.objectNode();
-        answer.put("consumed", consume(bootstrap, topic, records));
-        return answer;
+        ObjectNode response = Peer.NODES.objectNode();
+        response.put("consumed", consume(bootstrap, topic, records));
+        return response;
     }
 
     private static void administer(String bootstrap, String topic) throws Exception {

@@ -18,7 +18,7 @@ final class Tools {
         ops.put("tool", Tools::run);
     }
 
-    /** {@code tool}, a class (in {@code org.apache.kafka.tools}, unless it says), and its {@code args}. */
+    /** {@code tool}, a class (in {@code org.apache.kafka.tools}, unless qualified), and its {@code args}. */
     private static JsonNode run(JsonNode call) throws Exception {
         List<String> args = new ArrayList<>();
         Peer.required(call, "args").forEach(arg -> args.add(arg.asText()));
@@ -48,11 +48,11 @@ final class Tools {
             System.setOut(oldOut);
             System.setErr(oldErr);
         }
-        ObjectNode answer = Peer.NODES.objectNode();
-        answer.put("status", first.get() == null ? 0 : first.get());
-        answer.put("stdout", out.toString(StandardCharsets.UTF_8));
-        answer.put("stderr", err.toString(StandardCharsets.UTF_8));
-        return answer;
+        ObjectNode response = Peer.NODES.objectNode();
+        response.put("status", first.get() == null ? 0 : first.get());
+        response.put("stdout", out.toString(StandardCharsets.UTF_8));
+        response.put("stderr", err.toString(StandardCharsets.UTF_8));
+        return response;
     }
 
     /** An error, so that no tool's {@code catch (Exception)} takes it for a failure of its own. */

@@ -205,7 +205,7 @@ final class Traffic {
             config.put("group.id", group);
             config.put("group.protocol", protocol);
             if (protocol.equals("classic")) {
-                // With the other protocol the broker says it.
+                // With the consumer protocol, the broker sets the interval.
                 config.put("heartbeat.interval.ms", "300");
             }
             config.put("auto.offset.reset", "earliest");

@@ -30,7 +30,7 @@ import org.apache.kafka.common.serialization.LongSerializer;
 final class Transacting {
     private static final Duration POLL = Duration.ofMillis(200);
     private static final long DEADLINE_MS = 120_000;
-    /** Of so many transactions the last one is aborted. */
+    /** One in this many transactions is aborted. */
     private static final int ABORTED_OF = 5;
 
     private Run run;
@@ -38,7 +38,7 @@ final class Transacting {
     void register(Map<String, Peer.Op> ops) {
         ops.put("transactions_start", args -> {
             if (run != null) {
-                throw new IllegalStateException("there are transactions already");
+                throw new IllegalStateException("the transactional workload is already running");
             }
             run = new Run(
                 Peer.required(args, "bootstrap").asText(),

@@ -108,31 +108,31 @@ public final class Managers {
             .setValue(stored.get(3).textValue())));
     }
 
-    /** Answers and records of each step; the records take effect before the next one. */
+    /** The response and records of each step; the records take effect before the next one. */
     public static JsonNode run(JsonNode args) {
         Managers managers = new Managers(args.get("cluster"));
-        ArrayNode answers = NODES.arrayNode();
+        ArrayNode responses = NODES.arrayNode();
         for (JsonNode step : args.get("steps")) {
-            ObjectNode answer = answers.addObject();
+            ObjectNode response = responses.addObject();
             try {
-                managers.carryOut(step, answer);
+                managers.execute(step, response);
             } catch (RuntimeException e) {
-                answer.put("thrown", e.toString());
+                response.put("thrown", e.toString());
             }
         }
-        return answers;
+        return responses;
     }
 
-    private void carryOut(JsonNode step, ObjectNode answer) {
+    private void execute(JsonNode step, ObjectNode response) {
         boolean forwarded = step.path("forwarded").asBoolean();
         switch (step.get("do").asText()) {
             case "incremental" -> finish(
                 configs.incrementalAlterConfigs(incremental(step), false, forwarded),
-                step, answer, Managers::byResource);
+                step, response, Managers::byResource);
             case "legacy" -> finish(
                 configs.legacyAlterConfigs(legacy(step), false, forwarded),
-                step, answer, Managers::byResource);
-            case "features" -> finish(update(step), step, answer, error -> {
+                step, response, Managers::byResource);
+            case "features" -> finish(update(step), step, response, error -> {
                 ArrayNode results = NODES.arrayNode();
                 results.addArray().add("features").add("").add(error(error));
                 return results;
@@ -155,11 +155,11 @@ public final class Managers {
     private <T> void finish(
         ControllerResult<T> result,
         JsonNode step,
-        ObjectNode answer,
+        ObjectNode response,
         java.util.function.Function<T, JsonNode> written
     ) {
-        answer.set("results", written.apply(result.response()));
-        ArrayNode records = answer.putArray("records");
+        response.set("results", written.apply(result.response()));
+        ArrayNode records = response.putArray("records");
         if (step.path("validate_only").asBoolean()) {
             return;
         }

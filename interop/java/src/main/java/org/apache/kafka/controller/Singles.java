@@ -51,14 +51,14 @@ public final class Singles {
         }
     }
 
-    /** The answer and the records of each case. */
+    /** The response and the records of each case. */
     public static JsonNode run(JsonNode args) {
-        ArrayNode answers = NODES.arrayNode();
+        ArrayNode responses = NODES.arrayNode();
         for (JsonNode wanted : args.get("cases")) {
-            answers.add(new Singles(wanted).decide(
+            responses.add(new Singles(wanted).decide(
                 wanted.get("what").asText(), wanted.get("request")));
         }
-        return answers;
+        return responses;
     }
 
     private void replay(ApiMessage record) {
@@ -69,17 +69,17 @@ public final class Singles {
         } else if (record instanceof UserScramCredentialRecord credential) {
             scram.replay(credential);
         } else {
-            throw new IllegalArgumentException("nobody keeps " + record);
+            throw new IllegalArgumentException("unsupported record " + record);
         }
     }
 
     private JsonNode decide(String what, JsonNode request) {
         return switch (what) {
             case "quotas" -> {
-                AlterClientQuotasRequest asked = new AlterClientQuotasRequest(
+                AlterClientQuotasRequest requested = new AlterClientQuotasRequest(
                     AlterClientQuotasRequestDataJsonConverter.read(request, (short) 1), (short) 1);
-                var result = quotas.alterClientQuotas(asked.entries());
-                yield answer(result, AlterClientQuotasResponseDataJsonConverter.write(
+                var result = quotas.alterClientQuotas(requested.entries());
+                yield respond(result, AlterClientQuotasResponseDataJsonConverter.write(
                     AlterClientQuotasResponse.fromQuotaEntities(result.response(), 0).data(),
                     (short) 1).get("entries"));
             }
@@ -87,7 +87,7 @@ public final class Singles {
                 var result = scram.alterCredentials(
                     AlterUserScramCredentialsRequestDataJsonConverter.read(request, (short) 0),
                     version);
-                yield answer(result, AlterUserScramCredentialsResponseDataJsonConverter.write(
+                yield respond(result, AlterUserScramCredentialsResponseDataJsonConverter.write(
                     result.response(), (short) 0).get("results"));
             }
             case "create_acls" -> {
@@ -96,32 +96,32 @@ public final class Singles {
                 List<AclBinding> bindings = new ArrayList<>();
                 data.creations().forEach(acl -> bindings.add(CreateAclsRequest.aclBinding(acl)));
                 var result = acls.createAcls(bindings, version);
-                ArrayNode told = NODES.arrayNode();
-                result.response().forEach(created -> told.add(created.exception()
+                ArrayNode results = NODES.arrayNode();
+                result.response().forEach(created -> results.add(created.exception()
                     .map(e -> error(ApiError.fromThrowable(e))).orElse(error(ApiError.NONE))));
-                yield answer(result, told);
+                yield respond(result, results);
             }
             case "delete_acls" -> {
                 DeleteAclsRequestData data =
                     DeleteAclsRequestDataJsonConverter.read(request, (short) 3);
                 var result = acls.deleteAcls(new DeleteAclsRequest.Builder(data)
                     .build((short) 3).filters());
-                ArrayNode told = NODES.arrayNode();
+                ArrayNode results = NODES.arrayNode();
                 result.response().forEach(deleted ->
-                    told.add(deleted.aclBindingDeleteResults().size()));
-                yield answer(result, told);
+                    results.add(deleted.aclBindingDeleteResults().size()));
+                yield respond(result, results);
             }
-            default -> throw new IllegalArgumentException("nobody decides " + what);
+            default -> throw new IllegalArgumentException("unknown request kind " + what);
         };
     }
 
-    private static JsonNode answer(ControllerResult<?> result, JsonNode told) {
-        ObjectNode answer = NODES.objectNode();
-        answer.set("results", told);
-        ArrayNode records = answer.putArray("records");
+    private static JsonNode respond(ControllerResult<?> result, JsonNode results) {
+        ObjectNode response = NODES.objectNode();
+        response.set("results", results);
+        ArrayNode records = response.putArray("records");
         result.records().forEach(record -> records.add(
             MetadataJsonConverters.writeJson(record.message(), record.version())));
-        return answer;
+        return response;
     }
 
     private static JsonNode error(ApiError error) {

@@ -27,7 +27,7 @@ const CONSUMER: i32 = -1;
 
 /// A partition's leader and epoch in a broker's Metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ReportedLeader {
     pub(crate) broker: u32,
     pub(crate) partition: usize,
     pub(crate) epoch: i32,
@@ -36,7 +36,7 @@ pub(crate) struct Told {
 
 /// The kind of offset that is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum End {
+pub(crate) enum OffsetKind {
     /// The high watermark, as returned to a consumer.
     HighWatermark,
     /// The log end offset, as returned to a follower.
@@ -45,22 +45,22 @@ pub(crate) enum End {
 
 /// An offset that a leader returned. Times are relative to the start of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ReportedOffset {
     pub(crate) broker: u32,
     pub(crate) partition: usize,
     pub(crate) epoch: i32,
-    pub(crate) end: End,
+    pub(crate) end: OffsetKind,
     pub(crate) offset: i64,
-    pub(crate) asked: Duration,
-    pub(crate) answered: Duration,
+    pub(crate) sent_at: Duration,
+    pub(crate) received_at: Duration,
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for ReportedOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (asked, answered) = (self.asked.as_secs_f64(), self.answered.as_secs_f64());
+        let (from, to) = (self.sent_at.as_secs_f64(), self.received_at.as_secs_f64());
         write!(
             f,
-            "broker {} returned {} for partition {} in epoch {} ({asked:.3} s to {answered:.3} s)",
+            "broker {} returned {} for partition {} in epoch {} ({from:.3} s to {to:.3} s)",
             self.broker, self.offset, self.partition, self.epoch
         )
     }
@@ -68,23 +68,23 @@ impl fmt::Display for Seen {
 
 /// All observations of one broker.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Testimony {
+pub(crate) struct Reports {
     /// Only the entries that differ from the partition's previous one.
-    pub(crate) told: Vec<Told>,
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) leaders: Vec<ReportedLeader>,
+    pub(crate) offsets: Vec<ReportedOffset>,
 }
 
 /// The poller of one broker.
-pub(crate) struct Witness {
+pub(crate) struct Poller {
     broker: u32,
     server: ServerAddress,
     began: Instant,
-    testimony: Testimony,
+    reports: Reports,
     /// The latest leader and epoch, by partition.
-    last: Vec<Option<Told>>,
+    last: Vec<Option<ReportedLeader>>,
 }
 
-impl Witness {
+impl Poller {
     /// Times are measured from `began`.
     pub(crate) fn new(
         broker: u32,
@@ -96,22 +96,22 @@ impl Witness {
             broker,
             server,
             began,
-            testimony: Testimony::default(),
+            reports: Reports::default(),
             last: vec![None; partitions],
         }
     }
 
     /// Polls until `stopped` is set.
-    pub(crate) async fn run(mut self, stopped: watch::Receiver<bool>) -> Testimony {
+    pub(crate) async fn run(mut self, stopped: watch::Receiver<bool>) -> Reports {
         while !*stopped.borrow() {
             // Retry if the broker is killed or paused.
-            let _ = self.ask_while_it_answers(&stopped).await;
+            let _ = self.poll_until_failure(&stopped).await;
             sleep(PAUSE).await;
         }
-        self.testimony
+        self.reports
     }
 
-    async fn ask_while_it_answers(
+    async fn poll_until_failure(
         &mut self,
         stopped: &watch::Receiver<bool>,
     ) -> Result<(), VersionsError> {
@@ -134,8 +134,12 @@ impl Witness {
         }
         // Any other broker's id makes it a follower's request.
         let follower = self.broker as i32 % 3 + 1;
-        for (end, asks) in [(End::HighWatermark, CONSUMER), (End::Log, follower)] {
-            self.offsets(connection, versions, end, asks, &led).await?;
+        for (end, replica_id) in [
+            (OffsetKind::HighWatermark, CONSUMER),
+            (OffsetKind::Log, follower),
+        ] {
+            self.offsets(connection, versions, end, replica_id, &led)
+                .await?;
         }
         Ok(())
     }
@@ -147,23 +151,23 @@ impl Witness {
         connection: &Connection,
         versions: &ServerVersions,
     ) -> Result<Vec<(usize, i32)>, VersionsError> {
-        let answer = ask_metadata(connection, versions).await?;
+        let response = fetch_metadata(connection, versions).await?;
         let mut led = Vec::new();
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-            let told = Told {
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            let reported = ReportedLeader {
                 broker: self.broker,
                 partition: partition.partition_index.unsigned_abs() as usize,
                 epoch: partition.leader_epoch,
                 leader: partition.leader_id,
             };
-            let Some(last) = self.last.get_mut(told.partition) else {
+            let Some(last) = self.last.get_mut(reported.partition) else {
                 continue;
             };
-            if last.replace(told) != Some(told) {
-                self.testimony.told.push(told);
+            if last.replace(reported) != Some(reported) {
+                self.reports.leaders.push(reported);
             }
-            if told.leader == self.broker as i32 {
-                led.push((told.partition, told.epoch));
+            if reported.leader == self.broker as i32 {
+                led.push((reported.partition, reported.epoch));
             }
         }
         Ok(led)
@@ -173,7 +177,7 @@ impl Witness {
         &mut self,
         connection: &Connection,
         versions: &ServerVersions,
-        end: End,
+        end: OffsetKind,
         replica_id: i32,
         led: &[(usize, i32)],
     ) -> Result<(), VersionsError> {
@@ -192,21 +196,21 @@ impl Witness {
             }],
             ..ListOffsetsRequest::default()
         };
-        let asked = self.began.elapsed();
-        let answer = call(connection, versions, LIST_OFFSETS, &request).await?;
-        let answered = self.began.elapsed();
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let sent_at = self.began.elapsed();
+        let response = call(connection, versions, LIST_OFFSETS, &request).await?;
+        let received_at = self.began.elapsed();
+        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index.unsigned_abs() as usize;
             let epoch = led.iter().find(|(other, _)| *other == index);
             if let (ErrorCode::NONE, Some((_, epoch))) = (ErrorCode(partition.error_code), epoch) {
-                self.testimony.seen.push(Seen {
+                self.reports.offsets.push(ReportedOffset {
                     broker: self.broker,
                     partition: index,
                     epoch: *epoch,
                     end,
                     offset: partition.offset,
-                    asked,
-                    answered,
+                    sent_at,
+                    received_at,
                 });
             }
         }
@@ -217,7 +221,7 @@ impl Witness {
 /// Fetches a broker's metadata for the cluster and the topic.
 pub(crate) async fn metadata(server: &ServerAddress) -> Result<MetadataResponse, VersionsError> {
     let (connection, versions) = connect(server).await?;
-    ask_metadata(&connection, &versions).await
+    fetch_metadata(&connection, &versions).await
 }
 
 pub(crate) async fn connect(
@@ -228,7 +232,7 @@ pub(crate) async fn connect(
     Connection::open_negotiated(&connector, server, &options, Instant::now() + TIMEOUT).await
 }
 
-async fn ask_metadata(
+async fn fetch_metadata(
     connection: &Connection,
     versions: &ServerVersions,
 ) -> Result<MetadataResponse, VersionsError> {
@@ -252,6 +256,6 @@ pub(crate) async fn call<R: Request>(
     let version = versions.latest::<R>(needed);
     let version = version.expect("klamm's brokers support the required version");
     let deadline = Instant::now() + TIMEOUT;
-    let answer = connection.call(version, request, deadline, |_| Duration::ZERO);
-    Ok(answer.await?)
+    let response = connection.call(version, request, deadline, |_| Duration::ZERO);
+    Ok(response.await?)
 }

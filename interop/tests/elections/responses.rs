@@ -17,14 +17,14 @@ fn check(
     prepare: impl Fn(),
 ) {
     if let Some(expected) = version_0 {
-        context.agree(&expected, &answer(context, 0, request, &prepare));
+        context.agree(&expected, &respond(context, 0, request, &prepare));
     }
-    let answers = [1, 2].map(|version| answer(context, version, request, &prepare));
-    context.agree(&later, &same(answers));
+    let responses = [1, 2].map(|version| respond(context, version, request, &prepare));
+    context.agree(&later, &same(responses));
 }
 
 /// The response that a broker and the controller both return, each after `prepare`.
-fn answer(
+fn respond(
     context: &Context,
     version: i16,
     request: &ElectLeadersRequest,
@@ -32,10 +32,10 @@ fn answer(
 ) -> String {
     same(context.nodes().map(|address| {
         prepare();
-        let answer = Wire::connect(&address).call(version, request);
+        let respond = Wire::connect(&address).call(version, request);
         match request.topic_partitions {
-            Some(_) => show(version, &answer),
-            None => show_sorted(version, &answer),
+            Some(_) => show(version, &respond),
+            None => show_sorted(version, &respond),
         }
     }))
 }
@@ -208,7 +208,7 @@ pub(crate) fn unknown(context: &mut Context) {
 pub(crate) fn duplicates(context: &mut Context) {
     with_topics(context);
     let topics: &[(&str, &[i32])] = &[("moved", &[0, 0]), ("settled", &[1]), ("moved", &[0, 9])];
-    if context.is_klamms() {
+    if context.has_klamm_controller() {
         return duplicates_at_klamm(context, topics);
     }
     check(
@@ -277,7 +277,7 @@ pub(crate) fn unknown_type(context: &mut Context) {
             let request = elect(election_type, topics);
             let number = format!("type {election_type}\"");
             [1, 2].map(|version| {
-                answer(context, version, &request, || {}).replace(&number, "type N\"")
+                respond(context, version, &request, || {}).replace(&number, "type N\"")
             })
         }))
     };
@@ -297,7 +297,7 @@ pub(crate) fn unknown_type(context: &mut Context) {
     context.agree(&expected, &all(None));
 }
 
-pub(crate) fn no_time(context: &mut Context) {
+pub(crate) fn zero_timeout(context: &mut Context) {
     with_topics(context);
     let all = |versions: &[i16], topics| {
         same([0, -1, i32::MIN].into_iter().flat_map(|timeout_ms| {
@@ -305,10 +305,10 @@ pub(crate) fn no_time(context: &mut Context) {
                 timeout_ms,
                 ..elect(PREFERRED, topics)
             };
-            let answers = versions
+            let responses = versions
                 .iter()
-                .map(|&version| answer(context, version, &request, || {}));
-            answers.collect::<Vec<_>>()
+                .map(|&version| respond(context, version, &request, || {}));
+            responses.collect::<Vec<_>>()
         }))
     };
     let topics: Option<&[(&str, &[i32])]> = Some(&[("settled", &[0]), ("nowhere", &[0])]);
@@ -360,7 +360,7 @@ pub(crate) fn every_node(context: &mut Context) {
         cluster.broker(3),
         cluster.controller(101),
     ];
-    let answers = nodes.map(|address| {
+    let responses = nodes.map(|address| {
         unbalance(context.cluster(), "moved");
         let mut wire = Wire::connect(&address);
         show(
@@ -372,5 +372,5 @@ pub(crate) fn every_node(context: &mut Context) {
         NONE (0)
         moved-0: NONE (0)
     "#]];
-    context.agree(&expected, &same(answers));
+    context.agree(&expected, &same(responses));
 }

@@ -1,5 +1,6 @@
 //! The cluster of a run.
 
+use std::error::Error;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -7,7 +8,7 @@ use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType,
     ErrorCode, NewTopic, Placement, ServerAddress,
 };
-use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, unlike};
+use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, first_difference};
 use klamm_protocol::messages::metadata::MetadataResponsePartition;
 use klamm_protocol::records::Batches;
 use tokio::runtime::Runtime;
@@ -15,29 +16,32 @@ use tokio::runtime::Runtime;
 use crate::check::Fault;
 use crate::disk::{forget, has_pending_segment};
 use crate::load::TOPIC;
-use crate::patience::{POLL, eventually};
 use crate::plan::{Action, BROKERS, CONTROLLERS, LinkState, Plan, link_state};
+use crate::poller::metadata;
+use crate::timeouts::POLL;
 use crate::transactions;
-use crate::witness::metadata;
 
 /// The timeout of an election, which may be impossible during a fault.
 const ELECTION: Duration = Duration::from_secs(2);
 
+/// The result of an operation that is retried on any error.
+pub(crate) type Attempt<T = ()> = Result<T, Box<dyn Error>>;
+
 /// The nodes and their admin client.
-pub(crate) struct Stage {
+pub(crate) struct Testbed {
     pub(crate) nodes: Nodes,
     pub(crate) servers: Vec<ServerAddress>,
     admin: Admin,
     /// The active faults.
-    broken: Vec<Action>,
+    active_faults: Vec<Action>,
     partitions: usize,
-    forgetful: Option<u32>,
+    lossy_broker: Option<u32>,
     rng: Rng,
 }
 
-impl Stage {
+impl Testbed {
     /// Starts the nodes and creates the topic. The nodes exit with the calling thread.
-    pub(crate) fn set(plan: &Plan, runtime: &Runtime) -> Self {
+    pub(crate) fn start(plan: &Plan, runtime: &Runtime) -> Self {
         let mut spec = klamm_spec(&plan.properties)
             .linked()
             .property("min.insync.replicas", "2");
@@ -49,30 +53,29 @@ impl Stage {
         }
         spec = spec.property("log.roll.ms", &plan.load.segment_ms.to_string());
         let nodes =
-            spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes, plan.dynamic_quorum)));
+            spec.start_nodes(|nodes| runtime.block_on(are_ready(nodes, plan.dynamic_quorum)));
         let servers = servers(&nodes);
-        let admin = runtime.block_on(eventually("connecting to the brokers", async || {
+        let admin = runtime.block_on(POLL.eventually("connecting to the brokers", async || {
             Admin::connect(config(&servers)).await
         }));
-        let stage = Self {
+        let testbed = Self {
             nodes,
             servers,
             admin,
-            broken: Vec::new(),
+            active_faults: Vec::new(),
             partitions: plan.load.partitions,
-            forgetful: plan.forgetful,
+            lossy_broker: plan.lossy_broker,
             rng: Rng::with_seed(plan.seed),
         };
-        runtime.block_on(stage.make_topic(plan));
-        stage
+        runtime.block_on(testbed.create_topics(plan));
+        testbed
     }
 
-    async fn make_topic(&self, plan: &Plan) {
+    async fn create_topics(&self, plan: &Plan) {
         let mut topic = NewTopic::new(TOPIC, 1, 3);
         // Every broker is a preferred leader, and either of the others may succeed it.
         let replicas = (0..plan.load.partitions).map(|partition| {
-            let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
-            replicas.rotate_left(partition % BROKERS.len());
+            let mut replicas = rotated_replicas(partition % BROKERS.len());
             if partition >= BROKERS.len() {
                 replicas.swap(1, 2);
             }
@@ -80,13 +83,8 @@ impl Stage {
         });
         topic.placement = Placement::Assigned(replicas.collect());
         let topics = Vec::from_iter(transactions::topics().into_iter().chain([topic]));
-        eventually("creating a topic", async || {
-            let created = self.admin.create_topics(&topics, Default::default()).await;
-            let mut created = created.map_err(|error| error.to_string())?.into_values();
-            let refused = created.find_map(Result::err);
-            // The response to an earlier attempt may have been lost.
-            let refused = refused.filter(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS);
-            refused.map_or(Ok(()), |error| Err(error.to_string()))
+        POLL.eventually("creating a topic", async || {
+            try_create_topics(&self.admin, &topics).await
         })
         .await;
         let in_sync = self.until_in_sync().await;
@@ -95,19 +93,19 @@ impl Stage {
 
     /// Applies an action to the cluster.
     pub(crate) fn act(&mut self, action: Action) {
-        action.note(&mut self.broken);
+        action.note(&mut self.active_faults);
         match action {
             Action::Kill(node) => {
                 self.nodes.kill(node);
-                if self.forgetful == Some(node) {
+                if self.lossy_broker == Some(node) {
                     forget(&self.nodes, node, self.partitions, &mut self.rng);
                 }
             }
             Action::Start(node) => self.nodes.restart(node),
             Action::Pause(node) => self.nodes.pause(node),
             Action::Resume(node) => self.nodes.resume(node),
-            Action::Cut(ways) | Action::Stall(ways) | Action::Heal(ways) => {
-                for link in ways.links() {
+            Action::Cut(link_set) | Action::Stall(link_set) | Action::Heal(link_set) => {
+                for link in link_set.links() {
                     self.set_link(link);
                 }
             }
@@ -117,7 +115,7 @@ impl Stage {
 
     fn set_link(&self, link: (u32, u32)) {
         let proxy = self.nodes.link(link.0, link.1);
-        match link_state(&self.broken, link) {
+        match link_state(&self.active_faults, link) {
             LinkState::Open => proxy.open(),
             LinkState::Stalled => proxy.stall(),
             LinkState::Cut => proxy.close(),
@@ -167,13 +165,13 @@ impl Stage {
     }
 
     /// Waits until the replicas of every partition are byte-identical.
-    pub(crate) async fn until_alike(&self) -> Vec<Fault> {
+    pub(crate) async fn until_replicas_match(&self) -> Vec<Fault> {
         let mut pending: Vec<usize> = (0..self.partitions).collect();
         let mut faults = Vec::new();
         let check = async || {
             let differing = pending
                 .iter()
-                .filter_map(|&it| Some((it, self.unlike(it)?)));
+                .filter_map(|&it| Some((it, self.compare_replicas(it)?)));
             (pending, faults) = differing.unzip();
             faults.is_empty()
         };
@@ -192,7 +190,7 @@ impl Stage {
         (0..self.partitions).map(end).collect()
     }
 
-    fn unlike(&self, partition: usize) -> Option<Fault> {
+    fn compare_replicas(&self, partition: usize) -> Option<Fault> {
         let mut logs = Vec::new();
         for broker in BROKERS {
             if has_pending_segment(&self.nodes, broker, partition) {
@@ -205,8 +203,8 @@ impl Stage {
                 Err(error) => return Some(Fault::Other(format!("broker {broker}: {error}"))),
             }
         }
-        let at = unlike(&logs)?;
-        Some(Fault::Unlike {
+        let at = first_difference(&logs)?;
+        Some(Fault::ReplicasDiffer {
             partition,
             at,
             lens: logs.iter().map(Vec::len).collect(),
@@ -229,6 +227,21 @@ pub(crate) fn klamm_spec(properties: &[(&str, u64)]) -> Spec {
     spec
 }
 
+/// Returns all brokers, starting with the one at position `first`.
+pub(crate) fn rotated_replicas(first: usize) -> Vec<BrokerId> {
+    let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
+    replicas.rotate_left(first);
+    replicas
+}
+
+/// Creates topics. An existing one is no error, as an earlier response may have been lost.
+pub(crate) async fn try_create_topics(admin: &Admin, topics: &[NewTopic]) -> Attempt {
+    let results = admin.create_topics(topics, Default::default()).await?;
+    let mut errors = results.into_values().filter_map(Result::err);
+    let error = errors.find(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS);
+    error.map_or(Ok(()), |error| Err(error.into()))
+}
+
 /// Describes a node that has exited unexpectedly or panicked.
 pub(crate) fn crash(nodes: &Nodes) -> Option<String> {
     let panicked = || {
@@ -237,7 +250,7 @@ pub(crate) fn crash(nodes: &Nodes) -> Option<String> {
             nodes.log_contains("panicked at")?
         ))
     };
-    nodes.ended().or_else(panicked)
+    nodes.unexpected_exit().or_else(panicked)
 }
 
 pub(crate) fn servers(nodes: &Nodes) -> Vec<ServerAddress> {
@@ -250,7 +263,7 @@ pub(crate) fn config(servers: &[ServerAddress]) -> ClientConfig {
     config
 }
 
-pub(crate) async fn are_in_service(nodes: &Nodes, dynamic_quorum: bool) -> bool {
+pub(crate) async fn are_ready(nodes: &Nodes, dynamic_quorum: bool) -> bool {
     let Ok(admin) = Admin::connect(config(&servers(nodes))).await else {
         return false;
     };

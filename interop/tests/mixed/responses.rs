@@ -20,29 +20,29 @@ pub(crate) const APACHE: i32 = 1;
 pub(crate) fn assert_equal(cluster: &Cluster) {
     for version in MetadataRequest::STABLE.min..=MetadataRequest::STABLE.max {
         for topics in [vec![TOPIC, "alone"], vec!["nowhere"], vec!["no name:"]] {
-            let asked = MetadataRequest {
+            let query = MetadataRequest {
                 topics: Some(topics.into_iter().map(named).collect()),
                 ..MetadataRequest::default()
             };
-            alike(cluster, version, &asked, plain);
+            assert_same_response(cluster, version, &query, plain);
         }
         let none = MetadataRequest {
             topics: Some(Vec::new()),
             ..MetadataRequest::default()
         };
-        alike(cluster, version, &none, plain);
+        assert_same_response(cluster, version, &none, plain);
     }
     for limit in [1, 3, 4, 100] {
-        let asked = DescribeTopicPartitionsRequest {
+        let query = DescribeTopicPartitionsRequest {
             topics: [TOPIC, "alone", "nowhere"].map(wanted).to_vec(),
             response_partition_limit: limit,
             ..DescribeTopicPartitionsRequest::default()
         };
-        alike(
+        assert_same_response(
             cluster,
             0,
-            &asked,
-            |answer: DescribeTopicPartitionsResponse| answer,
+            &query,
+            |response: DescribeTopicPartitionsResponse| response,
         );
     }
 }
@@ -62,42 +62,42 @@ fn wanted(topic: &str) -> TopicRequest {
 }
 
 /// Apache Kafka's brokers report any broker as the controller, and list brokers in any order.
-fn plain(mut answer: MetadataResponse) -> MetadataResponse {
-    answer.controller_id = 0;
-    answer.brokers.sort_by_key(|broker| broker.node_id);
-    answer
+fn plain(mut response: MetadataResponse) -> MetadataResponse {
+    response.controller_id = 0;
+    response.brokers.sort_by_key(|broker| broker.node_id);
+    response
         .topics
         .sort_by(|one, other| one.name.cmp(&other.name));
-    for topic in &mut answer.topics {
+    for topic in &mut response.topics {
         topic
             .partitions
             .sort_by_key(|partition| partition.partition_index);
     }
-    answer
+    response
 }
 
 /// Queries both brokers until they agree: metadata reaches them at different times.
-pub(crate) fn alike<R: Request, T: PartialEq + Debug>(
+pub(crate) fn assert_same_response<R: Request, T: PartialEq + Debug>(
     cluster: &Cluster,
     version: i16,
     request: &R,
     plain: impl Fn(R::Response) -> T,
 ) {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let equal = poll(DEADLINE).until_blocking("equality", || {
-        let ask = |broker| plain(ask(cluster, broker, version, request));
-        answers = [APACHE, KLAMM].map(ask).into();
-        answers[0] == answers[1]
+        let call = |broker| plain(call(cluster, broker, version, request));
+        responses = [APACHE, KLAMM].map(call).into();
+        responses[0] == responses[1]
     });
     assert!(
         equal.is_ok(),
-        "{} version {version}, Apache Kafka's and klamm's: {answers:#?}",
+        "{} version {version}, Apache Kafka's and klamm's: {responses:#?}",
         R::KEY
     );
 }
 
 /// Sends the request to one broker.
-pub(crate) fn ask<R: Request>(
+pub(crate) fn call<R: Request>(
     cluster: &Cluster,
     broker: i32,
     version: i16,
