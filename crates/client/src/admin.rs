@@ -3,6 +3,7 @@ mod configs;
 mod elect_leaders;
 mod quorum;
 mod reassignments;
+mod replica_logs;
 mod topic_changes;
 mod topic_partitions;
 mod topics;
@@ -25,6 +26,7 @@ pub use elect_leaders::{
 };
 pub use quorum::{QuorumDescription, QuorumReplica};
 pub use reassignments::{AlterReassignmentsOptions, ListReassignmentsOptions, OngoingReassignment};
+pub use replica_logs::{ReplicaLog, ReplicaOffset, ReplicaOffsetKind};
 pub use topic_changes::{
     CreatePartitionsOptions, CreateTopicsOptions, CreatedTopic, DeleteTopicsOptions, NewPartitions,
     NewTopic, Placement,

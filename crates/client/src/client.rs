@@ -36,6 +36,8 @@ pub(crate) enum Route {
     Controller,
     /// The node with this id.
     Node(BrokerId),
+    /// The first bootstrap server, whether or not the cluster lists it.
+    Bootstrap,
 }
 
 /// A connection pool and cached cluster metadata. Clones share both.
@@ -163,6 +165,11 @@ impl Client {
                 let server = cluster.server.clone();
                 let address = cluster.nodes.get(&node).cloned();
                 address.ok_or(ClientError::UnknownNode { node, server })
+            }
+            Route::Bootstrap => {
+                let server = self.config().bootstrap.servers().first().cloned();
+                let failures = Vec::new();
+                server.ok_or(ClientError::NoServer { failures })
             }
         };
         let server = server.inspect_err(|_| self.invalidate_cluster())?;

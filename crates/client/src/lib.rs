@@ -63,7 +63,7 @@ pub use admin::{
     ElectLeadersError, ElectLeadersOptions, ElectLeadersResult, ElectionScope, ElectionType,
     ListReassignmentsOptions, MAX_ELECTIONS_PER_REQUEST, NewPartitions, NewTopic,
     OngoingReassignment, PartitionDescription, Placement, QuorumDescription, QuorumReplica,
-    TopicDescription, TopicSelection,
+    ReplicaLog, ReplicaOffset, ReplicaOffsetKind, TopicDescription, TopicSelection,
 };
 pub use builder::{BuildError, ClientBuilder};
 pub use config::{Bootstrap, ClientConfig};
@@ -77,8 +77,8 @@ pub use klamm_net::{
 };
 pub use klamm_protocol::records::{Codec, Compression, Header, Headers, Record, RecordsError};
 pub use klamm_protocol::{
-    ApiKey, BrokerId, Bytes, ErrorCode, LeaderEpoch, Offset, PartitionIndex, SmallString, Uuid,
-    VersionRange,
+    ApiKey, BrokerId, Bytes, EpochEnd, ErrorCode, LeaderEpoch, Offset, PartitionIndex, SmallString,
+    Uuid, VersionRange,
 };
 pub use klamm_security::{ClientSecurity, SecurityError};
 pub use producer::{

@@ -5,7 +5,7 @@
 //! [`Replica`] is the local replica of a partition. Its inputs are partition metadata, Produce and
 //! Fetch requests, and responses from the leader and the controller. Its outputs are log writes,
 //! requests and responses; see its documentation for the contract. [`Producers`] tracks idempotent
-//! and transactional producers.
+//! and transactional producers. [`LogPosition`] and [`LogHistory`] compare the logs of replicas.
 //!
 //! Sources: Apache Kafka's protocol, KIP-101 and KIP-279 (truncation by leader epochs), KIP-98
 //! (idempotent producers), KIP-497 (AlterPartition, the maximal ISR), KIP-595 (diverging epochs in
@@ -29,6 +29,7 @@ mod leader;
 mod log_state;
 mod marker;
 mod output;
+mod position;
 mod produce;
 mod producers;
 mod progress;
@@ -45,6 +46,7 @@ pub use isr::{CommittedIsr, IsrMember, ProposalId, ProposedIsr};
 pub use log_state::LogState;
 pub use marker::TransactionMarker;
 pub use output::{Acked, Output};
+pub use position::{EpochLookup, LogHistory, LogPosition};
 pub use produce::{Acks, Admission, AppendOrigin, Prepared, WaiterId};
 pub use producers::{Producer, ProducerBatch, ProducerId, Producers, SnapshotError};
 pub use replica::{Replica, RoleKind};

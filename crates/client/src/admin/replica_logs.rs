@@ -1,0 +1,383 @@
+//! Reads the offsets and leader epochs of single replicas, including followers and the replicas of
+//! leaderless partitions.
+//!
+//! No Kafka API returns the epoch of a replica's last record, and only a leader serves
+//! OffsetForLeaderEpoch. But any replica answers a Fetch beyond its log end with the end offset of
+//! the request's last fetched epoch (KIP-595), so a binary search finds it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
+
+use super::Admin;
+use crate::call::{Call, Effect};
+use crate::client::Route;
+use crate::types::by_topic;
+use crate::{ClientError, PartitionError, TopicPartition};
+
+/// The special ListOffsets timestamps.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+/// The replica id of a consumer, which only a leader serves.
+const CONSUMER: i32 = -1;
+/// The replica id with which a tool reads the offsets of any replica.
+const DEBUGGING: i32 = -2;
+
+/// The first Fetch version with diverging epochs, and the last one with topic names.
+const FETCH_VERSION: i16 = 12;
+
+/// One result for each requested partition.
+type Results<T> = BTreeMap<TopicPartition, Result<T, PartitionError>>;
+
+/// The offset that [`Admin::replica_offsets`] reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplicaOffsetKind {
+    /// The log start offset, which any replica reports.
+    LogStart,
+    /// The log end offset, which any replica reports.
+    LogEnd,
+    /// The high watermark, which only the leader reports.
+    HighWatermark,
+}
+
+/// An offset of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaOffset {
+    /// The offset.
+    pub offset: Offset,
+    /// With the log end offset and the high watermark, the partition's current leader epoch as this
+    /// broker knows it. With the log start offset, the epoch of the first record.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+/// The extent of one replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplicaLog {
+    /// The log start offset.
+    pub start: Offset,
+    /// The log end offset.
+    pub end: Offset,
+    /// The leader epoch of the last record. `None` if the log has no record, also if retention or
+    /// DeleteRecords removed them all.
+    pub last_epoch: Option<LeaderEpoch>,
+    /// The partition's current leader epoch as this broker knows it. A ZooKeeper-mode broker knows
+    /// none if the partition has had no leader since the broker started.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
+impl Admin {
+    /// Reads an offset of `broker`'s replicas with one ListOffsets request, which is never retried.
+    /// This needs DESCRIBE on the topics.
+    ///
+    /// Without a broker id, the request goes to the first bootstrap server. That also reaches a
+    /// fenced broker, which Metadata responses omit.
+    pub async fn replica_offsets(
+        &self,
+        broker: impl Into<Option<BrokerId>>,
+        partitions: &[TopicPartition],
+        kind: ReplicaOffsetKind,
+        timeout: Duration,
+    ) -> Result<Results<ReplicaOffset>, ClientError> {
+        let call = self.replica_call(broker.into(), timeout);
+        self.list_offsets(call, partitions, kind).await
+    }
+
+    /// Reads the offsets of `broker`'s replicas, and the epoch of each one's last record. This needs
+    /// READ on the topics, and Kafka 2.7 or later. `broker` is as in [`Admin::replica_offsets`].
+    ///
+    /// The partitions share their requests: two ListOffsets, and one Fetch for each bit of the
+    /// largest leader epoch. No request is retried or returns records, and `timeout` covers all.
+    /// A partition whose leader epoch changes meanwhile fails with FENCED_LEADER_EPOCH.
+    pub async fn replica_logs(
+        &self,
+        broker: impl Into<Option<BrokerId>>,
+        partitions: &[TopicPartition],
+        timeout: Duration,
+    ) -> Result<Results<ReplicaLog>, ClientError> {
+        let call = self.replica_call(broker.into(), timeout);
+        let starts = self.list_offsets(call, partitions, ReplicaOffsetKind::LogStart);
+        let starts = starts.await?;
+        let ends = self.list_offsets(call, partitions, ReplicaOffsetKind::LogEnd);
+        // Both maps have the requested partitions as their keys.
+        let mut searches: Results<_> = (starts.into_iter().zip(ends.await?.into_values()))
+            .map(|((id, start), end)| (id, start.and_then(|start| Ok(Search::new(start, end?)))))
+            .collect();
+        loop {
+            let lookups: BTreeMap<_, _> = searches
+                .iter()
+                .filter_map(|(id, search)| Some((id, search.as_ref().ok()?.next_lookup()?)))
+                .collect();
+            if lookups.is_empty() {
+                let logs = searches.into_iter();
+                return Ok(logs.map(|(id, it)| (id, it.map(Search::finish))).collect());
+            }
+            for (id, found) in self.fetch_epoch_ends(call, lookups).await? {
+                searches
+                    .entry(id)
+                    .and_modify(|search| match (search, found) {
+                        (Ok(search), Ok(found)) => search.narrow(found),
+                        (search, Err(error)) => *search = Err(error),
+                        (Err(_), Ok(_)) => {}
+                    });
+            }
+        }
+    }
+
+    /// Looks up where a leader epoch ends in each of `broker`'s replicas, with one Fetch request,
+    /// which is never retried. The requirements are those of [`Admin::replica_logs`].
+    ///
+    /// Each result is the log's largest epoch that does not exceed the requested one, with its end
+    /// offset. It is `None` if the log has not reached the requested epoch. Two logs diverge no
+    /// later than where the last epoch of one ends in the other.
+    pub async fn replica_epoch_ends(
+        &self,
+        broker: impl Into<Option<BrokerId>>,
+        epochs: &BTreeMap<TopicPartition, LeaderEpoch>,
+        timeout: Duration,
+    ) -> Result<Results<Option<EpochEnd>>, ClientError> {
+        let call = self.replica_call(broker.into(), timeout);
+        let lookups = epochs.iter().map(|(id, &epoch)| {
+            let leader_epoch = None;
+            (
+                id,
+                Lookup {
+                    epoch,
+                    leader_epoch,
+                },
+            )
+        });
+        self.fetch_epoch_ends(call, lookups.collect()).await
+    }
+
+    fn replica_call(&self, broker: Option<BrokerId>, timeout: Duration) -> Call {
+        let route = broker.map_or(Route::Bootstrap, Route::Node);
+        Call::new(route, Effect::Read, self.deadline(Some(timeout)))
+    }
+
+    async fn list_offsets(
+        &self,
+        call: Call,
+        partitions: &[TopicPartition],
+        kind: ReplicaOffsetKind,
+    ) -> Result<Results<ReplicaOffset>, ClientError> {
+        let (replica_id, timestamp) = match kind {
+            ReplicaOffsetKind::LogStart => (DEBUGGING, EARLIEST),
+            ReplicaOffsetKind::LogEnd => (DEBUGGING, LATEST),
+            ReplicaOffsetKind::HighWatermark => (CONSUMER, LATEST),
+        };
+        // The map also removes duplicates, which a broker would reject.
+        let mut results = unanswered(partitions);
+        let partition = |partition_index, _| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let topics = by_topic(&results, partition).into_iter();
+        let topics = topics.map(|(name, partitions)| ListOffsetsTopic {
+            name,
+            partitions,
+            ..Default::default()
+        });
+        let request = |_version, timeout_ms| ListOffsetsRequest {
+            replica_id,
+            topics: topics.collect(),
+            timeout_ms,
+            ..Default::default()
+        };
+        let call = call.needing(1, "replica offsets");
+        let reply = call.once(&self.client, &mut Vec::new(), request).await?;
+        for topic in reply.response.topics {
+            for found in topic.partitions {
+                let id = TopicPartition::new(topic.name.clone(), found.partition_index);
+                let offset = ReplicaOffset {
+                    offset: Offset(found.offset),
+                    leader_epoch: known_epoch(found.leader_epoch),
+                };
+                let result = PartitionError::check(found.error_code, None).map(|()| offset);
+                results.entry(id).and_modify(|entry| *entry = result);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn fetch_epoch_ends(
+        &self,
+        call: Call,
+        lookups: BTreeMap<&TopicPartition, Lookup>,
+    ) -> Result<Results<Option<EpochEnd>>, ClientError> {
+        let mut results = unanswered(lookups.keys().copied());
+        let partition = |partition, lookup: Lookup| FetchPartition {
+            partition,
+            current_leader_epoch: lookup.leader_epoch.map_or(-1, |epoch| epoch.0),
+            // Every log diverges before this offset, even one that is growing.
+            fetch_offset: i64::MAX,
+            last_fetched_epoch: lookup.epoch.0,
+            partition_max_bytes: 1,
+            ..Default::default()
+        };
+        let topics = by_topic(lookups, partition).into_iter();
+        let topics = topics.map(|(topic, partitions)| FetchTopic {
+            topic,
+            partitions,
+            ..Default::default()
+        });
+        let request = |_version, _timeout_ms| FetchRequest {
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let mut call = call.needing(FETCH_VERSION, "the leader epochs of a replica");
+        call.needed.max = FETCH_VERSION;
+        let reply = call.once(&self.client, &mut Vec::new(), request).await?;
+        ClientError::check::<FetchRequest>(&reply.server, reply.response.error_code, None)?;
+        for topic in reply.response.responses {
+            for found in topic.partitions {
+                let id = TopicPartition::new(topic.topic.clone(), found.partition_index);
+                let end = Offset(found.diverging_epoch.end_offset);
+                let epoch = known_epoch(found.diverging_epoch.epoch);
+                let result = match (ErrorCode(found.error_code), epoch) {
+                    (ErrorCode::OFFSET_OUT_OF_RANGE, _) => Ok(None),
+                    (ErrorCode::NONE, Some(epoch)) => Ok(Some(EpochEnd { epoch, end })),
+                    (ErrorCode::NONE, None) => Err(PartitionError::left_out()),
+                    (code, _) => Err(PartitionError {
+                        code,
+                        message: None,
+                    }),
+                };
+                results.entry(id).and_modify(|entry| *entry = result);
+            }
+        }
+        Ok(results)
+    }
+}
+
+fn unanswered<'a, T>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Results<T> {
+    let entry = |id: &TopicPartition| (id.clone(), Err(PartitionError::left_out()));
+    partitions.into_iter().map(entry).collect()
+}
+
+fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
+    (epoch >= 0).then_some(LeaderEpoch(epoch))
+}
+
+/// A request for the end of `epoch`, valid only while the partition has `leader_epoch`.
+#[derive(Clone, Copy, Debug)]
+struct Lookup {
+    epoch: LeaderEpoch,
+    leader_epoch: Option<LeaderEpoch>,
+}
+
+/// A binary search for the first epoch that ends at the log end offset. The log's latest epoch
+/// would be wrong, because a leader starts an epoch even if it then appends nothing.
+#[derive(Debug)]
+struct Search {
+    log: ReplicaLog,
+    /// The result is in `low..=high`.
+    low: i32,
+    high: i32,
+}
+
+impl Search {
+    fn new(start: ReplicaOffset, end: ReplicaOffset) -> Self {
+        Self {
+            log: ReplicaLog {
+                start: start.offset,
+                end: end.offset,
+                last_epoch: None,
+                leader_epoch: end.leader_epoch,
+            },
+            low: 0,
+            high: end.leader_epoch.map_or(i32::MAX, |epoch| epoch.0),
+        }
+    }
+
+    fn has_records(&self) -> bool {
+        self.log.start < self.log.end
+    }
+
+    fn middle(&self) -> i32 {
+        self.low + (self.high - self.low) / 2
+    }
+
+    fn next_lookup(&self) -> Option<Lookup> {
+        (self.has_records() && self.low < self.high).then(|| Lookup {
+            epoch: LeaderEpoch(self.middle()),
+            leader_epoch: self.log.leader_epoch,
+        })
+    }
+
+    fn narrow(&mut self, found: Option<EpochEnd>) {
+        match found {
+            Some(found) if found.end < self.log.end => self.low = self.middle() + 1,
+            _ => self.high = self.middle(),
+        }
+    }
+
+    fn finish(self) -> ReplicaLog {
+        ReplicaLog {
+            last_epoch: self.has_records().then_some(LeaderEpoch(self.low)),
+            ..self.log
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::{EpochEntry, LeaderEpochs};
+
+    use super::*;
+
+    /// Searches a log with these epoch start offsets. Returns the last epoch and the lookup count.
+    fn search(
+        starts: &[(i32, i64)],
+        offsets: std::ops::Range<i64>,
+        leader_epoch: i32,
+    ) -> (Option<i32>, usize) {
+        let epochs = LeaderEpochs::from_entries(starts.iter().map(|&(epoch, start)| EpochEntry {
+            epoch: LeaderEpoch(epoch),
+            start: Offset(start),
+        }));
+        let at = |offset| ReplicaOffset {
+            offset: Offset(offset),
+            leader_epoch: known_epoch(leader_epoch),
+        };
+        let mut search = Search::new(at(offsets.start), at(offsets.end));
+        let mut lookups = 0;
+        while let Some(lookup) = search.next_lookup() {
+            search.narrow(epochs.end_of(lookup.epoch, Offset(offsets.end)));
+            lookups += 1;
+        }
+        (search.finish().last_epoch.map(|epoch| epoch.0), lookups)
+    }
+
+    #[test]
+    fn epoch_without_records_does_not_count() {
+        assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
+        assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
+    }
+
+    #[test]
+    fn log_without_records_has_no_last_epoch() {
+        assert_eq!(search(&[(4, 0)], 0..0, 5), (None, 0));
+        assert_eq!(search(&[(4, 20)], 20..20, 5), (None, 0));
+        assert_eq!(search(&[], 20..20, 5), (None, 0));
+    }
+
+    #[test]
+    fn deleted_epochs_do_not_affect_the_search() {
+        assert_eq!(search(&[(900, 19)], 19..20, 1023), (Some(900), 10));
+    }
+
+    #[test]
+    fn search_needs_no_current_leader_epoch() {
+        assert_eq!(search(&[(0, 0), (3, 10)], 0..20, -1), (Some(3), 31));
+    }
+}
