@@ -197,6 +197,32 @@ impl Topics {
         self.at(self.indexes.reassigning.iter())
     }
 
+    /// Resumes [`Topics::of_broker`] after the partition `last`, for a scan in bounded steps.
+    pub fn of_broker_after(
+        &self,
+        broker: BrokerId,
+        last: Option<Place>,
+    ) -> impl Iterator<Item = (Place, &Partition)> {
+        let places = self.indexes.of_broker(broker).into_iter();
+        self.at(places.flat_map(move |places| places.after(last)))
+    }
+
+    /// Resumes [`Topics::leaderless`] after the partition `last`.
+    pub fn leaderless_after(
+        &self,
+        last: Option<Place>,
+    ) -> impl Iterator<Item = (Place, &Partition)> {
+        self.at(self.indexes.leaderless.after(last))
+    }
+
+    /// Resumes [`Topics::off_preferred`] after the partition `last`.
+    pub fn off_preferred_after(
+        &self,
+        last: Option<Place>,
+    ) -> impl Iterator<Item = (Place, &Partition)> {
+        self.at(self.indexes.off_preferred.after(last))
+    }
+
     fn at(&self, places: impl Iterator<Item = Place>) -> impl Iterator<Item = (Place, &Partition)> {
         places.filter_map(|place| Some((place, self.partition(place)?)))
     }

@@ -45,14 +45,22 @@ impl PartitionSet {
 
     /// Iterates in order of topic id and partition index.
     pub(super) fn iter(&self) -> impl Iterator<Item = Place> {
-        self.topics.into_iter().flat_map(|(topic, bits)| {
-            let index = |number: usize| PartitionIndex(number as i32);
-            bits.iter().map(move |number| Place {
-                topic: *topic,
-                index: index(number),
-            })
-        })
+        self.topics.into_iter().flat_map(places)
     }
+
+    /// Like `iter`, but resumes after `last`, which need not be in the set.
+    pub(super) fn after(&self, last: Option<Place>) -> impl Iterator<Item = Place> {
+        let first = last.map_or(Uuid::from_bytes([0; 16]), |last| last.topic);
+        let places = self.topics.range(first..).flat_map(places);
+        places.skip_while(move |place| Some(*place) <= last)
+    }
+}
+
+fn places<'a>((topic, bits): (&'a Uuid, &'a Bits)) -> impl Iterator<Item = Place> + 'a {
+    bits.iter().map(|number| Place {
+        topic: *topic,
+        index: PartitionIndex(number as i32),
+    })
 }
 
 /// Returns the partition's bit position in its topic's bitset, which is the partition index.
@@ -119,6 +127,11 @@ mod tests {
             assert_eq!(places.len(), model.len());
         }
         assert!(places.iter().eq(model.iter().copied()));
+        assert!(places.after(None).eq(places.iter()));
+        for last in (0..4).map(|topic| Place::of(Uuid::from_bytes([topic; 16]), 150)) {
+            let rest = model.iter().copied().filter(|place| *place > last);
+            assert!(places.after(Some(last)).eq(rest));
+        }
         let mut again = PartitionSet::default();
         model.iter().rev().for_each(|place| again.insert(*place));
         assert_eq!(again, places, "whatever came before");
