@@ -15,7 +15,7 @@ pub(crate) const MAX_PARTITIONS: usize = 48;
 /// Plot width in SVG units.
 pub(crate) const WIDTH: f64 = 1_000.0;
 /// Number of distinct broker colours.
-const COLOURS: usize = 8;
+const COLOURS: usize = 16;
 /// Minimum drawn width of an outage, in SVG units, so that short ones stay visible.
 const MIN_WIDTH: f64 = 2.0;
 /// The height of one broker's or partition's timeline bar, in SVG units.
@@ -77,9 +77,12 @@ pub(crate) fn widen(from: f64, to: f64) -> (f64, f64) {
     (from, to.max(from + MIN_WIDTH))
 }
 
-/// The CSS class of a broker's colour. Colours repeat in large clusters.
+/// The CSS class of a broker's colour. Colours repeat beyond [`COLOURS`] brokers.
 pub(crate) fn colour(brokers: &[BrokerId], id: BrokerId) -> &'static str {
-    const CLASSES: [&str; COLOURS] = ["b0", "b1", "b2", "b3", "b4", "b5", "b6", "b7"];
+    const CLASSES: [&str; COLOURS] = [
+        "b0", "b1", "b2", "b3", "b4", "b5", "b6", "b7", "b8", "b9", "b10", "b11", "b12", "b13",
+        "b14", "b15",
+    ];
     let index = brokers.iter().position(|broker| *broker == id);
     CLASSES[index.unwrap_or(0) % COLOURS]
 }
@@ -98,4 +101,23 @@ pub(crate) fn short(number: f64) -> String {
 pub(crate) fn place(at: Duration, end: Duration) -> f64 {
     let end = end.as_secs_f64().max(f64::MIN_POSITIVE);
     (at.as_secs_f64() / end).clamp(0.0, 1.0) * WIDTH
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn sixteen_brokers_have_distinct_colours() {
+        let brokers = Vec::from_iter((1..=16).map(BrokerId));
+        let values = brokers.iter().map(|&id| {
+            let class = colour(&brokers, id);
+            assert!(STYLE.contains(&format!(".{class} {{ fill: var(--{class});")));
+            let (_, rest) = STYLE.split_once(&format!("--{class}:")).unwrap();
+            rest.lines().next().unwrap()
+        });
+        assert_eq!(BTreeSet::from_iter(values).len(), brokers.len());
+    }
 }
