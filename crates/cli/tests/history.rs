@@ -7,6 +7,8 @@ use klamm_server::EmbeddedCluster;
 use klamm_testkit::eventually;
 use serde_json::{Value, json};
 
+#[cfg(unix)]
+use crate::support::Terminal;
 use crate::support::klamm;
 
 async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
@@ -82,15 +84,55 @@ async fn failover_is_reported_from_before_the_latest_snapshot() {
     let page = cluster.dir().join("history.html");
     let table = klamm(&format!("history {dir} --html {}", page.display())).await;
     let page = fs::read_to_string(page).unwrap();
-    for text in ["orders-0", "controlled shutdown", "log begins at offset 0"] {
+    for text in [
+        "orders-0",
+        "controlled shutdown",
+        "log begins at offset 0",
+        "Unclean elections",
+        "1 partition still leaderless",
+        "1 by broker 1",
+    ] {
         assert!(table.stdout.contains(text) && page.contains(text), "{text}");
     }
     assert_eq!(page.matches("<rect").count(), 3);
+    assert!(page.matches("class=\"tick").count() >= 2, "{page}");
+    assert!(
+        table
+            .stdout
+            .starts_with("3 leader changes.\nUnclean elections: none\n")
+    );
     let plain = klamm(&format!("history {dir} --output plain --limit 1"))
         .await
         .stdout;
     assert!(plain.contains(" previous_leader=2 leader=none "), "{plain}");
     assert!(plain.ends_with(" omitted=2\n"), "{plain}");
+    assert!(plain.contains(" unclean=false\nlog "), "{plain}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg(unix)]
+async fn isr_changes_fit_in_80_columns_with_whole_names() {
+    let mut cluster = EmbeddedCluster::builder().brokers(2).start().await.unwrap();
+    let [_, dir] = sources(&cluster);
+    let topic = "payments.europe.settlement-requests.v2";
+    create_topic(&cluster, topic, &[1, 2]).await;
+    cluster.stop_broker(BrokerId(2)).await.unwrap();
+
+    let flags = format!("history {dir} --isr --cause broker_fenced");
+    let plain = klamm(&format!("{flags} --output plain")).await.stdout;
+    let fields = " cause=broker_fenced unclean=false isr=1 isr_added=none isr_removed=2\n";
+    assert!(
+        plain.lines().count() == 2 && plain.contains(fields),
+        "{plain}"
+    );
+
+    let (_, screen) = Terminal::start_as(&flags, (80, 24), "dumb").end().await;
+    assert!(screen.lines().all(|line| line.len() <= 80), "{screen}");
+    let rows = format!("  1 (-2)  {topic}-0");
+    assert!(
+        screen.contains("Z  broker fenced") && screen.contains(&rows),
+        "{screen}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,6 +204,7 @@ async fn wrong_source_or_range_is_rejected() {
         (format!("{dir}/missing"), 2, "failed to list"),
         (format!("{dir}/.."), 2, "no metadata log segments"),
         (format!("{dir} --since 1h --until 2h"), 2, "must be earlier"),
+        (format!("{dir} --cause crash"), 2, "broker_fenced"),
         (format!("--bootstrap-server {broker}"), 2, "do not serve"),
         (format!("--bootstrap-controller {broker}"), 1, "not a KRaft"),
     ] {

@@ -1,8 +1,11 @@
-//! `klamm history`: leader changes and their causes, reconstructed from the metadata log.
+//! `klamm history`: leader and ISR changes and their causes, reconstructed from the metadata log.
 
 mod args;
+mod axis;
 mod page;
 mod report;
+mod summary;
+mod timeline;
 
 pub(crate) use args::HistoryArgs;
 
@@ -23,7 +26,10 @@ pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
             (crate::connect::block_on(live::read(&target, filter))?, None)
         }
     };
-    show(&report::render(&history, args.output, out.look()), out)?;
+    show(
+        &report::render(&history, filter, args.output, out.look()),
+        out,
+    )?;
     if history.changes.is_empty() {
         for hint in filter.topics.iter().filter_map(|topic| topic.regex_hint()) {
             out.warn(&hint);

@@ -21,6 +21,9 @@ Examples:
   Leadership that broker 3 gained or lost in the last two hours:
     klamm history --bootstrap-controller kafka-1:9093 --broker 3 --since 2h
 
+  Followers that fell behind since yesterday:
+    klamm history --bootstrap-controller kafka-1:9093 --cause isr_shrink --since 1d
+
   One topic, from a node's disk, with a timeline:
     klamm history --dir /var/lib/kafka --topic orders --html orders.html
 

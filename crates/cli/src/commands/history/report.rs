@@ -1,86 +1,149 @@
 //! The table, JSON and plain output.
 
-use jiff::Timestamp;
+use klamm_explain::text::table::display_width;
 
-use crate::engines::history::{Cause, Change, History};
+use super::summary::{facts, headline, log_range};
+use crate::engines::history::{Cause, Change, Filter, History};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
-use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, word};
+use crate::ui::table::{Align, Cell, Look, Style, Table, closing, word};
 
-pub(super) const COLUMNS: [(&str, Align); 7] = [
-    ("TIME", Align::Left),
-    ("OFFSET", Align::Right),
-    ("PARTITION", Align::Text),
-    ("FROM", Align::Right),
-    ("TO", Align::Right),
-    ("EPOCH", Align::Right),
-    ("CAUSE", Align::Wrap),
-];
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Column {
+    Time,
+    Offset,
+    Partition,
+    From,
+    To,
+    Epoch,
+    Isr,
+    Cause,
+}
 
-pub(super) fn render(history: &History, format: Format, look: Look) -> String {
+impl Column {
+    pub(super) fn all(filter: &Filter) -> Vec<Self> {
+        use Column::*;
+        let mut columns = vec![Time, Offset, Partition, From, To, Epoch, Isr, Cause];
+        columns.retain(|&column| column != Isr || filter.shows_isr());
+        columns
+    }
+
+    pub(super) fn heading(self) -> (&'static str, Align) {
+        match self {
+            Self::Time => ("TIME", Align::Left),
+            Self::Offset => ("OFFSET", Align::Right),
+            Self::Partition => ("PARTITION", Align::Left),
+            Self::From => ("FROM", Align::Right),
+            Self::To => ("TO", Align::Right),
+            Self::Epoch => ("EPOCH", Align::Right),
+            Self::Isr => ("ISR", Align::Left),
+            Self::Cause => ("CAUSE", Align::Wrap),
+        }
+    }
+
+    pub(super) fn text(self, change: &Change) -> String {
+        match self {
+            Self::Time => format!("{:.3}", change.time),
+            Self::Offset => change.offset.to_string(),
+            Self::Partition => change.partition_name(),
+            Self::From => or_none(change.previous_leader),
+            Self::To => or_none(change.leader),
+            Self::Epoch => change.leader_epoch.to_string(),
+            Self::Isr => {
+                let added = change.isr_added.iter().map(|id| format!("+{id}"));
+                let removed = change.isr_removed.iter().map(|id| format!("-{id}"));
+                match Vec::from_iter(added.chain(removed)).join(" ") {
+                    difference if difference.is_empty() => ids(&change.isr),
+                    difference => format!("{} ({difference})", ids(&change.isr)),
+                }
+            }
+            Self::Cause => {
+                let name = change.cause.name().replace('_', " ").replace("isr", "ISR");
+                match change.unclean && change.cause != Cause::UncleanElection {
+                    true => name + " (unclean)",
+                    false => name,
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn render(history: &History, filter: &Filter, format: Format, look: Look) -> String {
     match format {
-        Format::Table => table(history, look) + &closing(&summary(history), Style::Plain, look),
+        Format::Table => report(history, filter, look),
         Format::Json => json_line(history),
-        Format::Plain => plain(history),
+        Format::Plain => plain(history, filter),
     }
 }
 
-fn table(history: &History, look: Look) -> String {
-    if history.changes.is_empty() {
-        return String::new();
+fn report(history: &History, filter: &Filter, look: Look) -> String {
+    let mut text = closing(&headline(history, filter), Style::Bold, look);
+    for fact in facts(history) {
+        let line = format!("{}: {}", fact.name, fact.text);
+        text += &closing(&line, style(fact.is_bad), look);
     }
-    let mut table = Table::new(&COLUMNS);
+    if !history.changes.is_empty() {
+        text += "\n";
+        text += &listing(history, &Column::all(filter), look);
+    }
+    text + "\n" + &closing(&log_range(history), Style::Plain, look)
+}
+
+/// Lists one change per line, without shortening partition names. If that is too wide for the
+/// terminal, the time and the cause become a heading above the changes that share them.
+fn listing(history: &History, columns: &[Column], look: Look) -> String {
+    let wide = table(history, columns);
+    let unlimited = Look {
+        width: None,
+        ..look
+    };
+    let fits = |width: usize| {
+        let text = wide.render(Look::default());
+        text.lines().all(|line| display_width(line) <= width)
+    };
+    if look.width.is_none_or(fits) {
+        return wide.render(unlimited);
+    }
+    // The name comes last, so that a long one does not widen the other rows.
+    let mut columns = columns.to_vec();
+    columns.retain(|column| !matches!(column, Column::Time | Column::Cause | Column::Partition));
+    columns.push(Column::Partition);
+    let narrow = table(history, &columns).render(unlimited);
+    let mut rows = narrow.lines();
+    let mut text = format!("  {}\n", rows.next().unwrap_or_default());
+    let mut group = String::new();
+    for (change, row) in history.changes.iter().zip(rows) {
+        let heading = [Column::Time, Column::Cause].map(|column| column.text(change));
+        let heading = heading.join("  ");
+        if heading != group {
+            text += &closing(&heading, Style::Bold, look);
+            group = heading;
+        }
+        text.extend(["  ", row, "\n"]);
+    }
+    text
+}
+
+fn table(history: &History, columns: &[Column]) -> Table {
+    let headings = Vec::from_iter(columns.iter().map(|column| column.heading()));
+    let mut table = Table::new(&headings);
     for change in &history.changes {
-        let is_offline = change.leader.is_none() && change.cause != Cause::Deleted;
-        let style = if is_offline || change.unclean {
-            Style::Bad
-        } else {
-            Style::Plain
-        };
-        table.row(cells(change).map(|text| Cell::new(text, style)).into());
+        let style = style(change.is_leaderless() || change.unclean);
+        let cell = |column: &Column| Cell::new(column.text(change), style);
+        table.row(columns.iter().map(cell).collect());
     }
-    table.render(look) + "\n"
+    table
 }
 
-pub(super) fn cells(change: &Change) -> [String; COLUMNS.len()] {
-    let mut cause = change.cause.name().replace('_', " ");
-    if change.unclean && change.cause != Cause::UncleanElection {
-        cause += " (unclean)";
-    }
-    [
-        format!("{:.3}", change.time),
-        change.offset.to_string(),
-        format!("{}-{}", change.topic, change.partition),
-        or_none(change.previous_leader),
-        or_none(change.leader),
-        change.leader_epoch.to_string(),
-        cause,
-    ]
+fn style(is_bad: bool) -> Style {
+    if is_bad { Style::Bad } else { Style::Plain }
 }
 
-/// Renders a summary with the number of leader changes and the offset range that was read.
-pub(super) fn summary(history: &History) -> String {
-    let log = &history.log;
-    let shown = history.changes.len();
-    let mut count = plural(shown + history.omitted, "leader change");
-    if history.omitted > 0 {
-        count += &format!("; showing the latest {shown} (see --limit)");
-    }
-    let at = |time: Option<Timestamp>| time.map_or(String::new(), |time| format!(" ({time:.0})"));
-    format!(
-        "{count}.\nThe retained log begins at offset {}{}; read up to offset {}{}.",
-        log.start_offset,
-        at(log.start_time),
-        log.end_offset,
-        at(log.end_time),
-    )
-}
-
-fn plain(history: &History) -> String {
+fn plain(history: &History, filter: &Filter) -> String {
     let changes = history.changes.iter().map(|change| {
-        format!(
+        let mut line = format!(
             "change time={:.3} offset={} topic={} partition={} previous_leader={} leader={} \
-             leader_epoch={} cause={} unclean={}\n",
+             leader_epoch={} cause={} unclean={}",
             change.time,
             change.offset,
             word(&change.topic),
@@ -90,7 +153,16 @@ fn plain(history: &History) -> String {
             change.leader_epoch,
             change.cause.name(),
             change.unclean,
-        )
+        );
+        if filter.shows_isr() {
+            line += &format!(
+                " isr={} isr_added={} isr_removed={}",
+                ids(&change.isr),
+                ids(&change.isr_added),
+                ids(&change.isr_removed),
+            );
+        }
+        line + "\n"
     });
     let log = &history.log;
     let range = format!(
@@ -102,6 +174,11 @@ fn plain(history: &History) -> String {
         history.omitted,
     );
     changes.chain([range]).collect()
+}
+
+fn ids(brokers: &[i32]) -> String {
+    let ids = Vec::from_iter(brokers.iter().map(i32::to_string));
+    or_none((!ids.is_empty()).then(|| ids.join(",")))
 }
 
 fn or_none(value: Option<impl ToString>) -> String {

@@ -1,10 +1,13 @@
-//! Infers why a partition's leader changed, which the metadata log does not store.
+//! Infers why a partition's leader or ISR changed, which the metadata log does not store.
 //!
 //! When a broker changes state, for example by being fenced, the controller writes the resulting
 //! partition changes directly before or after the broker's record. That adjacent record therefore
 //! reveals the cause.
 
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
 use klamm_metadata::{Cluster, LeaderRecoveryState, Partition, Record};
+use klamm_protocol::BrokerId;
 use serde::{Serialize, Serializer};
 
 /// The value of `BrokerRegistrationChangeRecord.fenced` that fences the broker.
@@ -25,6 +28,8 @@ pub(crate) enum Cause {
     Reassignment,
     PreferredElection,
     UncleanElection,
+    IsrShrink,
+    IsrExpand,
     Unknown,
 }
 
@@ -42,8 +47,35 @@ impl Cause {
             Self::Reassignment => "reassignment",
             Self::PreferredElection => "preferred_election",
             Self::UncleanElection => "unclean_election",
+            Self::IsrShrink => "isr_shrink",
+            Self::IsrExpand => "isr_expand",
             Self::Unknown => "unknown",
         }
+    }
+}
+
+impl ValueEnum for Cause {
+    fn value_variants<'a>() -> &'a [Self] {
+        &[
+            Self::Created,
+            Self::Deleted,
+            Self::BrokerFenced,
+            Self::BrokerUnfenced,
+            Self::BrokerRestarted,
+            Self::BrokerUnregistered,
+            Self::ControlledShutdown,
+            Self::LogDirFailure,
+            Self::Reassignment,
+            Self::PreferredElection,
+            Self::UncleanElection,
+            Self::IsrShrink,
+            Self::IsrExpand,
+            Self::Unknown,
+        ]
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(PossibleValue::new(self.name()))
     }
 }
 
@@ -80,7 +112,24 @@ impl BrokerEvent {
     }
 }
 
-/// A partition before and after a record that changed its leader.
+/// What the log shows about a change's cause, up to the change itself.
+pub(crate) struct Evidence {
+    pub(crate) cause: Cause,
+    /// A broker that lost its role although it still appears healthy. A record about it directly
+    /// after the partition changes replaces `cause`.
+    pub(crate) awaited: Option<BrokerId>,
+}
+
+impl From<Cause> for Evidence {
+    fn from(cause: Cause) -> Self {
+        Self {
+            cause,
+            awaited: None,
+        }
+    }
+}
+
+/// A partition before and after a record.
 pub(crate) struct Transition<'a> {
     pub(crate) before: &'a Partition,
     pub(crate) after: &'a Partition,
@@ -95,41 +144,73 @@ impl Transition<'_> {
     /// replica to the ISR and elect it cleanly.
     pub(crate) fn is_unclean(&self) -> bool {
         self.after.leader().known().is_some_and(|leader| {
-            self.after.recovery() == LeaderRecoveryState::Recovering
+            self.before.leader() != leader
+                && self.after.recovery() == LeaderRecoveryState::Recovering
                 && !self.before.isr().contains(&leader)
                 && !self.before.elr().contains(&leader)
         })
     }
 
-    /// Infers why the leader changed. `cluster` supplies the broker registrations. `preceding` is
-    /// the broker state change, if any, that was logged just before the partition changes.
+    pub(crate) fn isr_added(&self) -> impl Iterator<Item = BrokerId> {
+        let members = self.after.isr().iter().copied();
+        members.filter(|id| !self.before.isr().contains(id))
+    }
+
+    pub(crate) fn isr_removed(&self) -> impl Iterator<Item = BrokerId> {
+        let members = self.before.isr().iter().copied();
+        members.filter(|id| !self.after.isr().contains(id))
+    }
+
+    /// Infers why the leader changed, or else why the ISR did. Returns `None` if neither changed.
     ///
-    /// Returns `None` if the old leader still appears healthy. The cause, such as its fencing, may
-    /// then follow later in the metadata log.
-    pub(crate) fn cause(&self, cluster: &Cluster, preceding: Option<BrokerEvent>) -> Option<Cause> {
+    /// `cluster` supplies the broker registrations. `preceding` is the broker state change, if any,
+    /// that was logged just before the partition changes.
+    pub(crate) fn explain(
+        &self,
+        cluster: &Cluster,
+        preceding: Option<BrokerEvent>,
+    ) -> Option<Evidence> {
+        if self.before.leader() != self.after.leader() {
+            Some(self.explain_election(cluster, preceding))
+        } else if let Some(follower) = self.isr_removed().next() {
+            Some(self.explain_departure(cluster, follower, Cause::IsrShrink))
+        } else {
+            self.isr_added().next().map(|_| Cause::IsrExpand.into())
+        }
+    }
+
+    fn explain_election(&self, cluster: &Cluster, preceding: Option<BrokerEvent>) -> Evidence {
         let Self { before, after } = self;
         let Some(old) = before.leader().known() else {
-            return Some(self.recovery_cause(preceding));
+            return self.recovery_cause(preceding).into();
         };
-        if !after.replicas().contains(&old) {
-            return Some(Cause::Reassignment);
+        if after.leader().known().is_none() || !after.isr().contains(&old) {
+            self.explain_departure(cluster, old, Cause::Unknown)
+        } else if after.preferred_leader() == Some(after.leader()) {
+            Cause::PreferredElection.into()
+        } else {
+            Cause::Unknown.into()
         }
-        if after.leader().known().is_some() && after.isr().contains(&old) {
-            let is_preferred = after.preferred_leader() == Some(after.leader());
-            return Some(if is_preferred {
-                Cause::PreferredElection
-            } else {
-                Cause::Unknown
-            });
+    }
+
+    /// Infers why broker `id` lost the leadership or left the ISR. `otherwise` is the cause if the
+    /// broker appears healthy.
+    fn explain_departure(&self, cluster: &Cluster, id: BrokerId, otherwise: Cause) -> Evidence {
+        if !self.after.replicas().contains(&id) {
+            return Cause::Reassignment.into();
         }
-        match cluster.broker(old) {
-            None => Some(Cause::BrokerUnregistered),
-            Some(broker) if broker.in_controlled_shutdown => Some(Cause::ControlledShutdown),
-            Some(broker) if broker.fenced => Some(Cause::BrokerFenced),
-            Some(broker) => {
-                let is_online = broker.has_online_dir(after.directory(old)?);
-                (!is_online).then_some(Cause::LogDirFailure)
+        let directory = self.after.directory(id);
+        match cluster.broker(id) {
+            None => Cause::BrokerUnregistered.into(),
+            Some(broker) if broker.in_controlled_shutdown => Cause::ControlledShutdown.into(),
+            Some(broker) if broker.fenced => Cause::BrokerFenced.into(),
+            Some(broker) if directory.is_some_and(|dir| !broker.has_online_dir(dir)) => {
+                Cause::LogDirFailure.into()
             }
+            Some(_) => Evidence {
+                cause: otherwise,
+                awaited: Some(id),
+            },
         }
     }
 

@@ -4,13 +4,15 @@ use clap::Args;
 use jiff::tz::Offset;
 use jiff::{Timestamp, civil};
 
+use super::cause::Cause;
+use super::change::Change;
 use crate::ui::duration;
 use crate::ui::errors::Problem;
 use crate::ui::number;
 use crate::ui::partitions::PartitionSet;
-use crate::ui::patterns::TopicArg;
+use crate::ui::patterns::{TopicArg, any_matches};
 
-/// Which leader changes to show.
+/// Which changes to show.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Filters")]
 pub(crate) struct Filter {
@@ -22,10 +24,19 @@ pub(crate) struct Filter {
     #[arg(long = "partition", value_name = "N,...")]
     partitions: Vec<PartitionSet>,
 
-    /// Only changes in which one of these brokers gained or lost leadership.
+    /// Only changes in which one of these brokers gained or lost leadership, or, with --isr,
+    /// joined or left the ISR.
     #[arg(long = "broker", value_name = "ID,...", value_delimiter = ',')]
     #[arg(value_parser = number::between(0, i32::MAX))]
     brokers: Vec<i32>,
+
+    /// Only changes with one of these causes. unclean_election selects every unclean election.
+    #[arg(long = "cause", value_name = "CAUSE,...", value_delimiter = ',')]
+    causes: Vec<Cause>,
+
+    /// Also show ISR changes. Implied by --cause isr_shrink and --cause isr_expand.
+    #[arg(long)]
+    isr: bool,
 
     /// Only changes at or after this time: 2026-03-01T14:30+01:00, 2026-03-01 (UTC), or 2h (ago).
     #[arg(long, value_name = "TIME")]
@@ -53,8 +64,39 @@ impl Filter {
         }
     }
 
-    pub(super) fn matches_partition(&self, index: i32) -> bool {
-        self.partitions.is_empty() || self.partitions.iter().any(|set| set.contains(index))
+    pub(crate) fn shows_isr(&self) -> bool {
+        let is_of_isr = |cause: &Cause| matches!(cause, Cause::IsrShrink | Cause::IsrExpand);
+        self.isr || self.causes.iter().any(is_of_isr)
+    }
+
+    pub(crate) fn selects_brokers(&self) -> bool {
+        !self.brokers.is_empty()
+    }
+
+    pub(crate) fn selects_causes(&self) -> bool {
+        !self.causes.is_empty()
+    }
+
+    /// Whether to list a change of a selected partition.
+    pub(super) fn shows(&self, change: &Change) -> bool {
+        let leaders = [change.previous_leader, change.leader];
+        let mut members = change.isr_added.iter().chain(&change.isr_removed);
+        let is_relevant = (change.is_leader_change()
+            && leaders.iter().any(|&id| self.matches_leader(id)))
+            || (self.shows_isr() && members.any(|&id| self.matches_leader(Some(id))));
+        let has_cause = self.causes.is_empty()
+            || self.causes.contains(&change.cause)
+            || (change.unclean && self.causes.contains(&Cause::UncleanElection));
+        is_relevant && has_cause && self.matches_time(change.time)
+    }
+
+    pub(super) fn matches_partition(&self, topic: &str, index: i32) -> bool {
+        any_matches(&self.topics, topic)
+            && (self.partitions.is_empty() || self.partitions.iter().any(|set| set.contains(index)))
+    }
+
+    pub(super) fn matches_time(&self, time: Timestamp) -> bool {
+        self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
     }
 
     pub(crate) fn matches_leader(&self, leader: Option<i32>) -> bool {

@@ -1,24 +1,24 @@
-//! Replays record batches and collects the leader changes. Performs no I/O.
+//! Replays record batches and collects the changes of partitions. Performs no I/O.
 
 use std::collections::VecDeque;
-use std::mem;
 
 use jiff::Timestamp;
-use klamm_metadata::{ApplyError, Image, Loader, Partition, Record, RecordError, Topic};
+use klamm_metadata::{ApplyError, Image, Loader, Record, RecordError};
 use klamm_protocol::records::{DecompressLimit, RecordBatch, RecordsError};
-use klamm_protocol::{BrokerId, PartitionIndex};
 use serde::Serialize;
 
-use super::cause::{BrokerEvent, Cause, Transition};
+use super::change::Change;
+use super::collector::Collector;
 use super::filter::Filter;
-use crate::ui::patterns::any_matches;
+use super::summary::Summary;
 
-/// The leader changes that match the command's filter, in log order.
-#[derive(Debug, Default, Serialize)]
+/// The changes that match the command's filter, in log order.
+#[derive(Debug, Serialize)]
 pub(crate) struct History {
     pub(crate) log: LogRange,
     /// The number of older matching changes that were dropped because of `--limit`.
     pub(crate) omitted: usize,
+    pub(crate) summary: Summary,
     pub(crate) changes: VecDeque<Change>,
 }
 
@@ -30,37 +30,6 @@ pub(crate) struct LogRange {
     /// The offset after the last record.
     pub(crate) end_offset: i64,
     pub(crate) end_time: Option<Timestamp>,
-}
-
-/// A change of one partition's leader, including the partition's creation and deletion.
-#[derive(Debug, Serialize)]
-pub(crate) struct Change {
-    pub(crate) time: Timestamp,
-    pub(crate) offset: i64,
-    pub(crate) topic: String,
-    pub(crate) topic_id: String,
-    pub(crate) partition: i32,
-    pub(crate) previous_leader: Option<i32>,
-    pub(crate) leader: Option<i32>,
-    pub(crate) leader_epoch: i32,
-    pub(crate) isr: Vec<i32>,
-    pub(crate) cause: Cause,
-    pub(crate) unclean: bool,
-    /// Whether the cause of this leader change may still appear later in the metadata log. A
-    /// controller can write the leader changes first, and then the broker fencing or unregistration
-    /// that caused them.
-    #[serde(skip)]
-    awaits_cause: bool,
-}
-
-impl Change {
-    fn matches(&self, filter: &Filter) -> bool {
-        any_matches(&filter.topics, &self.topic)
-            && filter.matches_partition(self.partition)
-            && (filter.matches_leader(self.previous_leader) || filter.matches_leader(self.leader))
-            && filter.since.is_none_or(|since| self.time >= since)
-            && filter.until.is_none_or(|until| self.time < until)
-    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -80,13 +49,13 @@ pub(crate) enum ReplayError {
 }
 
 /// A metadata record and its position in the log.
-struct Entry {
-    offset: i64,
-    time: Timestamp,
-    record: Record,
+pub(super) struct Entry {
+    pub(super) offset: i64,
+    pub(super) time: Timestamp,
+    pub(super) record: Record,
 }
 
-/// Rebuilds the cluster's metadata record by record, and collects the leader changes.
+/// Rebuilds the cluster's metadata record by record, and collects the changes.
 pub(crate) struct Replay<'a> {
     image: Image,
     /// Validates the markers that begin, end and abort metadata transactions.
@@ -96,6 +65,7 @@ pub(crate) struct Replay<'a> {
     /// from the state just before it.
     markers: Loader,
     transaction: Vec<Entry>,
+    log: LogRange,
     collector: Collector<'a>,
 }
 
@@ -111,20 +81,13 @@ impl<'a> Replay<'a> {
             image,
             markers: Loader::default(),
             transaction: Vec::new(),
-            collector: Collector {
-                filter,
-                history: History {
-                    log,
-                    ..History::default()
-                },
-                preceding: None,
-                run_len: 0,
-            },
+            log,
+            collector: Collector::new(filter),
         }
     }
 
     pub(crate) fn next_offset(&self) -> i64 {
-        self.collector.history.log.end_offset
+        self.log.end_offset
     }
 
     /// Replays the next record batch of the metadata log. Skips records that are already included
@@ -132,7 +95,7 @@ impl<'a> Replay<'a> {
     pub(crate) fn batch(&mut self, batch: &RecordBatch) -> Result<(), ReplayError> {
         let header = batch.header();
         let (expected, found) = (self.next_offset(), header.base_offset.0);
-        let is_first = self.collector.history.log.start_time.is_none();
+        let is_first = self.log.start_time.is_none();
         if is_first && header.last_offset().0 < expected {
             return Ok(());
         }
@@ -149,28 +112,43 @@ impl<'a> Replay<'a> {
             }
             let time =
                 Timestamp::from_millisecond(millis).map_err(|_| ReplayError::Timestamp(millis))?;
-            if header.attributes.is_control() {
-                self.collector.end_run(None);
-            } else {
-                let record = Record::decode(&record.value_bytes().unwrap_or_default())?;
-                self.push(Entry {
-                    offset,
-                    time,
-                    record,
-                })?;
-            }
-            let log = &mut self.collector.history.log;
-            log.start_time.get_or_insert(time);
-            log.end_time = Some(time);
-            log.end_offset = offset.saturating_add(1);
+            let record = match header.attributes.is_control() {
+                true => None,
+                false => Some(Record::decode(&record.value_bytes().unwrap_or_default())?),
+            };
+            self.advance(offset, time, record)?;
         }
         Ok(())
     }
 
-    /// Returns the collected leader changes. Changes in an unfinished metadata transaction are
+    /// Returns the collected changes. Changes in an unfinished metadata transaction are
     /// excluded.
     pub(crate) fn finish(self) -> History {
-        self.collector.history
+        self.collector.finish(self.log)
+    }
+
+    /// Replays one record. `record` is `None` for a control record.
+    fn advance(
+        &mut self,
+        offset: i64,
+        time: Timestamp,
+        record: Option<Record>,
+    ) -> Result<(), ApplyError> {
+        if self.log.start_time.is_none() {
+            self.log.start_time = Some(time);
+            self.collector.start(&self.image, time);
+        }
+        match record {
+            Some(record) => self.push(Entry {
+                offset,
+                time,
+                record,
+            })?,
+            None => self.collector.end_run(None),
+        }
+        self.log.end_time = Some(time);
+        self.log.end_offset = offset.saturating_add(1);
+        Ok(())
     }
 
     fn push(&mut self, entry: Entry) -> Result<(), ApplyError> {
@@ -192,141 +170,6 @@ impl<'a> Replay<'a> {
         }
         Ok(())
     }
-}
-
-/// Extracts leader changes and their causes from metadata records.
-///
-/// Consecutive `PartitionChangeRecord`s are treated as one group, called a run. A broker state
-/// change, such as fencing, directly before or after a run may be its cause. Batch boundaries are
-/// ignored, because a controller can split one operation over several batches or put several
-/// operations in one batch.
-struct Collector<'a> {
-    filter: &'a Filter,
-    history: History,
-    /// The broker state change, such as fencing, that came just before the current series of
-    /// `PartitionChangeRecord`s. It may be their cause.
-    preceding: Option<BrokerEvent>,
-    /// The number of leader changes found in the current series of consecutive
-    /// `PartitionChangeRecord`s. They are the last entries of `history`.
-    run_len: usize,
-}
-
-impl Collector<'_> {
-    /// Collects the leader changes that the metadata record `entry` causes. `image` is the metadata
-    /// before that record. A record for an unknown topic or partition is ignored here, and fails
-    /// later when the caller applies it.
-    fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
-        if !matches!(entry.record, Record::PartitionChange(_)) {
-            self.end_run(BrokerEvent::of(&entry.record));
-        }
-        let topics = image.topics();
-        match &entry.record {
-            Record::Partition(record) => {
-                if let Some(topic) = topics.by_id(record.topic_id) {
-                    let after = Partition::from_record(record)?;
-                    self.compare(image, entry, topic, record.partition_id, &after);
-                }
-            }
-            Record::PartitionChange(record) => {
-                if let Some(topic) = topics.by_id(record.topic_id)
-                    && let Some(before) = topic.partition(PartitionIndex(record.partition_id))
-                {
-                    let after = before.changed_by(record)?;
-                    self.compare(image, entry, topic, record.partition_id, &after);
-                }
-            }
-            Record::RemoveTopic(record) => {
-                if let Some(topic) = topics.by_id(record.topic_id) {
-                    for (index, before) in topic.partitions() {
-                        let mut change = Change::new(entry, topic, index.0, before, Cause::Deleted);
-                        change.previous_leader = change.leader.take();
-                        change.isr.clear();
-                        self.add(change);
-                    }
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Compares a partition's new state, `after`, with its state in `image`. Records a leader
-    /// change if the partition is new or its leader differs.
-    fn compare(
-        &mut self,
-        image: &Image,
-        entry: &Entry,
-        topic: &Topic,
-        index: i32,
-        after: &Partition,
-    ) {
-        match topic.partition(PartitionIndex(index)) {
-            None => self.add(Change::new(entry, topic, index, after, Cause::Created)),
-            Some(before) if before.leader() != after.leader() => {
-                let transition = Transition { before, after };
-                let cause = transition.cause(image.cluster(), self.preceding);
-                self.add(Change {
-                    previous_leader: leader_id(before),
-                    unclean: transition.is_unclean(),
-                    awaits_cause: cause.is_none(),
-                    ..Change::new(entry, topic, index, after, cause.unwrap_or(Cause::Unknown))
-                });
-            }
-            Some(_) => {}
-        }
-    }
-
-    fn add(&mut self, change: Change) {
-        if !change.matches(self.filter) {
-            return;
-        }
-        if self.history.changes.len() == self.filter.limit.get() {
-            self.history.changes.pop_front();
-            self.history.omitted += 1;
-        }
-        self.history.changes.push_back(change);
-        self.run_len += 1;
-    }
-
-    /// Handles the end of a series of consecutive `PartitionChangeRecord`s. `following` is the
-    /// broker state change, if any, in the next record.
-    ///
-    /// If `following` takes a broker offline, it explains why that broker just lost its
-    /// leaderships. It is recorded as the cause of those changes, unless they already have one.
-    fn end_run(&mut self, following: Option<BrokerEvent>) {
-        let run_len = mem::take(&mut self.run_len);
-        if let Some(event) = following.filter(|event| event.cause != Cause::BrokerUnfenced) {
-            for change in self.history.changes.iter_mut().rev().take(run_len) {
-                if change.awaits_cause && change.previous_leader == Some(event.broker) {
-                    change.cause = event.cause;
-                }
-            }
-        }
-        self.preceding = following;
-    }
-}
-
-impl Change {
-    fn new(entry: &Entry, topic: &Topic, partition: i32, state: &Partition, cause: Cause) -> Self {
-        Self {
-            time: entry.time,
-            offset: entry.offset,
-            topic: topic.name().to_owned(),
-            topic_id: topic.id().to_string(),
-            partition,
-            previous_leader: None,
-            leader: leader_id(state),
-            leader_epoch: state.leader_epoch().0,
-            isr: state.isr().to_wire().into_vec(),
-            cause,
-            unclean: false,
-            awaits_cause: false,
-        }
-    }
-}
-
-fn leader_id(partition: &Partition) -> Option<i32> {
-    partition.leader().known().map(|BrokerId(id)| id)
 }
 
 #[cfg(test)]

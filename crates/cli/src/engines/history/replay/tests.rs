@@ -1,10 +1,11 @@
 use clap::Parser;
 use klamm_protocol::Uuid;
 use klamm_protocol::data::metadata::*;
+use serde_json::{Value, json};
 
+use super::super::cause::Cause::{self, *};
 use super::super::cause::{FENCE, UNFENCE};
-use super::Cause::*;
-use super::{Cause, Entry, Filter, History, Image, Record, Replay, Timestamp};
+use super::{Filter, History, Image, Record, Replay, Timestamp};
 
 const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
 
@@ -23,6 +24,11 @@ struct Flags {
 
 /// Replays `records`, one per second, on a partition with replicas 1, 2, 3, ISR 1, 2 and leader 1.
 fn history(flags: &str, records: &[Record]) -> History {
+    history_after(&[], flags, records)
+}
+
+/// Like [`history`], from a snapshot that also contains `snapshot`.
+fn history_after(snapshot: &[Record], flags: &str, records: &[Record]) -> History {
     let brokers = [1, 2, 3].map(|broker_id| {
         record!(RegisterBrokerRecord {
             broker_id,
@@ -43,20 +49,14 @@ fn history(flags: &str, records: &[Record]) -> History {
         partition_epoch: 0
     });
     let mut image = Image::new();
-    for record in brokers.iter().chain([&topic, &partition]) {
+    for record in brokers.iter().chain([&topic, &partition]).chain(snapshot) {
         image.apply(record).unwrap();
     }
     let flags = Flags::parse_from(format!("history {flags}").split_whitespace());
     let mut replay = Replay::new(image, 0, &flags.filter);
     for (offset, record) in (0..).zip(records.iter().cloned()) {
         let time = Timestamp::from_second(offset).unwrap();
-        replay
-            .push(Entry {
-                offset,
-                time,
-                record,
-            })
-            .unwrap();
+        replay.advance(offset, time, Some(record)).unwrap();
     }
     replay.finish()
 }
@@ -64,6 +64,15 @@ fn history(flags: &str, records: &[Record]) -> History {
 fn causes(records: &[Record]) -> Vec<Cause> {
     let changes = history("", records).changes;
     changes.iter().map(|change| change.cause).collect()
+}
+
+fn offsets(flags: &str, records: &[Record]) -> Vec<i64> {
+    let changes = history(flags, records).changes;
+    changes.iter().map(|change| change.offset).collect()
+}
+
+fn summary(history: &History) -> Value {
+    serde_json::to_value(&history.summary).unwrap()
 }
 
 fn change(leader: i32, isr: &[i32]) -> PartitionChangeRecord {
@@ -78,6 +87,12 @@ fn change(leader: i32, isr: &[i32]) -> PartitionChangeRecord {
 
 fn elect(leader: i32, isr: &[i32]) -> Record {
     change(leader, isr).into()
+}
+
+fn unclean(leader: i32) -> Record {
+    let mut election = change(leader, &[leader]);
+    election.leader_recovery_state = 1;
+    election.into()
 }
 
 fn fencing(broker_id: i32, fenced: i8) -> Record {
@@ -146,12 +161,10 @@ fn preferred_election_is_not_attributed_to_an_adjacent_event() {
 
 #[test]
 fn leaderless_partition_recovers_by_unfencing_or_unclean_election() {
-    let mut unclean = change(3, &[3]);
-    unclean.leader_recovery_state = 1;
     for (broker, election, cause) in [
         (1, elect(1, &[1]), BrokerUnfenced),
         (3, elect(1, &[1]), Unknown),
-        (3, unclean.into(), UncleanElection),
+        (3, unclean(3), UncleanElection),
     ] {
         let records = [
             elect(-1, &[1]),
@@ -214,11 +227,126 @@ fn filters_select_changes() {
         ),
         ("--limit 2", &[1, 2]),
     ] {
-        let changes = history(flags, &records).changes;
-        let offsets: Vec<i64> = changes.iter().map(|change| change.offset).collect();
-        assert_eq!(offsets, expected, "{flags}");
+        assert_eq!(offsets(flags, &records), expected, "{flags}");
     }
     // Evidence outside the time range still counts.
     let latest = history("--limit 1 --until 1970-01-01T00:00:03Z", &records);
     assert_eq!((latest.omitted, latest.changes[0].cause), (2, BrokerFenced));
+}
+
+/// Broker 3 joins the ISR, falls behind, joins again and is fenced. Then broker 2 is reassigned.
+fn isr_changes() -> [Record; 8] {
+    let mut reassignment = change(1, &[1]);
+    reassignment.replicas = Some([1, 3][..].into());
+    [
+        elect(1, &[1, 2, 3]),
+        elect(1, &[1, 2]),
+        elect(1, &[1, 2, 3]),
+        elect(1, &[1, 2]),
+        fencing(3, FENCE),
+        elect(1, &[2, 1]),
+        reassignment.into(),
+        record!(NoOpRecord {}),
+    ]
+}
+
+#[test]
+fn isr_changes_are_listed_on_request() {
+    let records = isr_changes();
+    assert_eq!(causes(&records), []);
+    let changes = history("--isr", &records).changes;
+    let listed = changes
+        .iter()
+        .map(|c| json!([c.cause, c.isr_added, c.isr_removed]));
+    let expected = json!([
+        ["isr_expand", [3], []],
+        ["isr_shrink", [], [3]],
+        ["isr_expand", [3], []],
+        ["broker_fenced", [], [3]],
+        ["reassignment", [], [2]],
+    ]);
+    assert_eq!(Value::from_iter(listed), expected);
+    assert_eq!(offsets("--isr --broker 2", &records), [6]);
+    assert_eq!(offsets("--isr --broker 1", &records), [0; 0]);
+    assert_eq!(offsets("--cause isr_shrink", &records), [1]);
+}
+
+#[test]
+fn cause_filter_and_limit_use_the_final_cause() {
+    let records = [
+        elect(2, &[2]),
+        fencing(1, FENCE),
+        unclean(3),
+        record!(RegisterBrokerRecord { broker_id: 2 }),
+        elect(-1, &[3]),
+    ];
+    for (flags, expected) in [
+        ("--cause broker_fenced --limit 1", &[0][..]),
+        ("--cause unknown", &[4]),
+        ("--cause broker_restarted,broker_fenced", &[0, 2]),
+        ("--cause unclean_election", &[2]),
+    ] {
+        assert_eq!(offsets(flags, &records), expected, "{flags}");
+        assert_eq!(history(flags, &records).omitted, 0, "{flags}");
+        assert_eq!(history(flags, &records).summary.unclean_elections, 1);
+    }
+}
+
+#[test]
+fn summary_ranks_brokers_by_isr_departures() {
+    let records = [&[elect(1, &[1]), elect(1, &[1, 2])], &isr_changes()[..]].concat();
+    let expected = json!([
+        {"broker": 3, "count": 2, "shrinks": 1},
+        {"broker": 2, "count": 1, "shrinks": 1},
+    ]);
+    for flags in ["", "--isr --limit 1", "--broker 1 --cause created"] {
+        let summary = summary(&history(flags, &records));
+        assert_eq!(summary["isr_departures"], expected, "{flags}");
+    }
+    for flags in ["--topic other", "--since 1970-01-01T00:00:06Z"] {
+        assert_eq!(history(flags, &records).summary.isr_departures, []);
+    }
+}
+
+#[test]
+fn leaderless_time_counts_overlaps_once_and_is_clipped_to_the_time_range() {
+    let leaderless = record!(PartitionRecord {
+        topic_id: TOPIC_ID,
+        partition_id: 1,
+        replicas: (1..=1).collect(),
+        isr: (1..=1).collect(),
+        leader: -1
+    });
+    let mut recovery = change(1, &[1]);
+    recovery.partition_id = 1;
+    // Partition 1 has no leader from 0 s to 2 s; partition 0 from 1 s to 4 s, and from 5 s on.
+    let mut records = vec![record!(NoOpRecord {}); 7];
+    records[1] = elect(-1, &[1]);
+    records[2] = recovery.into();
+    records[4] = elect(1, &[1]);
+    records[5] = elect(-1, &[1]);
+    let totals = |flags: &str, records: &[Record]| {
+        let history = history_after(std::slice::from_ref(&leaderless), flags, records);
+        let total = history.summary.leaderless;
+        let longest = total.longest.map(|p| (p.partition, p.duration_ms));
+        (total.time_ms, total.periods, total.ongoing, longest)
+    };
+    for (flags, expected) in [
+        ("--limit 1", (5_000, 3, 1, Some((0, 3_000)))),
+        ("--partition 1", (2_000, 1, 0, Some((1, 2_000)))),
+        (
+            "--since 1970-01-01T00:00:03Z",
+            (2_000, 2, 1, Some((0, 1_000))),
+        ),
+        (
+            "--until 1970-01-01T00:00:03Z",
+            (3_000, 2, 1, Some((1, 2_000))),
+        ),
+        ("--since 1970-01-02", (0, 1, 1, Some((0, 0)))),
+        ("--until 1969-12-31", (0, 0, 0, None)),
+    ] {
+        assert_eq!(totals(flags, &records), expected, "{flags}");
+    }
+    records[5] = record!(RemoveTopicRecord { topic_id: TOPIC_ID });
+    assert_eq!(totals("", &records), (4_000, 2, 0, Some((0, 3_000))));
 }
