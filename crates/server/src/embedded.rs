@@ -2,9 +2,12 @@
 
 mod builder;
 mod controllers;
+mod elections;
 mod error;
+mod faults;
 mod hosts;
 mod links;
+mod metadata;
 mod security;
 mod topics;
 
@@ -29,12 +32,17 @@ use links::Links;
 use security::Credentials;
 
 pub use builder::EmbeddedClusterBuilder;
+pub use elections::ElectionError;
 pub use error::EmbeddedError;
+pub use metadata::MetadataView;
 pub use topics::CreateTopicError;
 
 /// The node ID of the first controller. Further controllers get consecutive IDs. Broker IDs start
 /// at 1.
 const CONTROLLER: BrokerId = BrokerId(100);
+
+/// The timeout of the cluster's own requests to the controller.
+const REQUEST_TIMEOUT_MS: u16 = 60_000;
 
 /// Controllers and brokers that run in this process, on 127.0.0.1 by default.
 ///
@@ -61,7 +69,7 @@ const CONTROLLER: BrokerId = BrokerId(100);
 /// # }
 /// ```
 ///
-/// Brokers can be paused, and the network between nodes can be partitioned:
+/// Brokers can be paused, their disks stalled, and the network between nodes partitioned:
 ///
 /// ```
 /// use klamm_protocol::BrokerId;
@@ -83,16 +91,19 @@ const CONTROLLER: BrokerId = BrokerId(100);
 /// // Requests to broker 3 hang.
 /// cluster.pause_broker(BrokerId(3))?;
 /// cluster.resume_broker(BrokerId(3))?;
+/// // Broker 1 sends heartbeats, but appends nothing.
+/// cluster.stall_disk(one)?;
+/// cluster.resume_disk(one)?;
 /// cluster.stop().await?;
 /// # Ok(())
 /// # })
 /// # }
 /// ```
 ///
-/// These faults act on connections. During a network partition, connections between the two nodes
-/// transfer nothing and new ones time out; buffered bytes arrive when it heals. A paused broker is
-/// partitioned from all nodes and does not respond to clients. Unlike in a process stopped with
-/// SIGSTOP, its threads and timers keep running.
+/// During a network partition, connections between the two nodes transfer nothing and new ones time
+/// out; buffered bytes arrive when it heals. A paused broker is partitioned from all nodes and does
+/// not respond to clients. Unlike in a process stopped with SIGSTOP, its threads and timers keep
+/// running.
 ///
 /// The nodes are complete: they use the Kafka protocol over TCP and Kafka's file formats, in a
 /// temporary directory by default. Dropping the cluster stops it like a crash.
@@ -106,6 +117,7 @@ pub struct EmbeddedCluster {
     brokers: BTreeMap<BrokerId, Broker>,
     hosts: Hosts,
     links: Links,
+    metadata: MetadataView,
     /// The cluster's data directory. This field is declared last so that it is dropped last: a
     /// temporary directory must be deleted only after the nodes have stopped.
     data_dir: DataDir,
@@ -236,7 +248,8 @@ impl EmbeddedCluster {
         for id in running.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.set_paused(id, false)?;
         }
-        let has_quorum = self.has_quorum();
+        // Without network partitions, all brokers reach the same controllers.
+        let has_quorum = self.reaches_quorum(BrokerId(1));
         let mut brokers = tokio::task::JoinSet::new();
         for (id, broker) in &mut self.brokers {
             if let Some(mut node) = broker.node.take() {
@@ -260,57 +273,6 @@ impl EmbeddedCluster {
             self.stop_controller_node(id).await?;
         }
         outcome
-    }
-
-    /// Pauses a running broker, similar to SIGSTOP: its connections stay open but transfer nothing.
-    /// Requests to it hang, and the controller eventually fences it.
-    pub fn pause_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
-        self.set_paused(id, true)
-    }
-
-    /// Resumes a paused broker. Pending requests and responses are delivered.
-    pub fn resume_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
-        self.set_paused(id, false)
-    }
-
-    /// Partitions the network between two nodes, brokers or controllers. Clients still reach both.
-    /// The partition lasts until it is healed, even across restarts.
-    pub fn part(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
-        self.check_pair(a, b)?;
-        self.links.part(a, b);
-        Ok(())
-    }
-
-    /// Heals the network partition between two nodes.
-    pub fn heal(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
-        self.check_pair(a, b)?;
-        self.links.heal(a, b);
-        Ok(())
-    }
-
-    /// Heals all network partitions. Paused brokers stay paused.
-    pub fn heal_all(&mut self) {
-        self.links.heal_all();
-    }
-
-    fn set_paused(&mut self, id: BrokerId, is_paused: bool) -> Result<(), EmbeddedError> {
-        let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
-        if broker.node.is_none() {
-            return Err(EmbeddedError::RunsNot(id));
-        }
-        broker.is_paused.send_replace(is_paused);
-        self.links.pause(id, is_paused);
-        Ok(())
-    }
-
-    fn check_pair(&self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
-        let is_known =
-            |id: &BrokerId| self.controllers.contains_key(id) || self.brokers.contains_key(id);
-        match [a, b].into_iter().find(|id| !is_known(id)) {
-            Some(id) => Err(EmbeddedError::Unknown(id)),
-            None if a == b => Err(EmbeddedError::Itself(a)),
-            None => Ok(()),
-        }
     }
 
     /// Takes ownership of a running broker's `BrokerNode`, so that the caller can stop it. A paused
@@ -340,6 +302,7 @@ impl EmbeddedCluster {
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
         broker.port = node.addresses()[0].port();
         self.links.register(id, broker.port);
+        self.metadata.follow(id, &node);
         broker.node = Some(node);
         Ok(())
     }

@@ -39,7 +39,10 @@ pub mod settings;
 pub use broker::replicas::OpenError;
 pub use broker::{LifecycleError, UnsupportedFeature};
 pub use controller::Fatal;
-pub use embedded::{CreateTopicError, EmbeddedCluster, EmbeddedClusterBuilder, EmbeddedError};
+pub use embedded::{
+    CreateTopicError, ElectionError, EmbeddedCluster, EmbeddedClusterBuilder, EmbeddedError,
+    MetadataView,
+};
 pub use metrics::count_dropped_log_line;
 pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode, StartError};
 pub use os::{raise_limit, random_uuid};

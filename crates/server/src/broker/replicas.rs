@@ -36,6 +36,7 @@ mod producer_ids;
 mod producers;
 mod records;
 mod removal;
+mod stall;
 mod topic;
 mod verification;
 mod watchers;
@@ -67,6 +68,7 @@ pub(crate) use log_dir::{FailedDir, LogDir};
 pub use opening::OpenError;
 pub(crate) use opening::ReplicasConfig;
 pub(crate) use produce::Produced;
+pub(crate) use stall::DiskStall;
 pub(crate) use verification::Verifications;
 
 /// A handle to the replica manager. Clones share state.
@@ -105,6 +107,7 @@ struct Shared {
     recalls: fetch::Recalls,
     regions: fetch::RegionBudget,
     producer_ids: producer_ids::ProducerIds,
+    disk_stall: DiskStall,
     closing: watch::Sender<bool>,
     /// Whether shutdown has stopped metadata updates. The mutex is held while an update is applied,
     /// so shutdown waits for a running update.
@@ -131,6 +134,10 @@ impl Replicas {
     /// Subscribes to the list of offline log directories, which heartbeats report.
     pub(crate) fn offline_dirs(&self) -> watch::Receiver<Vec<FailedDir>> {
         self.0.offline.subscribe()
+    }
+
+    pub(crate) fn disk_stall(&self) -> &DiskStall {
+        &self.0.disk_stall
     }
 
     /// Runs a closure on the blocking thread pool.

@@ -10,6 +10,7 @@ use klamm_protocol::BrokerId;
 
 use super::hosts::Hosts;
 use super::links::Links;
+use super::metadata::MetadataView;
 use super::security::Credentials;
 use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
@@ -150,6 +151,7 @@ impl EmbeddedClusterBuilder {
             brokers,
             hosts: self.hosts.clone(),
             links: Links::with_brokers_at(self.hosts.local()),
+            metadata: MetadataView::default(),
             credentials: None,
         };
         let dir = cluster.dir().to_owned();

@@ -130,10 +130,14 @@ impl EmbeddedCluster {
         Ok(())
     }
 
-    /// Whether a majority of the controllers is running.
-    pub(super) fn has_quorum(&self) -> bool {
-        let nodes = self.controllers.values().flat_map(|it| &it.node);
-        2 * nodes.filter(|node| !node.has_exited()).count() > self.controllers.len()
+    /// Whether a majority of the controllers is running, and no pause or network partition
+    /// separates it from a broker. A broker needs that to start, and for a controlled shutdown.
+    pub fn reaches_quorum(&self, broker: BrokerId) -> bool {
+        let reached = self.controllers.iter().filter(|(id, controller)| {
+            let is_running = controller.node.as_ref().is_some_and(|it| !it.has_exited());
+            is_running && self.links.are_connected(broker, **id)
+        });
+        2 * reached.count() > self.controllers.len()
     }
 
     fn controller(&mut self, id: BrokerId) -> Result<&mut Controller, EmbeddedError> {

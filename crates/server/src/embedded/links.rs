@@ -32,12 +32,14 @@ struct State {
     partitioned: BTreeSet<(BrokerId, BrokerId)>,
     /// The paused brokers, which are partitioned from all other nodes.
     paused: BTreeSet<BrokerId>,
+    /// The other nodes that are partitioned from all nodes.
+    isolated: BTreeSet<BrokerId>,
 }
 
 impl State {
     fn are_connected(&self, (a, b): (BrokerId, BrokerId)) -> bool {
-        let is_paused = |id| self.paused.contains(id);
-        !self.partitioned.contains(&(a.min(b), a.max(b))) && !is_paused(&a) && !is_paused(&b)
+        let is_cut_off = |id| self.paused.contains(id) || self.isolated.contains(id);
+        !self.partitioned.contains(&(a.min(b), a.max(b))) && !is_cut_off(&a) && !is_cut_off(&b)
     }
 }
 
@@ -71,7 +73,28 @@ impl Links {
     }
 
     pub(super) fn heal_all(&self) {
-        self.change(|state| state.partitioned.clear());
+        self.change(|state| {
+            state.partitioned.clear();
+            state.isolated.clear();
+        });
+    }
+
+    pub(super) fn isolate(&self, id: BrokerId, is_isolated: bool) {
+        self.change(|state| {
+            if is_isolated {
+                state.isolated.insert(id);
+            } else {
+                state.isolated.remove(&id);
+            }
+        });
+    }
+
+    pub(super) fn is_isolated(&self, id: BrokerId) -> bool {
+        self.0.borrow().isolated.contains(&id)
+    }
+
+    pub(super) fn are_connected(&self, a: BrokerId, b: BrokerId) -> bool {
+        self.0.borrow().are_connected((a, b))
     }
 
     pub(super) fn pause(&self, id: BrokerId, is_paused: bool) {

@@ -1,5 +1,4 @@
-//! Creates topics in an embedded cluster through a broker's channel to the controller. An admin
-//! client is not used, because it might need credentials or be unable to reach the advertised host.
+//! Creates topics in an embedded cluster.
 
 use std::time::Duration;
 
@@ -7,11 +6,9 @@ use klamm_metadata::{Image, Topic};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use thiserror::Error;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use super::EmbeddedCluster;
-
-const TIMEOUT_MS: u16 = 60_000;
+use super::{EmbeddedCluster, REQUEST_TIMEOUT_MS};
 
 /// [`EmbeddedCluster::create_topic`] failed.
 #[derive(Debug, Error)]
@@ -34,8 +31,8 @@ pub enum CreateTopicError {
 }
 
 impl EmbeddedCluster {
-    /// Creates a topic unless it exists, and waits until every running broker has its metadata. A
-    /// `replication_factor` of `None` selects `default.replication.factor`.
+    /// Creates a topic unless it exists, and waits until every broker that reaches the controllers
+    /// has its metadata. A `replication_factor` of `None` selects `default.replication.factor`.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -44,7 +41,7 @@ impl EmbeddedCluster {
     ) -> Result<(), CreateTopicError> {
         use CreateTopicError::{PartitionCount, Rejected, Unavailable};
 
-        let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS.into());
+        let deadline = Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS.into());
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: name.into(),
@@ -52,14 +49,11 @@ impl EmbeddedCluster {
                 replication_factor: replication_factor.unwrap_or(-1),
                 ..Default::default()
             }],
-            timeout_ms: TIMEOUT_MS.into(),
+            timeout_ms: REQUEST_TIMEOUT_MS.into(),
             ..Default::default()
         };
-        let running: Vec<_> = self.brokers.values().flat_map(|it| &it.node).collect();
-        let Some(first) = running.first() else {
-            return Err(Unavailable("no broker is running".to_owned()));
-        };
-        let response = first.controller_channel().send(&request, deadline).await;
+        let channel = self.controller_channel().map_err(Unavailable)?;
+        let response = channel.send(&request, deadline).await;
         let response = response.map_err(|error| Unavailable(error.to_string()))?;
         for topic in response.topics {
             let code = ErrorCode(topic.error_code);
@@ -74,16 +68,11 @@ impl EmbeddedCluster {
                 .by_name(name)
                 .map_or(0, Topic::partition_count)
         };
-        for broker in running {
-            let mut published = broker.published();
-            let visible = published.wait_for(|now| count(&now.image) > 0);
-            let Ok(Ok(now)) = timeout_at(deadline, visible).await else {
-                return Err(Unavailable("a broker did not receive the topic".to_owned()));
-            };
-            if count(&now.image) != usize::from(partitions) {
-                return Err(PartitionCount(count(&now.image)));
-            }
+        let applied = self.wait_for_metadata(deadline, |image| count(image) > 0);
+        applied.await.map_err(Unavailable)?;
+        match count(&self.metadata.latest()) {
+            count if count == usize::from(partitions) => Ok(()),
+            count => Err(PartitionCount(count)),
         }
-        Ok(())
     }
 }

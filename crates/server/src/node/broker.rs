@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use super::StartError;
 use super::dirs::LockedDirs;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
+use crate::broker::replicas::DiskStall;
 use crate::broker::{ControllerChannel, Published};
 use crate::node::setup::unusable_configs;
 use crate::os::joined;
@@ -202,6 +203,10 @@ impl BrokerNode {
         self.components.published.clone()
     }
 
+    pub(crate) fn disk_stall(&self) -> &DiskStall {
+        self.components.replicas.disk_stall()
+    }
+
     /// Waits until the broker serves requests or fails.
     pub async fn ready(&mut self) -> Result<(), BrokerFatal> {
         let mut stage = self.components.signals.stage.subscribe();
@@ -262,6 +267,7 @@ impl BrokerNode {
     /// Shuts down gracefully: moves leadership to other brokers, within the controlled shutdown
     /// timeout, and flushes all logs.
     pub async fn stop(mut self) -> Result<(), BrokerFatal> {
+        self.disk_stall().set(false);
         // A failed broker no longer sends heartbeats.
         let limit = self.shutdown_timeout.filter(|_| !self.has_exited());
         let mut stopped = Ok(());

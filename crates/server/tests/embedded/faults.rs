@@ -1,4 +1,4 @@
-//! Paused brokers and network partitions.
+//! Paused brokers, network partitions and stalled disks.
 
 use std::net::SocketAddr;
 
@@ -6,11 +6,12 @@ use klamm_client::{
     Admin, BrokerId, ClientConfig, ErrorCode, Producer, ProducerOptions, ProducerRecord,
     ServerAddress,
 };
+use klamm_protocol::PartitionIndex;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
-use klamm_server::{EmbeddedCluster, EmbeddedError};
-use klamm_testkit::{Client, TIMEOUT};
+use klamm_server::{ElectionError, EmbeddedCluster, EmbeddedError};
+use klamm_testkit::{Client, TIMEOUT, eventually};
 
 use super::{TOPIC, clients, create, produce};
 use crate::fixture::clients::{client_config, consume, has_isr_size, has_other_leader, wait_for};
@@ -151,6 +152,94 @@ async fn stale_leader_acknowledges_nothing() {
     cluster.stop().await.unwrap();
 }
 
+/// The size of a replica's only log segment.
+fn log_bytes(cluster: &EmbeddedCluster, id: BrokerId) -> u64 {
+    let segment = format!("broker-{id}/{TOPIC}-0/{:020}.log", 0);
+    cluster.dir().join(segment).metadata().unwrap().len()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_follower_appends_nothing_but_applies_metadata() {
+    let (mut cluster, admin, leader) = start().await;
+    let stalled = others(&cluster, leader)[0];
+    let follower = stalled.0;
+    produce(&cluster, &["before"]).await;
+    let before = log_bytes(&cluster, follower);
+    cluster.stall_disk(follower).unwrap();
+    produce(&cluster, &["during"]).await;
+    let own_view = Admin::connect(clients_of(&[stalled])).await.unwrap();
+    wait_for(&own_view, TOPIC, has_isr_size(2)).await;
+    assert_eq!(log_bytes(&cluster, follower), before);
+    cluster.resume_disk(follower).unwrap();
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
+    assert_eq!(log_bytes(&cluster, follower), log_bytes(&cluster, leader));
+    // A restart ends a stall, and a stall does not delay a shutdown.
+    cluster.stall_disk(follower).unwrap();
+    cluster.stop_broker(follower).await.unwrap();
+    cluster.start_broker(follower).await.unwrap();
+    assert!(!cluster.is_disk_stalled(follower));
+    cluster.stall_disk(leader).unwrap();
+    cluster.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_to_a_stalled_leader_succeeds_after_it_is_killed() {
+    let (mut cluster, _, leader) = start().await;
+    let options = ProducerOptions::default();
+    let producer = Producer::connect(clients(&cluster), options).await.unwrap();
+    let record = |value| ProducerRecord::new(TOPIC).partition(0).value(value);
+    producer
+        .send(record("before"))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    let before = log_bytes(&cluster, leader);
+    cluster.stall_disk(leader).unwrap();
+    let pending = tokio::spawn(producer.send(record("during")).await.unwrap());
+    // Reads and metadata changes continue.
+    assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["before"]);
+    cluster.create_topic("other", 1, Some(3)).await.unwrap();
+    assert!(!pending.is_finished());
+    cluster.kill_broker(leader).await.unwrap();
+    assert_eq!(log_bytes(&cluster, leader), before);
+    pending.await.unwrap().unwrap();
+    cluster.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn isolated_leader_is_replaced_and_elected_again() {
+    let (mut cluster, _, leader) = start().await;
+    let metadata = cluster.metadata();
+    let current_leader = || {
+        let image = metadata.latest();
+        let topic = image.topics().by_name(TOPIC).unwrap();
+        topic.partition(PartitionIndex(0)).unwrap().leader()
+    };
+    let result = |code| [((TOPIC.to_owned(), PartitionIndex(0)), code)].into();
+    cluster.isolate(leader).unwrap();
+    eventually("a new leader", async || current_leader() != leader).await;
+    // Neither call uses or waits for the isolated broker.
+    cluster.create_topic("other", 1, Some(1)).await.unwrap();
+    assert_eq!(
+        cluster.elect_preferred_leaders().await.unwrap(),
+        result(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE)
+    );
+    cluster.reconnect(leader).unwrap();
+    let has_rejoined = async || {
+        let image = metadata.latest();
+        image.topics().with_in_isr(leader).next().is_some()
+    };
+    eventually("a full ISR", has_rejoined).await;
+    let elected = cluster.elect_preferred_leaders().await.unwrap();
+    assert_eq!(elected, result(ErrorCode::NONE));
+    assert_eq!(current_leader(), leader);
+    cluster.isolate(CONTROLLER).unwrap();
+    let refused = cluster.elect_unclean_leaders().await;
+    assert!(matches!(refused, Err(ElectionError::Unavailable(_))));
+    cluster.stop().await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn absent_node_cannot_be_paused_or_partitioned() {
     let builder = EmbeddedCluster::builder().brokers(1);
@@ -160,6 +249,8 @@ async fn absent_node_cannot_be_paused_or_partitioned() {
         |result: Result<(), EmbeddedError>| matches!(result, Err(EmbeddedError::Unknown(_)));
     assert!(unknown(cluster.pause_broker(two)));
     assert!(unknown(cluster.resume_broker(CONTROLLER)));
+    assert!(unknown(cluster.stall_disk(CONTROLLER)));
+    assert!(unknown(cluster.isolate(two)));
     assert!(unknown(cluster.part(one, two)));
     assert!(unknown(cluster.heal(two, CONTROLLER)));
     assert!(matches!(

@@ -214,6 +214,7 @@ impl<C: Hosted> Task<C> {
 
     /// Drives the coordinator until it must be unloaded, and returns the cause.
     async fn serve(&mut self, loaded: Loaded<C>) -> Result<Infallible, ErrorCode> {
+        loaded.log.wait_for_disk().await;
         let clock = Clock::start();
         let mut published = self.host.0.published.clone();
         let mut image = self.image_while_leader()?;
@@ -253,6 +254,7 @@ impl<C: Hosted> Task<C> {
                     continue;
                 }
             };
+            writer.log.wait_for_disk().await;
             // A request must see metadata at least as recent as its handler did.
             let previous = std::mem::replace(&mut image, self.image_while_leader()?);
             let context = context(clock, &image, &writer.log)?;

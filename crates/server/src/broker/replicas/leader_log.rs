@@ -79,6 +79,11 @@ impl Replicas {
 }
 
 impl LeaderLog {
+    /// Waits while a simulated disk stall lasts. Call it before appending.
+    pub(crate) async fn wait_for_disk(&self) {
+        self.shared.disk_stall.wait().await;
+    }
+
     /// Appends a coordinator's batch and returns the new log end offset. The caller enforces
     /// `max.message.bytes`. Below `min.insync.replicas` the batch is still appended, and its commit
     /// waits for the ISR to grow.

@@ -194,6 +194,7 @@ impl Replicas {
             recalls: fetch::Recalls::default(),
             regions: fetch::RegionBudget::new(&descriptors),
             producer_ids: producer_ids::ProducerIds::default(),
+            disk_stall: super::DiskStall::default(),
             closing: watch::Sender::new(false),
             publishing_stopped: Mutex::new(false),
             periodic_stopped: RwLock::new(false),

@@ -102,6 +102,7 @@ impl Replicas {
             .iter()
             .map(|topic| (topic.name.clone(), topic.topic_id))
             .collect();
+        self.0.disk_stall.wait().await;
         let mut outcomes = self
             .0
             .write(request.topic_data, &verifications, acks, version);

@@ -144,6 +144,7 @@ impl MarkerWriter {
             let shard = self.groups.shard(PartitionIndex(index))?;
             return Ok(Box::pin(shard.submit_marker(marker).await));
         }
+        log.wait_for_disk().await;
         Ok(Box::pin(log.append_marker(marker.into())?))
     }
 }

@@ -102,6 +102,10 @@ impl Fetcher {
         requested: &BTreeMap<Place, Requested>,
         response: FetchResponse,
     ) -> Result<(), FetchError> {
+        // A follower keeps fetching with a stalled disk until it has something to append.
+        if shared.disk_stall.is_active() && has_records(&response) {
+            shared.disk_stall.wait().await;
+        }
         let mut pending_offsets = PendingOffsets {
             fetcher: self,
             shared,
@@ -235,6 +239,13 @@ impl Fetcher {
             false => self.failed(hosted.place, shared.settings.fetch.backoff),
         }
     }
+}
+
+fn has_records(response: &FetchResponse) -> bool {
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    partitions
+        .flat_map(|partition| &partition.records)
+        .any(|records| !records.is_empty())
 }
 
 /// Tracks the ListOffsets lookups for partitions that got OFFSET_OUT_OF_RANGE. Such a partition is

@@ -1,0 +1,119 @@
+//! The faults that leave a node running: pauses, network partitions and stalled disks.
+
+use klamm_protocol::BrokerId;
+
+use super::{EmbeddedCluster, EmbeddedError};
+use crate::broker::replicas::DiskStall;
+use crate::node::BrokerNode;
+
+impl EmbeddedCluster {
+    /// Pauses a running broker, similar to SIGSTOP: its connections stay open but transfer nothing.
+    /// Requests to it hang, and the controller eventually fences it.
+    pub fn pause_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.set_paused(id, true)
+    }
+
+    /// Resumes a paused broker. Pending requests and responses are delivered.
+    pub fn resume_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.set_paused(id, false)
+    }
+
+    /// Whether `id` is a paused broker.
+    pub fn is_paused(&self, id: BrokerId) -> bool {
+        let broker = self.brokers.get(&id);
+        broker.is_some_and(|broker| *broker.is_paused.borrow())
+    }
+
+    /// Hangs a running broker's data disk: appends to its partition logs do not complete, as leader
+    /// or as follower, so its log end offsets stop. It still sends heartbeats, applies metadata and
+    /// serves reads.
+    ///
+    /// The stall ends with [`resume_disk`](Self::resume_disk), or when the broker is stopped or
+    /// killed. A kill discards the pending appends.
+    pub fn stall_disk(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.disk_stall(id).map(|stall| stall.set(true))
+    }
+
+    /// Ends the stall of a broker's data disk. Pending appends complete.
+    pub fn resume_disk(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.disk_stall(id).map(|stall| stall.set(false))
+    }
+
+    /// Whether `id` is a broker whose data disk is stalled.
+    pub fn is_disk_stalled(&self, id: BrokerId) -> bool {
+        self.disk_stall(id).is_ok_and(DiskStall::is_active)
+    }
+
+    /// Partitions the network between two nodes, brokers or controllers. Clients still reach both.
+    /// The partition lasts until it is healed, even across restarts.
+    pub fn part(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_pair(a, b)?;
+        self.links.part(a, b);
+        Ok(())
+    }
+
+    /// Heals the network partition between two nodes.
+    pub fn heal(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_pair(a, b)?;
+        self.links.heal(a, b);
+        Ok(())
+    }
+
+    /// Partitions a broker or controller from all other nodes. Clients still reach it. The
+    /// isolation lasts until [`reconnect`](Self::reconnect) or [`heal_all`](Self::heal_all), even
+    /// across restarts.
+    pub fn isolate(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_node(id).map(|()| self.links.isolate(id, true))
+    }
+
+    /// Ends a node's isolation. Other network partitions remain.
+    pub fn reconnect(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_node(id).map(|()| self.links.isolate(id, false))
+    }
+
+    /// Whether `id` is an [isolated](Self::isolate) node.
+    pub fn is_isolated(&self, id: BrokerId) -> bool {
+        self.links.is_isolated(id)
+    }
+
+    /// Heals all network partitions. Paused brokers stay paused.
+    pub fn heal_all(&mut self) {
+        self.links.heal_all();
+    }
+
+    pub(super) fn set_paused(
+        &mut self,
+        id: BrokerId,
+        is_paused: bool,
+    ) -> Result<(), EmbeddedError> {
+        self.running_broker(id)?;
+        self.brokers[&id].is_paused.send_replace(is_paused);
+        self.links.pause(id, is_paused);
+        Ok(())
+    }
+
+    fn disk_stall(&self, id: BrokerId) -> Result<&DiskStall, EmbeddedError> {
+        self.running_broker(id).map(BrokerNode::disk_stall)
+    }
+
+    fn running_broker(&self, id: BrokerId) -> Result<&BrokerNode, EmbeddedError> {
+        let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
+        broker.node.as_ref().ok_or(EmbeddedError::RunsNot(id))
+    }
+
+    fn check_node(&self, id: BrokerId) -> Result<(), EmbeddedError> {
+        match self.controllers.contains_key(&id) || self.brokers.contains_key(&id) {
+            true => Ok(()),
+            false => Err(EmbeddedError::Unknown(id)),
+        }
+    }
+
+    fn check_pair(&self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_node(a)?;
+        self.check_node(b)?;
+        match a == b {
+            true => Err(EmbeddedError::Itself(a)),
+            false => Ok(()),
+        }
+    }
+}

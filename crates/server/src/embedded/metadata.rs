@@ -1,0 +1,88 @@
+//! Reads an embedded cluster's metadata without a client, so that no fault gets in the way.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use klamm_metadata::Image;
+use klamm_protocol::BrokerId;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::EmbeddedCluster;
+use crate::broker::{ControllerChannel, Published};
+use crate::node::BrokerNode;
+
+/// A live view of an embedded cluster's committed metadata. It does not borrow the cluster, so it
+/// can be read while a node is being stopped or started.
+#[derive(Clone, Debug, Default)]
+pub struct MetadataView(Arc<Mutex<Sources>>);
+
+#[derive(Debug, Default)]
+struct Sources {
+    brokers: BTreeMap<BrokerId, watch::Receiver<Published>>,
+    /// Kept because a restarted broker begins with older metadata.
+    latest: Published,
+}
+
+impl MetadataView {
+    /// The most recent metadata that any broker has applied. It never goes back in time, and does
+    /// not advance while no broker reaches the controllers.
+    pub fn latest(&self) -> Arc<Image> {
+        Arc::clone(&self.refresh().latest.image)
+    }
+
+    pub(super) fn follow(&self, id: BrokerId, broker: &BrokerNode) {
+        self.refresh().brokers.insert(id, broker.published());
+    }
+
+    fn refresh(&self) -> MutexGuard<'_, Sources> {
+        let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Sources { brokers, latest } = &mut *sources;
+        for published in brokers.values().map(watch::Receiver::borrow) {
+            if published.end > latest.end {
+                latest.clone_from(&published);
+            }
+        }
+        sources
+    }
+}
+
+impl EmbeddedCluster {
+    /// Returns a view of the cluster's metadata: brokers, topics, leaders and ISRs.
+    pub fn metadata(&self) -> MetadataView {
+        self.metadata.clone()
+    }
+
+    /// A channel to the active controller, with a broker's credentials. An admin client might lack
+    /// credentials, or be unable to reach the advertised host.
+    pub(super) fn controller_channel(&self) -> Result<ControllerChannel, String> {
+        let broker = self.connected_brokers().next();
+        let channel = broker.map(BrokerNode::controller_channel);
+        channel.ok_or_else(|| "no running broker reaches a majority of the controllers".to_owned())
+    }
+
+    /// Waits until a condition holds in the metadata of every broker that can receive metadata.
+    pub(super) async fn wait_for_metadata(
+        &self,
+        deadline: Instant,
+        holds: impl Fn(&Image) -> bool,
+    ) -> Result<(), String> {
+        let brokers: Vec<_> = self
+            .connected_brokers()
+            .map(BrokerNode::published)
+            .collect();
+        for mut published in brokers {
+            let applied = published.wait_for(|published| holds(&published.image));
+            if !matches!(timeout_at(deadline, applied).await, Ok(Ok(_))) {
+                return Err("a broker did not receive the new metadata".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    fn connected_brokers(&self) -> impl Iterator<Item = &BrokerNode> {
+        let brokers = self.brokers.iter();
+        let connected = brokers.filter(|(id, _)| self.reaches_quorum(**id));
+        connected.flat_map(|(_, broker)| &broker.node)
+    }
+}
