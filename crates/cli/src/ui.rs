@@ -18,3 +18,4 @@ pub(crate) mod patterns;
 pub(crate) mod progress;
 pub(crate) mod properties;
 pub(crate) mod table;
+pub(crate) mod unverified;

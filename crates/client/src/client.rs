@@ -42,10 +42,14 @@ pub(crate) enum Route {
 
 /// A connection pool and cached cluster metadata. Clones share both.
 #[derive(Clone)]
-pub(crate) struct Client(Arc<Inner>);
+pub(crate) struct Client {
+    shared: Arc<Shared>,
+    config: Arc<ClientConfig>,
+    /// The server that receives every request, whatever its route.
+    pinned: Option<ServerAddress>,
+}
 
-struct Inner {
-    config: ClientConfig,
+struct Shared {
     pool: Pool,
     known: Mutex<Known>,
 }
@@ -59,6 +63,8 @@ struct Known {
     /// Whether a broker has returned NOT_CONTROLLER instead of forwarding a request to the
     /// controller. ZooKeeper-mode brokers do this.
     brokers_refuse: bool,
+    /// The servers that are tried first when a route leaves a choice.
+    preferred: HashSet<ServerAddress>,
 }
 
 impl Client {
@@ -70,11 +76,12 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let deadline = Deadline::after(config.default_api_timeout);
         let pool = Pool::new(&config, connector);
-        let client = Self(Arc::new(Inner {
-            config,
-            pool,
-            known: Mutex::default(),
-        }));
+        let known = Mutex::default();
+        let client = Self {
+            shared: Arc::new(Shared { pool, known }),
+            config: Arc::new(config),
+            pinned: None,
+        };
         let mut servers = client.config().bootstrap.servers().to_vec();
         let mut failures = HashMap::new();
         for _ in 0..BOOTSTRAP_PASSES {
@@ -106,11 +113,42 @@ impl Client {
     }
 
     pub(crate) fn config(&self) -> &ClientConfig {
-        &self.0.config
+        &self.config
     }
 
     pub(crate) fn pool(&self) -> &Pool {
-        &self.0.pool
+        &self.shared.pool
+    }
+
+    /// Returns a clone with other timeouts or retry settings.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn configured(&self, change: impl FnOnce(&mut ClientConfig)) -> Self {
+        let mut client = self.clone();
+        change(Arc::make_mut(&mut client.config));
+        client
+    }
+
+    /// Makes this clone send every request to `server`.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn pinned_to(mut self, server: ServerAddress) -> Self {
+        self.pinned = Some(server);
+        self
+    }
+
+    /// Sets the servers that are tried first. The cached node list may have come from another
+    /// server, so it is refreshed before its next use.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn prefer(&self, servers: impl Iterator<Item = ServerAddress>) {
+        self.known().preferred = servers.collect();
+        self.invalidate_cluster();
+    }
+
+    /// Fetches the node list from the first server that responds. A hung server delays this only
+    /// by [`HEAD_START`].
+    #[cfg(feature = "leadership")]
+    pub(crate) async fn discover(&self, deadline: &Deadline) -> Result<Arc<Cluster>, ClientError> {
+        self.invalidate_cluster();
+        self.cluster(deadline).await
     }
 
     /// Forces a metadata refresh before the next request to a specific node.
@@ -144,6 +182,9 @@ impl Client {
         failed: &mut Vec<ServerAddress>,
         deadline: &Deadline,
     ) -> Result<Arc<Peer>, ClientError> {
+        if let Some(server) = &self.pinned {
+            return self.shared.pool.peer(server, deadline).await;
+        }
         if matches!(route, Route::Any | Route::Controller) && self.known().cluster.is_none() {
             // Discover other nodes to fail over to.
             self.cluster(deadline).await?;
@@ -173,15 +214,20 @@ impl Client {
             }
         };
         let server = server.inspect_err(|_| self.invalidate_cluster())?;
-        self.0.pool.peer(&server, deadline).await.inspect_err(|_| {
-            self.invalidate_cluster();
-            failed.push(server);
-        })
+        self.shared
+            .pool
+            .peer(&server, deadline)
+            .await
+            .inspect_err(|_| {
+                self.invalidate_cluster();
+                failed.push(server);
+            })
     }
 
-    /// The servers to try, in order: connected ones, other cluster nodes, then the bootstrap list.
+    /// The servers to try, in order: preferred ones, connected ones, other cluster nodes, then the
+    /// bootstrap list.
     fn candidates(&self) -> Vec<ServerAddress> {
-        let mut candidates = self.0.pool.connected();
+        let mut candidates = self.shared.pool.connected();
         let mut nodes: Vec<ServerAddress> = match &self.known().cluster {
             Some(cluster) => cluster.nodes.values().cloned().collect(),
             None => Vec::new(),
@@ -193,6 +239,8 @@ impl Client {
                 candidates.push(server);
             }
         }
+        let known = self.known();
+        candidates.sort_by_key(|server| !known.preferred.contains(server));
         candidates
     }
 
@@ -269,9 +317,9 @@ impl Client {
         server: ServerAddress,
         deadline: Deadline,
     ) -> Result<(), ClientError> {
-        let peer = self.0.pool.peer(&server, &deadline).await?;
+        let peer = self.shared.pool.peer(&server, &deadline).await?;
         peer.choose::<MetadataRequest>(NAMES_CONTROLLER, None)
-            .inspect_err(|_| self.0.pool.retire(&peer))?;
+            .inspect_err(|_| self.shared.pool.retire(&peer))?;
         Ok(())
     }
 
@@ -280,11 +328,11 @@ impl Client {
         server: ServerAddress,
         deadline: Deadline,
     ) -> Result<Arc<Cluster>, ClientError> {
-        let peer = self.0.pool.peer(&server, &deadline).await?;
+        let peer = self.shared.pool.peer(&server, &deadline).await?;
         let at = deadline.within(self.config().request_timeout);
         let fetched = Cluster::fetch(&peer, &self.config().bootstrap, at).await;
-        let cluster = fetched.inspect_err(|_| self.0.pool.retire(&peer))?;
-        self.0.pool.record_response();
+        let cluster = fetched.inspect_err(|_| self.shared.pool.retire(&peer))?;
+        self.shared.pool.record_response();
         Ok(self.learned(cluster))
     }
 
@@ -310,7 +358,10 @@ impl Client {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         // Nothing panics while it holds this lock.
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared
+            .known
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

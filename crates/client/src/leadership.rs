@@ -27,6 +27,7 @@ mod execute;
 mod executor;
 mod file;
 mod observe;
+mod view;
 mod waves;
 mod weights;
 
@@ -40,7 +41,11 @@ pub use execute::{Outcome, WaveOptions};
 pub use executor::{ExecuteOptions, Execution, Executor};
 pub use file::{PlanFile, PlanFileError};
 pub use klamm_plan as plan;
-pub use observe::{observe, observe_with_elr, read_cluster, read_min_isr, read_quorum};
+pub use observe::{observe, observe_with_elr};
+pub use view::{
+    ViewOptions, confirm_quorum, observe_merged, probe_brokers, read_cluster, read_min_isr,
+    read_quorum, read_view,
+};
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 

@@ -6,7 +6,7 @@ use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
 };
 use klamm_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use klamm_protocol::{BrokerId, ErrorCode, VersionRange};
+use klamm_protocol::{BrokerId, ErrorCode, SmallString, VersionRange};
 use tokio::time::Instant;
 
 use crate::api::ClientRequest;
@@ -25,6 +25,12 @@ pub(crate) const NAMES_CONTROLLER: VersionRange = VersionRange::new(1, i16::MAX)
 pub(crate) struct Cluster {
     /// The server that supplied this metadata.
     pub(crate) server: ServerAddress,
+    /// The cluster id, if a broker reported it.
+    #[cfg_attr(
+        not(feature = "leadership"),
+        expect(dead_code, reason = "only the view reads it")
+    )]
+    pub(crate) id: Option<SmallString>,
     /// The node to send controller requests to: the active controller, or the broker that a KRaft
     /// cluster reports as the controller in Metadata responses.
     pub(crate) controller: Option<BrokerId>,
@@ -63,6 +69,7 @@ impl Cluster {
         let nodes = response.brokers.iter();
         Self {
             server: server.clone(),
+            id: response.cluster_id.clone(),
             controller: BrokerId(response.controller_id).known(),
             nodes: nodes
                 .filter_map(|node| address(node.node_id, &node.host, node.port))
@@ -94,6 +101,7 @@ impl Cluster {
         let nodes = response.brokers.into_iter();
         Ok(Self {
             server: server.clone(),
+            id: None,
             controller: BrokerId(response.controller_id).known(),
             nodes: nodes
                 .filter_map(|node| address(node.broker_id, &node.host, node.port))
@@ -128,6 +136,7 @@ impl Cluster {
         let leader = BrokerId(log.leader_id);
         Ok(Some(Self {
             server: server.clone(),
+            id: None,
             controller: Some(leader),
             nodes: BTreeMap::from([(leader, server.clone())]),
         }))

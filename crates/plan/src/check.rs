@@ -33,6 +33,10 @@ impl Quorum {
             .len()
             .saturating_sub(self.voters.len() / 2 + 1)
     }
+
+    pub(crate) fn contains(&self, id: BrokerId) -> bool {
+        self.voters.contains(&id) || self.observers.contains(&id)
+    }
 }
 
 /// A reason why a check fails.
@@ -47,7 +51,8 @@ pub struct Finding {
     pub detail: String,
 }
 
-/// The kinds of [`Finding`], most severe first.
+/// The kinds of [`Finding`]: those that the metadata shows, most severe first, and then those that
+/// only a [`View`](crate::View) shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FindingKind {
@@ -63,6 +68,18 @@ pub enum FindingKind {
     VoterLagging,
     /// A replica is out of sync.
     UnderReplicated,
+    /// A broker is listed as live, but does not respond.
+    BrokerSilent,
+    /// A broker runs, but does not serve requests or does not replicate.
+    BrokerHung,
+    /// A broker's metadata does not advance.
+    BrokerStale,
+    /// A log directory has failed.
+    LogDirFailed,
+    /// A broker hosts partitions that the user may not describe.
+    HiddenPartitions,
+    /// A topic or its min ISR could not be read.
+    Unreadable,
 }
 
 /// Lists everything that makes the cluster unhealthy, most severe first.
@@ -71,7 +88,7 @@ pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> 
     let mut findings = Vec::new();
     let mut down = BTreeSet::new();
     for (name, topic, partition) in cluster.partitions() {
-        findings.extend(check_partition(name, topic, partition, &none));
+        findings.extend(check_partition(cluster, name, topic, partition, &none));
         down.extend(
             partition
                 .replicas
@@ -82,36 +99,31 @@ pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> 
     findings.extend(down.into_iter().map(broker_down));
     if let Some(quorum) = quorum {
         findings.extend(check_majority(quorum, &none));
-        findings.extend(
-            quorum
-                .voters
-                .difference(&quorum.caught_up)
-                .map(|id| Finding {
-                    kind: FindingKind::VoterLagging,
-                    partition: None,
-                    detail: format!("controller {id} is down or lags behind the quorum leader"),
-                }),
-        );
+        let lagging = quorum.voters.difference(&quorum.caught_up);
+        findings.extend(lagging.copied().map(voter_lagging));
     }
     findings.sort_by_key(|finding| finding.kind);
     findings
 }
 
 /// Checks whether `nodes` can be stopped safely. Returns the availability problems that the cluster
-/// would then have, most severe first. Only partitions with a replica on `nodes` are checked. The
-/// controller quorum is checked only if `nodes` includes a voter.
+/// would then have, most severe first. Only partitions with an in-sync replica on `nodes` are
+/// checked, and offline ones with any replica there. The controller quorum is checked only if
+/// `nodes` includes a voter.
 pub fn check_stop(
     cluster: &Cluster,
     quorum: Option<&Quorum>,
     nodes: &BTreeSet<BrokerId>,
 ) -> Result<Vec<Finding>, PlanError> {
-    let in_quorum = |id| quorum.is_some_and(|q| q.voters.contains(id) || q.observers.contains(id));
-    cluster.require_brokers(nodes.iter().filter(|&id| !in_quorum(id)))?;
+    let in_quorum = |id| quorum.is_some_and(|quorum| quorum.contains(id));
+    cluster.require_brokers(nodes.iter().filter(|&&id| !in_quorum(id)))?;
     let quorum = quorum.filter(|quorum| !quorum.voters.is_disjoint(nodes));
     let mut findings: Vec<_> = cluster
         .partitions()
-        .filter(|(_, _, partition)| partition.replicas.iter().any(|id| nodes.contains(id)))
-        .filter_map(|(name, topic, partition)| check_partition(name, topic, partition, nodes))
+        .filter(|(_, _, partition)| is_exposed(partition, nodes))
+        .filter_map(|(name, topic, partition)| {
+            check_partition(cluster, name, topic, partition, nodes)
+        })
         .filter(|finding| finding.kind != FindingKind::UnderReplicated)
         .chain(quorum.and_then(|quorum| check_majority(quorum, nodes)))
         .collect();
@@ -134,11 +146,22 @@ pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
         let dropped_out = |id| new.replicas.contains(id) && !new.isr.contains(id);
         let is_worse =
             (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out);
-        is_worse.then(|| check_partition(name, topic, new, &BTreeSet::new()))?
+        is_worse.then(|| check_partition(after, name, topic, new, &BTreeSet::new()))?
     })
 }
 
-fn check_partition(
+/// Whether stopping `nodes` affects a partition. An out-of-sync replica matters only to an offline
+/// partition, which may have to be recovered from it.
+pub(crate) fn is_exposed(partition: &Partition, nodes: &BTreeSet<BrokerId>) -> bool {
+    let is_stopped = |id| nodes.contains(id);
+    match &partition.leader {
+        Some(leader) => is_stopped(leader) || partition.isr.iter().any(is_stopped),
+        None => partition.replicas.iter().any(is_stopped),
+    }
+}
+
+pub(crate) fn check_partition(
+    cluster: &Cluster,
     name: &SmallString,
     topic: &Topic,
     partition: &Partition,
@@ -148,8 +171,14 @@ fn check_partition(
         .in_sync()
         .filter(|id| !stopped.contains(id))
         .collect();
-    // Kafka caps the min ISR at the replication factor.
-    let min_isr = topic.min_isr.min(partition.replicas.len());
+    // The leader enforces the min ISR. A failover elects the first remaining in-sync replica.
+    let leader = partition.leader.filter(|id| !stopped.contains(id));
+    let leader = leader.or(isr.first().copied());
+    let own = leader.and_then(|id| topic.min_isr_by_broker.get(&id));
+    let mut min_isr = own.copied().unwrap_or(topic.min_isr);
+    if !leader.is_some_and(|id| cluster.uncapped_min_isr.contains(&id)) {
+        min_isr = min_isr.min(partition.replicas.len());
+    }
     let (kind, summary) = if partition.leader.is_none() || isr.is_empty() {
         (FindingKind::Offline, "offline".to_owned())
     } else if isr.len() < min_isr {
@@ -170,7 +199,7 @@ fn check_partition(
     })
 }
 
-fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Finding> {
+pub(crate) fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Finding> {
     let remaining = quorum.caught_up.difference(stopped);
     (remaining.clone().count() <= quorum.voters.len() / 2).then(|| Finding {
         kind: FindingKind::NoQuorum,
@@ -183,7 +212,15 @@ fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Findi
     })
 }
 
-fn broker_down(id: BrokerId) -> Finding {
+pub(crate) fn voter_lagging(id: BrokerId) -> Finding {
+    Finding {
+        kind: FindingKind::VoterLagging,
+        partition: None,
+        detail: format!("controller {id} is down or lags behind the quorum leader"),
+    }
+}
+
+pub(crate) fn broker_down(id: BrokerId) -> Finding {
     Finding {
         kind: FindingKind::BrokerDown,
         partition: None,
@@ -201,6 +238,12 @@ impl FindingKind {
             Self::BrokerDown => "broker_down",
             Self::VoterLagging => "voter_lagging",
             Self::UnderReplicated => "under_replicated",
+            Self::BrokerSilent => "broker_silent",
+            Self::BrokerHung => "broker_hung",
+            Self::BrokerStale => "broker_stale",
+            Self::LogDirFailed => "log_dir_failed",
+            Self::HiddenPartitions => "hidden_partitions",
+            Self::Unreadable => "unreadable",
         }
     }
 }

@@ -23,6 +23,8 @@ pub struct Cluster {
     pub addresses: BTreeMap<BrokerId, String>,
     /// The topics that could not be described, such as those without the DESCRIBE permission.
     pub topic_errors: BTreeMap<SmallString, ErrorCode>,
+    /// The brokers that do not cap the min ISR at the replication factor, as before Kafka 3.7.
+    pub uncapped_min_isr: BTreeSet<BrokerId>,
 }
 
 /// A topic in a [`Cluster`].
@@ -33,6 +35,8 @@ pub struct Topic {
     pub id: Option<Uuid>,
     /// `min.insync.replicas`. Only the health checks use it.
     pub min_isr: usize,
+    /// The brokers whose own default gives the topic a value other than [`Self::min_isr`].
+    pub min_isr_by_broker: BTreeMap<BrokerId, usize>,
     /// The partitions, which must be sorted by index.
     pub partitions: Vec<Partition>,
 }
@@ -64,6 +68,8 @@ pub struct Partition {
     pub elr: Option<Vec<BrokerId>>,
     /// The last known eligible leader replicas (KIP-966), if they were read.
     pub last_known_elr: Option<Vec<BrokerId>>,
+    /// The error that the broker reported for this partition; see [`Self::has_unlisted_leader`].
+    pub error: Option<ErrorCode>,
 }
 
 impl Cluster {
@@ -75,6 +81,7 @@ impl Cluster {
             topics: BTreeMap::new(),
             addresses: BTreeMap::new(),
             topic_errors: BTreeMap::new(),
+            uncapped_min_isr: BTreeSet::new(),
         }
     }
 
@@ -153,6 +160,7 @@ impl Topic {
         Self {
             id,
             min_isr: 1,
+            min_isr_by_broker: BTreeMap::new(),
             partitions,
         }
     }
@@ -184,6 +192,7 @@ impl Partition {
             offline: Vec::new(),
             elr: None,
             last_known_elr: None,
+            error: None,
         }
     }
 
@@ -195,6 +204,12 @@ impl Partition {
     /// Whether the preferred replica is the leader.
     pub fn is_led_by_preferred(&self) -> bool {
         self.leader.is_some() && self.leader == self.preferred_leader()
+    }
+
+    /// Whether the partition has a leader although [`Self::leader`] is `None`. Metadata omits a
+    /// leader that lacks the listener to which the client is connected.
+    pub fn has_unlisted_leader(&self) -> bool {
+        self.error == Some(ErrorCode::LISTENER_NOT_FOUND)
     }
 
     /// Iterates over the electable replicas in assignment order.

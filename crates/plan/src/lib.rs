@@ -27,8 +27,11 @@ mod cluster;
 mod error;
 mod forecast;
 mod format;
+mod merge;
 mod plan;
 mod planners;
+mod verdict;
+mod view;
 
 pub use check::{Finding, FindingKind, Quorum, check_health, check_stop, regression};
 pub use cluster::{Cluster, Partition, Topic};
@@ -36,5 +39,10 @@ pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
 pub use klamm_protocol::BrokerId;
+pub use merge::{Difference, Snapshots};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, drain, elect, transfer};
+pub use verdict::{Assessment, Cause, Verdict};
+pub use view::{
+    BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,
+};

@@ -4,9 +4,7 @@ mod args;
 mod change;
 mod report;
 
-use std::time::Duration;
-
-use klamm_client::leadership::Poller;
+use klamm_client::leadership::{Poller, confirm_quorum};
 use klamm_client::{Admin, ClientError, ErrorCode, QuorumDescription};
 
 pub(crate) use args::QuorumArgs;
@@ -120,27 +118,9 @@ async fn wait_until(
     }
 }
 
-/// Returns the quorum's state, after verifying that the caught-up replicas are still running. Polls
-/// DescribeQuorum until each of them has fetched again or no longer counts as caught up.
-///
-/// One response is not enough, because a stopped replica still counts as caught up for two seconds.
-/// Without this check, a rolling restart script could see a healthy quorum and stop a second voter.
 async fn observe(admin: &Admin) -> Result<QuorumDescription, Problem> {
-    let describe = async || {
-        let quorum = admin.describe_quorum().await;
-        quorum.map_err(|error| describe_problem(&error))
-    };
-    let mut quorum = describe().await?;
-    let start = quorum.time_ms();
-    let mut poller = Poller::new(Duration::from_secs(3));
-    while quorum
-        .replicas()
-        .any(|replica| quorum.is_caught_up(replica) && replica.last_caught_up_ms < start)
-        && poller.tick().await
-    {
-        quorum = describe().await?;
-    }
-    Ok(quorum)
+    let quorum = confirm_quorum(admin).await;
+    quorum.map_err(|error| describe_problem(&error))
 }
 
 /// Explains a failed DescribeQuorum call. Only the leader can serve it, so a timeout after a
@@ -163,6 +143,9 @@ fn describe_problem(error: &ClientError) -> Problem {
                 "check that a majority of the voters is running and connected; see \"Recovering\" \
                  in docs/guides/quorum.md",
             ),
+        ClientError::Unsupported { .. } => problem.next(
+            "a cluster in ZooKeeper mode has no controller quorum; check its ZooKeeper ensemble",
+        ),
         _ => problem,
     }
 }

@@ -11,8 +11,8 @@ use klamm_plan::{Cluster, Move, Obstacle, Plan, Step};
 use tokio::task::JoinSet;
 
 use super::execute::{Outcome, WaveOptions, Work, elect, run_waves};
-use super::observe::{read_cluster, read_metadata};
-use super::{Event, LeadershipError, Poller};
+use super::observe::read_metadata;
+use super::{Event, LeadershipError, Poller, read_cluster};
 use crate::client::Route;
 use crate::{
     Admin, AlterReassignmentsOptions, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST,

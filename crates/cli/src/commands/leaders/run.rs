@@ -2,7 +2,7 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_client::leadership::{observe, observe_with_elr};
+use klamm_client::leadership::{observe_merged, observe_with_elr};
 use klamm_client::{Admin, TopicSelection};
 use tokio::time::{sleep, timeout};
 
@@ -11,6 +11,7 @@ use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{Format, Output, WriteError, show};
+use crate::ui::unverified;
 
 use super::args::{Filter, LeadersArgs};
 use super::frame::{Frame, TICK};
@@ -66,8 +67,7 @@ struct View<'a> {
     partitions: bool,
     format: Format,
     out: &'a Output,
-    /// Whether the warnings about filters that match nothing were printed. `--watch` prints them
-    /// only once.
+    /// Whether the warnings were printed. `--watch` prints them only once.
     warned: Cell<bool>,
 }
 
@@ -86,14 +86,16 @@ impl View<'_> {
             }
             _ => TopicSelection::All,
         };
-        let cluster = if self.partitions {
-            observe_with_elr(self.admin, &topics).await
-        } else {
-            observe(self.admin, &topics).await
-        };
-        let cluster =
-            cluster.map_err(|error| client_problem("failed to fetch metadata", &error))?;
+        let problem = |error| client_problem("failed to fetch metadata", &error);
+        let merged = observe_merged(self.admin, &topics).await;
+        let (mut cluster, unverified) = merged.map_err(problem)?;
+        if self.partitions {
+            // The client now prefers the brokers with current metadata.
+            let described = observe_with_elr(self.admin, &topics).await;
+            cluster = described.map_err(problem)?;
+        }
         if !self.warned.replace(true) {
+            unverified::warn(&unverified, self.out);
             for warning in self.filter.unmatched(&cluster) {
                 self.out.warn(&warning);
             }

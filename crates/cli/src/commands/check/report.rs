@@ -1,0 +1,245 @@
+//! The output of `klamm check`.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{Assessment, BrokerId, Cause, Controllers, Finding, Unverified, Verdict, View};
+use serde::{Serialize, Serializer};
+
+use super::causes::Diagnosis;
+use crate::ui::escape::json_line;
+use crate::ui::output::Format;
+use crate::ui::table::{
+    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+};
+
+/// The number of problems that the table shows for one cause, so that all causes fit on a screen.
+const MAX_ROWS: usize = 10;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    /// Whether the check passed.
+    pub(super) ok: bool,
+    stop: Vec<i32>,
+    partitions_checked: usize,
+    pub(super) quorum_checked: bool,
+    problems: Vec<ProblemRow>,
+    verdict: &'static str,
+    #[serde(serialize_with = "as_strings")]
+    pub(super) unverified: Vec<Unverified>,
+    causes: Vec<Diagnosis>,
+    brokers: Vec<BrokerRow>,
+}
+
+#[derive(Serialize)]
+struct ProblemRow {
+    kind: &'static str,
+    topic: Option<String>,
+    partition: Option<i32>,
+    detail: String,
+    /// An index into [`Report::causes`].
+    cause: usize,
+}
+
+#[derive(Serialize)]
+struct BrokerRow {
+    broker: i32,
+    state: &'static str,
+    leaders: usize,
+    out_of_sync: usize,
+    lag: Option<u64>,
+    #[serde(skip)]
+    is_usable: bool,
+}
+
+impl Report {
+    pub(super) fn new(
+        view: &View,
+        assessment: Assessment,
+        stop: &[BrokerId],
+        strict: bool,
+    ) -> Self {
+        let verdict = assessment.verdict();
+        let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
+        for (cause, finding) in &assessment.problems {
+            kinds.entry(cause.clone()).or_default().push(finding.kind);
+        }
+        let causes = kinds.iter();
+        let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, view, !stop.is_empty()));
+        let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
+        Self {
+            ok: verdict == Verdict::Safe || verdict == Verdict::Unverified && !strict,
+            stop: stop.iter().map(|id| id.0).collect(),
+            partitions_checked: view.cluster.partitions().count(),
+            quorum_checked: view.controllers != Controllers::Unknown,
+            problems: assessment.problems.into_iter().map(row).collect(),
+            verdict: verdict.name(),
+            unverified: assessment.unverified,
+            causes: causes.collect(),
+            brokers: broker_rows(view),
+        }
+    }
+
+    pub(super) fn render(&self, format: Format, look: Look) -> String {
+        match format {
+            Format::Json => json_line(self),
+            Format::Plain => self.problems.iter().map(ProblemRow::plain).collect(),
+            Format::Table => {
+                let causes = self.causes.iter().enumerate();
+                let mut sections: Vec<_> = causes
+                    .map(|(index, cause)| self.cause_section(index, cause, look))
+                    .collect();
+                if self.stop.is_empty() {
+                    sections.push(self.broker_table(look));
+                }
+                let style = match (self.ok, self.unverified.is_empty()) {
+                    (true, true) => Style::Good,
+                    (true, false) => Style::Warn,
+                    (false, _) => Style::Bad,
+                };
+                sections.push(closing(&self.summary(), style, look));
+                sections.join("\n")
+            }
+        }
+    }
+
+    /// The closing line. Without a verdict, it must contain neither "safe" nor "healthy".
+    pub(super) fn summary(&self) -> String {
+        let nodes: Vec<_> = self.stop.iter().map(i32::to_string).collect();
+        let (claim, subject) = match nodes.join(",") {
+            nodes if nodes.is_empty() => ("healthy".to_owned(), String::new()),
+            nodes => (
+                format!("safe to stop {nodes}"),
+                format!(" with stopping {nodes}"),
+            ),
+        };
+        let partitions = plural(self.partitions_checked, "partition");
+        if !self.problems.is_empty() {
+            format!("not {claim}: {}", plural(self.problems.len(), "problem"))
+        } else if self.unverified.is_empty() {
+            format!("{claim}: {partitions} checked")
+        } else {
+            let missing = plural(self.unverified.len(), "item");
+            format!("unverified: no problem found{subject} in {partitions}, {missing} not verified")
+        }
+    }
+
+    fn cause_section(&self, index: usize, cause: &Diagnosis, look: Look) -> String {
+        let problems = self.problems.iter().filter(|row| row.cause == index);
+        let (partitions, nodes): (Vec<_>, Vec<_>) = problems.partition(|row| row.topic.is_some());
+        let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
+        let omitted = |rows: &[&ProblemRow]| match rows.len().saturating_sub(MAX_ROWS) {
+            0 => String::new(),
+            more => prose(&format!("and {more} more; --output plain lists all")),
+        };
+        let mut text = closing(&cause.summary, Style::Bad, look);
+        let details = nodes.iter().take(MAX_ROWS).map(|row| &row.detail);
+        text.extend(
+            details
+                .filter(|&it| *it != cause.summary)
+                .map(|it| prose(it)),
+        );
+        text += &omitted(&nodes);
+        if !partitions.is_empty() {
+            let heading = if self.stop.is_empty() {
+                "PROBLEM"
+            } else {
+                "PROBLEM AFTER STOPPING"
+            };
+            let mut table = Table::new(&[("PARTITION", Align::Text), (heading, Align::Left)]);
+            for row in partitions.iter().take(MAX_ROWS) {
+                let (topic, index) = row.columns();
+                table.row(vec![
+                    format!("{topic}-{index}").into(),
+                    (&row.detail).into(),
+                ]);
+            }
+            let width = look.width.map(|width| width.saturating_sub(2));
+            let table = table.render(Look { width, ..look });
+            text.extend(table.lines().flat_map(|line| ["  ", line, "\n"]));
+            text += &omitted(&partitions);
+        }
+        let steps = cause.next_steps.iter();
+        text.extend(steps.map(|step| prose(&format!("next step: {step}"))));
+        text
+    }
+
+    fn broker_table(&self, look: Look) -> String {
+        let mut table = Table::new(&[
+            ("BROKER", Align::Right),
+            ("STATE", Align::Left),
+            ("LEADS", Align::Right),
+            ("OUT OF SYNC", Align::Right),
+            ("LAG", Align::Right),
+        ]);
+        for row in &self.brokers {
+            table.row(vec![
+                row.broker.into(),
+                if row.is_usable {
+                    row.state.into()
+                } else {
+                    Cell::new(row.state, Style::Bad)
+                },
+                row.leaders.into(),
+                row.out_of_sync.into(),
+                row.lag.map_or("-".to_owned(), |lag| lag.to_string()).into(),
+            ]);
+        }
+        table.render(look)
+    }
+}
+
+impl ProblemRow {
+    fn new(finding: Finding, cause: usize) -> Self {
+        let partition = finding.partition;
+        let (topic, partition) = partition
+            .map(|(name, index)| (name.to_string(), index))
+            .unzip();
+        Self {
+            kind: finding.kind.name(),
+            topic,
+            partition,
+            detail: finding.detail,
+            cause,
+        }
+    }
+
+    /// The topic and the partition index, or dashes.
+    fn columns(&self) -> (&str, String) {
+        let index = self.partition.map(|index| index.to_string());
+        let topic = self.topic.as_deref().unwrap_or("-");
+        (topic, index.unwrap_or_else(|| "-".to_owned()))
+    }
+
+    fn plain(&self) -> String {
+        let (topic, partition) = self.columns();
+        let (kind, topic, detail) = (self.kind, word(topic), printable(&self.detail));
+        format!("kind={kind} topic={topic} partition={partition} detail={detail}\n")
+    }
+}
+
+fn broker_rows(view: &View) -> Vec<BrokerRow> {
+    let leaders = view.cluster.leader_counts();
+    let mut out_of_sync: BTreeMap<BrokerId, usize> = BTreeMap::new();
+    for (_, _, partition) in view.cluster.partitions() {
+        for &id in partition
+            .replicas
+            .iter()
+            .filter(|id| !partition.isr.contains(id))
+        {
+            *out_of_sync.entry(id).or_default() += 1;
+        }
+    }
+    let row = |id: BrokerId| BrokerRow {
+        broker: id.0,
+        state: view.status(id).map_or("down", |status| status.name()),
+        leaders: leaders.get(&id).copied().unwrap_or_default(),
+        out_of_sync: out_of_sync.get(&id).copied().unwrap_or_default(),
+        lag: view.brokers.get(&id).and_then(|broker| broker.lag),
+        is_usable: view.is_usable(id),
+    };
+    view.cluster.broker_ids().into_iter().map(row).collect()
+}
+
+fn as_strings<S: Serializer>(items: &[Unverified], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(items.iter().map(ToString::to_string))
+}

@@ -1,0 +1,40 @@
+//! The `--strict` flag, and the lines that name what a command could not verify.
+
+use clap::Args;
+use klamm_plan::Unverified;
+
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+
+/// What a command does about missing evidence.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct StrictArgs {
+    /// Fail if anything could not be verified.
+    ///
+    /// By default, evidence that a permission, a firewall or a broker's version rules out only
+    /// causes a "not verified" warning.
+    #[arg(long)]
+    pub(crate) strict: bool,
+}
+
+impl StrictArgs {
+    /// Prints a warning for each item, and then fails if there is one and `--strict` is set.
+    #[allow(dead_code, reason = "the plan commands are about to use it")]
+    pub(crate) fn enforce(self, unverified: &[Unverified], out: &Output) -> Result<(), Problem> {
+        warn(unverified, out);
+        if self.strict && !unverified.is_empty() {
+            return Err(
+                Problem::failure("the cluster's state was not fully verified")
+                    .next("remove the causes above, or run the command without --strict"),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Prints a "not verified" warning for each item.
+pub(crate) fn warn(unverified: &[Unverified], out: &Output) {
+    for item in unverified {
+        out.warn(&format!("not verified: {item}"));
+    }
+}

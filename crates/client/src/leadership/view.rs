@@ -1,0 +1,154 @@
+//! Reads the verified view. One broker's Metadata response may be stale or incomplete, and lists a
+//! failed broker until it is fenced, so the view asks every broker and compares.
+//!
+//! Each step sends its requests to all brokers concurrently. The steps themselves are sequential,
+//! because a broker serves a connection in order: a forwarded request that waits for a controller
+//! would make the broker look hung.
+
+mod brokers;
+mod liveness;
+mod log_dirs;
+mod metadata;
+mod min_isr;
+mod quorum;
+mod replication;
+
+use klamm_plan::{BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View};
+
+pub use liveness::probe_brokers;
+pub use metadata::observe_merged;
+pub use min_isr::read_min_isr;
+pub use quorum::{confirm_quorum, read_quorum};
+
+use self::brokers::Brokers;
+use self::metadata::MetadataReader;
+use super::LeadershipError;
+use super::observe::require_complete;
+use crate::{Admin, ClientError, QuorumReplica};
+
+/// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ViewOptions {
+    /// Whether to read the log directories, which reveal failed disks and hidden partitions. The
+    /// default is true.
+    pub log_dirs: bool,
+    /// Whether to compare the replicas' end offsets, which reveal lag, and hung brokers that still
+    /// respond. The default is true.
+    pub replication: bool,
+    /// Whether the view is for a health check. It then has the min ISRs and the confirmed quorum,
+    /// and records a missing controller or an unreadable topic instead of failing. The default is
+    /// false.
+    pub health: bool,
+}
+
+impl Default for ViewOptions {
+    fn default() -> Self {
+        Self {
+            log_dirs: true,
+            replication: true,
+            health: false,
+        }
+    }
+}
+
+/// Reads all topics that the user may describe, the running reassignments, and the evidence about
+/// each broker. Requires DESCRIBE on the cluster.
+///
+/// A broker counts as stale, hung or silent only after a sixth of the client's API timeout, and by
+/// default at least five seconds. Afterwards, `admin` prefers the brokers with current metadata for
+/// requests that any broker can serve.
+pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, LeadershipError> {
+    let mut reader = MetadataReader::new(admin);
+    let mut view = reader.read().await?;
+    if options.replication {
+        let findings = replication::check(admin, &view).await;
+        let has_waited = !findings.faults.is_empty();
+        reader.faults.extend(findings.faults);
+        if has_waited {
+            view = reader.read().await?;
+        }
+        view.unverified.extend(findings.unverified);
+        for (id, broker) in &mut view.brokers {
+            broker.lag = findings.lags.get(id).copied();
+        }
+    }
+    if view.cluster.id.is_empty() || !options.health {
+        require_complete(&view.cluster)?;
+    }
+    if !options.health && !view.has_current_metadata() {
+        let cause = "every broker that responded has stale metadata";
+        return Err(LeadershipError::unreadable("the current metadata", cause));
+    }
+    let brokers = Brokers::responding(admin, &view);
+    if options.log_dirs {
+        log_dirs::read(&brokers, &mut view).await;
+    }
+    if options.health {
+        min_isr::read(&brokers, &mut view).await?;
+        match read_controllers(&brokers, reader, &mut view).await {
+            Ok(()) => {}
+            Err(error @ (ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. })) => {
+                return Err(error.into());
+            }
+            Err(error) => view.controllers = Controllers::Unavailable(error.to_string()),
+        }
+    } else {
+        read_reassignments(admin, &mut view).await?;
+        if let Some(Err(error)) = reader.quorum {
+            let subject = "that the brokers keep up with the metadata log";
+            view.unverified.push(Unverified::new(None, subject, error));
+        }
+    }
+    Ok(view)
+}
+
+/// Reads the live brokers, all topics that the user may describe, and the running reassignments.
+///
+/// This is the [usable cluster](View::usable_cluster) of a view without log directories and
+/// offsets. [`read_view`] also reports the evidence.
+pub async fn read_cluster(admin: &Admin) -> Result<Cluster, LeadershipError> {
+    let options = ViewOptions {
+        log_dirs: false,
+        replication: false,
+        health: false,
+    };
+    Ok(read_view(admin, options).await?.usable_cluster())
+}
+
+/// Confirms that the voters and the brokers still follow the metadata log. A broker that was cut
+/// off a moment ago is not stale yet, but would miss the next election.
+async fn read_controllers(
+    brokers: &Brokers<'_>,
+    reader: MetadataReader<'_>,
+    view: &mut View,
+) -> Result<(), ClientError> {
+    let admin = brokers.forwarder();
+    if let Some(earlier) = reader.quorum.transpose()? {
+        let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
+        let latest = quorum::confirm(&admin, earlier, brokers.timeout, is_usable).await?;
+        for (&id, broker) in &mut view.brokers {
+            if broker.status.is_usable() && quorum::is_lagging(&latest, id, None) {
+                broker.status = BrokerStatus::Stale;
+                broker.reason = "it has stopped following the metadata log".to_owned();
+            }
+        }
+        view.controllers = Controllers::Quorum(Quorum::from(&latest));
+    }
+    read_reassignments(&admin, view).await
+}
+
+/// Must follow the metadata, so that a reassignment that starts in between is not missed.
+async fn read_reassignments(admin: &Admin, view: &mut View) -> Result<(), ClientError> {
+    let running = admin.list_partition_reassignments(None, Default::default());
+    for (id, running) in running.await? {
+        if let Some(partition) = view.cluster.partition_mut(&id.topic, id.partition.0) {
+            partition.reassigning = true;
+        }
+        let mut reassignment = Reassignment::default();
+        (reassignment.adding, reassignment.removing) = (running.adding, running.removing);
+        view.reassignments
+            .insert((id.topic, id.partition.0), reassignment);
+    }
+    Ok(())
+}

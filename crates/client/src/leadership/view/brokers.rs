@@ -1,0 +1,96 @@
+//! Sends requests to several brokers at once, with timeouts that a failed broker cannot exhaust.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_plan::{BrokerStatus, Cluster, View};
+use klamm_protocol::BrokerId;
+use tokio::task::JoinSet;
+
+use crate::{Admin, ServerAddress};
+
+/// Enough to replace a pooled connection that the broker has closed, without spending the whole
+/// timeout on a broker that refuses connections.
+const RETRIES: u32 = 2;
+
+/// A set of brokers. Requests go to their addresses, whatever the client's cached metadata says.
+pub(super) struct Brokers<'a> {
+    admin: &'a Admin,
+    /// The timeout of a request to one broker.
+    pub(super) timeout: Duration,
+    pub(super) addresses: BTreeMap<BrokerId, ServerAddress>,
+}
+
+impl<'a> Brokers<'a> {
+    pub(super) fn new(admin: &'a Admin, addresses: BTreeMap<BrokerId, ServerAddress>) -> Self {
+        Self {
+            admin,
+            timeout: evidence_timeout(admin),
+            addresses,
+        }
+    }
+
+    /// Selects the live brokers of `cluster` for which `keep` returns true.
+    pub(super) fn of(admin: &'a Admin, cluster: &Cluster, keep: impl Fn(BrokerId) -> bool) -> Self {
+        Self::new(
+            admin,
+            addresses(cluster).filter(|&(id, _)| keep(id)).collect(),
+        )
+    }
+
+    /// Selects the brokers that serve this client's requests.
+    pub(super) fn responding(admin: &'a Admin, view: &View) -> Self {
+        Self::of(admin, &view.cluster, |id| {
+            matches!(
+                view.status(id),
+                Some(BrokerStatus::Responding | BrokerStatus::Stale)
+            )
+        })
+    }
+
+    /// Starts `request` for each broker, with a client that sends everything to that broker.
+    pub(super) fn spawn<T, F>(
+        &self,
+        request: impl Fn(BrokerId, Admin) -> F,
+    ) -> JoinSet<(BrokerId, T)>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let requests = self.addresses.iter().map(|(&id, address)| {
+            let client = self.admin.client.configured(|config| {
+                config.default_api_timeout = self.timeout;
+                config.request_timeout = self.timeout;
+                config.retries = config.retries.min(RETRIES);
+            });
+            let client = client.pinned_to(address.clone());
+            let response = request(id, Admin { client });
+            async move { (id, response.await) }
+        });
+        requests.collect()
+    }
+
+    /// Returns a client for requests that any broker serves or forwards. Its calls have time to try
+    /// a second broker, because the first may be cut off from the controller.
+    pub(super) fn forwarder(&self) -> Admin {
+        let client = self.admin.client.configured(|config| {
+            config.default_api_timeout = config.default_api_timeout.min(2 * self.timeout);
+            config.request_timeout = config.request_timeout.min(self.timeout);
+        });
+        Admin { client }
+    }
+}
+
+/// Iterates over the live brokers that have a valid address.
+pub(super) fn addresses(cluster: &Cluster) -> impl Iterator<Item = (BrokerId, ServerAddress)> {
+    let addresses = cluster.addresses.iter();
+    addresses.filter_map(|(&id, address)| Some((id, address.parse().ok()?)))
+}
+
+/// How long a node has to respond, catch up or make progress before that counts against it. This
+/// grows with the API timeout, so that a slow cluster can be given more time.
+pub(super) fn evidence_timeout(admin: &Admin) -> Duration {
+    let total = admin.client.config().default_api_timeout;
+    let share = (total / 6).clamp(Duration::from_secs(5), Duration::from_secs(60));
+    share.min(total / 2)
+}

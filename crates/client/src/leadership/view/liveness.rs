@@ -1,0 +1,149 @@
+//! Decides what it means that a broker did not respond to this client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_net::{Cause, NetError};
+use klamm_plan::{BrokerState, BrokerStatus, Cluster};
+use klamm_protocol::BrokerId;
+
+use super::brokers::Brokers;
+use super::quorum::{describe, fetch_age};
+use crate::leadership::{Poller, observe};
+use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
+
+/// Tests whether `brokers` respond now, with one small request to each. This does not detect stale
+/// metadata, or a hung disk on a broker that still responds. A broker that `cluster` does not list
+/// as live is silent.
+pub async fn probe_brokers(
+    admin: &Admin,
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+) -> BTreeMap<BrokerId, BrokerState> {
+    let unlisted = BrokerState::new(BrokerStatus::Silent, "it is not a live broker");
+    let mut states: BTreeMap<_, _> = brokers.iter().map(|&id| (id, unlisted.clone())).collect();
+    let brokers = Brokers::of(admin, cluster, |id| brokers.contains(&id));
+    let responses = brokers
+        .spawn(|_, broker| async move { observe(&broker, &TopicSelection::Named(vec![])).await });
+    let mut failures = BTreeMap::new();
+    for (id, response) in responses.join_all().await {
+        match Failure::check(response, &cluster.id) {
+            Ok(_) => drop(states.insert(id, BrokerState::default())),
+            Err(failure) => drop(failures.insert(id, failure)),
+        }
+    }
+    states.extend(diagnose(&brokers, failures).await);
+    states
+}
+
+/// A broker's failure to respond.
+pub(super) struct Failure {
+    symptom: Symptom,
+    pub(super) reason: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Symptom {
+    /// The broker's port accepted the connection, but no response arrived.
+    NoResponse,
+    /// The broker's host refused or closed the connection.
+    Refused,
+    /// The error can be due to the client's own network, DNS or credentials.
+    NoAccess,
+}
+
+impl Failure {
+    /// Accepts a Metadata response only from the expected cluster. An advertised address such as
+    /// `localhost` can lead to another one.
+    pub(super) fn check(response: Result<Cluster, ClientError>, id: &str) -> Result<Cluster, Self> {
+        match response {
+            Ok(cluster) if cluster.id == id => Ok(cluster),
+            Ok(cluster) => Err(Self {
+                symptom: Symptom::NoAccess,
+                reason: format!("its address leads to another cluster, {}", cluster.id),
+            }),
+            Err(error) => Err(Self::new(&error)),
+        }
+    }
+
+    pub(super) fn new(error: &ClientError) -> Self {
+        let symptom = match error {
+            ClientError::GaveUp {
+                last: Some(last), ..
+            } => return Self::new(last),
+            ClientError::Net(NetError { cause, .. }) => match cause {
+                Cause::Timeout { .. } => Symptom::NoResponse,
+                Cause::Refused | Cause::Closed { .. } | Cause::Io(_) => Symptom::Refused,
+                _ => Symptom::NoAccess,
+            },
+            _ => Symptom::NoAccess,
+        };
+        // The advice after the semicolon is for a mistyped bootstrap address.
+        let text = error.to_string();
+        let reason = text.split("; ").next().unwrap_or_default().to_owned();
+        Self { symptom, reason }
+    }
+
+    /// `is_alive` is whether the broker fetches the metadata log, or `None` if that is unknown.
+    fn into_state(self, is_alive: Option<bool>) -> BrokerState {
+        let status = match (is_alive, self.symptom) {
+            (Some(true), Symptom::NoResponse) => BrokerStatus::Hung,
+            (Some(true), _) | (None, Symptom::NoAccess) => BrokerStatus::Unreachable,
+            (Some(false) | None, _) => BrokerStatus::Silent,
+        };
+        BrokerState::new(status, self.reason)
+    }
+}
+
+/// Reads the quorum and then calls [`classify`].
+pub(super) async fn diagnose(
+    brokers: &Brokers<'_>,
+    failures: BTreeMap<BrokerId, Failure>,
+) -> BTreeMap<BrokerId, BrokerState> {
+    if failures.is_empty() {
+        return BTreeMap::new();
+    }
+    let forwarder = brokers.forwarder();
+    let quorum = describe(&forwarder).await.and_then(Result::ok);
+    classify(&forwarder, brokers.timeout, quorum.as_ref(), failures).await
+}
+
+/// Watches the quorum until each failed broker has fetched the metadata log again, which shows it
+/// to be alive, or has not done so for `timeout`. `earlier` is a recent state of the quorum.
+pub(super) async fn classify(
+    forwarder: &Admin,
+    timeout: Duration,
+    earlier: Option<&QuorumDescription>,
+    mut failures: BTreeMap<BrokerId, Failure>,
+) -> BTreeMap<BrokerId, BrokerState> {
+    let mut states = BTreeMap::new();
+    // Before Kafka 3.3, DescribeQuorum has no timestamps.
+    let mut can_tell = earlier.is_some_and(|quorum| quorum.time_ms().is_some());
+    let mut poller = Poller::new(timeout);
+    // The leader's epoch and time when the watch began. Another leader has another clock.
+    let mut start = None;
+    while can_tell && !failures.is_empty() && poller.tick().await {
+        let Some(Ok(quorum)) = describe(forwarder).await else {
+            can_tell = false;
+            break;
+        };
+        let since = match start {
+            Some((epoch, since)) if epoch == quorum.leader_epoch => since,
+            _ => start.insert((quorum.leader_epoch, quorum.time_ms())).1,
+        };
+        for (id, failure) in std::mem::take(&mut failures) {
+            let replicas = quorum.replicas().filter(|replica| replica.id == id);
+            let latest = replicas.max_by_key(|replica| replica.last_fetch_ms);
+            let is_alive = latest.is_some_and(|replica| replica.last_fetch_ms > since);
+            if is_alive || latest.and_then(|replica| fetch_age(&quorum, replica)) >= Some(timeout) {
+                states.insert(id, failure.into_state(Some(is_alive)));
+            } else {
+                failures.insert(id, failure);
+            }
+        }
+    }
+    let is_alive = can_tell.then_some(false);
+    let undecided = failures.into_iter();
+    states.extend(undecided.map(|(id, failure)| (id, failure.into_state(is_alive))));
+    states
+}

@@ -1,0 +1,107 @@
+//! Reads the log directories. DescribeLogDirs needs no permission on topics, so it also lists the
+//! partitions that Metadata hides from this user.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{BrokerStatus, LogDir, PartitionId, Unverified, View};
+use klamm_protocol::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
+use klamm_protocol::{ApiKey, ErrorCode, SmallString};
+
+use super::brokers::Brokers;
+use super::liveness::Failure;
+use crate::call::{Call, Effect, Verdict};
+use crate::client::Route;
+use crate::leadership::observe;
+use crate::{Admin, ClientError, TopicSelection};
+
+/// Records each broker's log directories and hidden partitions in `view`, and marks the replicas
+/// in failed directories as offline.
+pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View) {
+    let responses = brokers.spawn(|_, broker| async move { describe_log_dirs(&broker).await });
+    let mut responses: BTreeMap<_, _> = responses.join_all().await.into_iter().collect();
+    for (&id, broker) in &mut view.brokers {
+        let reason = match responses.remove(&id) {
+            Some(Ok(dirs)) => {
+                broker.log_dirs = Some(dirs);
+                continue;
+            }
+            Some(Err(error)) => Failure::new(&error).reason,
+            // Nothing about this broker was verified, and the view already says so.
+            None if broker.status == BrokerStatus::Unreachable => continue,
+            None => format!("the broker is {}", broker.status.name()),
+        };
+        let subject = format!("that broker {id} has no hidden partition or failed log directory");
+        view.unverified
+            .push(Unverified::new(Some(id), subject, reason));
+    }
+    view.mark_failed_replicas();
+    find_hidden(&brokers.forwarder(), view).await;
+}
+
+/// A log that the metadata lacks may also belong to a topic that was just created or deleted. A
+/// request by name tells these cases apart.
+async fn find_hidden(admin: &Admin, view: &mut View) {
+    let dirs = view.brokers.values().flat_map(|broker| &broker.log_dirs);
+    let names = replicas(dirs.flatten()).map(|(name, _)| name);
+    let unlisted: BTreeSet<&SmallString> = names
+        .filter(|name| !view.cluster.topics.contains_key(*name))
+        .collect();
+    if unlisted.is_empty() {
+        return;
+    }
+    let topics = TopicSelection::named(unlisted.into_iter().cloned());
+    let errors = match observe(admin, &topics).await {
+        Ok(described) => described.topic_errors,
+        Err(error) => {
+            let subject = "that no partition is hidden from this user";
+            view.unverified.push(Unverified::new(None, subject, error));
+            return;
+        }
+    };
+    let is_hidden =
+        |(name, _): &&PartitionId| errors.get(name) == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    for broker in view.brokers.values_mut() {
+        let hosted = replicas(broker.log_dirs.iter().flatten());
+        broker.hidden = hosted.filter(is_hidden).cloned().collect();
+    }
+}
+
+fn replicas<'a>(dirs: impl Iterator<Item = &'a LogDir>) -> impl Iterator<Item = &'a PartitionId> {
+    dirs.flat_map(|dir| dir.replicas.keys())
+}
+
+async fn describe_log_dirs(broker: &Admin) -> Result<Vec<LogDir>, ClientError> {
+    let request = |_version, _timeout_ms| DescribeLogDirsRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
+    let reply = call.make(&broker.client, request, |_, response| {
+        Verdict::of(response.error_code)
+    });
+    let reply = reply.await?;
+    ClientError::check::<DescribeLogDirsRequest>(&reply.server, reply.response.error_code, None)?;
+    if reply.response.results.is_empty() {
+        // Before version 3, a denied request gets an empty response without an error.
+        let (api, code) = (
+            ApiKey::DESCRIBE_LOG_DIRS,
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        );
+        return Err(ClientError::from_response(api, &reply.server, code, None));
+    }
+    Ok(reply.response.results.iter().map(log_dir).collect())
+}
+
+fn log_dir(result: &DescribeLogDirsResult) -> LogDir {
+    let mut dir = LogDir::default();
+    dir.path = result.log_dir.to_string();
+    dir.error = ErrorCode(result.error_code).ok().err();
+    dir.is_cordoned = result.is_cordoned;
+    for topic in &result.topics {
+        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+            let id = (topic.name.clone(), log.partition_index);
+            (dir.replicas).insert(id, log.partition_size.max(0).unsigned_abs());
+        }
+    }
+    dir
+}

@@ -1,0 +1,272 @@
+//! Reads the metadata of every broker until transient disagreements are resolved.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Snapshots, Unverified, View};
+use klamm_protocol::BrokerId;
+use tokio::time::sleep_until;
+
+use super::brokers::{Brokers, addresses, evidence_timeout};
+use super::liveness::{Failure, classify};
+use super::quorum::{describe, is_lagging};
+use crate::client::Route;
+use crate::leadership::observe::{cluster_from, observe};
+use crate::retry::Deadline;
+use crate::{Admin, ClientError, QuorumDescription, TopicSelection, admin};
+
+/// How long [`observe_merged`] waits for a broker. Its result is only displayed.
+const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause before the metadata is read again. It doubles up to the maximum.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// Like [`observe`], but merges the metadata of all brokers, so that a stale one cannot distort the
+/// result. It needs no permission. The second value names the brokers that did not respond.
+///
+/// Afterwards, `admin` prefers the brokers with current metadata.
+pub async fn observe_merged(
+    admin: &Admin,
+    topics: &TopicSelection,
+) -> Result<(Cluster, Vec<Unverified>), ClientError> {
+    let timeout = evidence_timeout(admin).min(DISPLAY_TIMEOUT);
+    let round = Round::read(admin, topics, timeout, |_| true).await?;
+    let (mut cluster, differences) = round.merge(admin, &BTreeSet::new());
+    if !differences.is_empty() {
+        let mut brokers = Brokers::new(admin, BTreeMap::new());
+        brokers.timeout = timeout / 2;
+        if let Some(Ok(quorum)) = describe(&brokers.forwarder()).await {
+            let lagging = lagging(&cluster, &quorum, quorum.high_watermark);
+            (cluster, _) = round.merge(admin, &lagging);
+        }
+    }
+    let failures = round.failures.into_iter();
+    let unverified = failures
+        .filter(|(id, _)| cluster.brokers.contains_key(id))
+        .map(|(id, failure)| {
+            let subject = format!("that broker {id} has the same metadata");
+            Unverified::new(Some(id), subject, failure.reason)
+        })
+        .collect();
+    Ok((cluster, unverified))
+}
+
+/// Reads the metadata, and finds the brokers that are stale or do not respond.
+pub(super) struct MetadataReader<'a> {
+    admin: &'a Admin,
+    /// The brokers that are not asked again.
+    pub(super) faults: BTreeMap<BrokerId, BrokerState>,
+    /// The latest state of the quorum. `None` in ZooKeeper mode, and before the first read.
+    pub(super) quorum: Option<Result<QuorumDescription, ClientError>>,
+}
+
+impl<'a> MetadataReader<'a> {
+    pub(super) fn new(admin: &'a Admin) -> Self {
+        Self {
+            admin,
+            faults: BTreeMap::new(),
+            quorum: None,
+        }
+    }
+
+    pub(super) async fn read(&mut self) -> Result<View, ClientError> {
+        let (admin, timeout) = (self.admin, evidence_timeout(self.admin));
+        let forwarder = Brokers::new(admin, BTreeMap::new()).forwarder();
+        let mut round = self.read_round().await?;
+        let (mut cluster, mut differences) = round.merge(admin, &BTreeSet::new());
+        self.refresh_quorum(&forwarder).await;
+        // The target is fixed, so that a broker that keeps up with a growing log reaches it.
+        let committed = self.description().and_then(|quorum| quorum.high_watermark);
+        let mut behind = self.lagging(&cluster, committed);
+        let deadline = Deadline::after(timeout);
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let mut failures = round.failures;
+            failures.retain(|id, _| cluster.brokers.contains_key(id));
+            // A failure took time to establish, during which the broker may have been fenced.
+            let is_settled = failures.is_empty()
+                && (differences.is_empty() && behind.iter().all(|id| self.is_faulty(*id))
+                    || deadline.is_over());
+            if is_settled {
+                break;
+            }
+            let states = classify(&forwarder, timeout, self.description(), failures).await;
+            self.faults.extend(states);
+            sleep_until(deadline.within(pause)).await;
+            pause = (2 * pause).min(MAX_PAUSE);
+
+            // The quorum comes first, so that the metadata is at least as recent as it shows.
+            self.refresh_quorum(&forwarder).await;
+            behind = self.lagging(&cluster, committed);
+            round = self.read_round().await?;
+            let (merged, latest) = round.merge(admin, &behind);
+            differences.retain(|difference| latest.contains(difference));
+            cluster = merged;
+        }
+        self.record_stale(&behind, &differences, timeout);
+        Ok(self.view(cluster))
+    }
+
+    async fn read_round(&self) -> Result<Round, ClientError> {
+        let timeout = evidence_timeout(self.admin);
+        let is_asked = |id| !self.faults.contains_key(&id);
+        Round::read(self.admin, &TopicSelection::All, timeout, is_asked).await
+    }
+
+    /// Does nothing after an error, because each attempt would take as long again.
+    async fn refresh_quorum(&mut self, forwarder: &Admin) {
+        if !matches!(self.quorum, Some(Err(_))) {
+            self.quorum = describe(forwarder).await;
+        }
+    }
+
+    fn description(&self) -> Option<&QuorumDescription> {
+        self.quorum.as_ref()?.as_ref().ok()
+    }
+
+    fn lagging(&self, cluster: &Cluster, committed: Option<i64>) -> BTreeSet<BrokerId> {
+        let quorum = self.description();
+        quorum.map_or_else(BTreeSet::new, |quorum| lagging(cluster, quorum, committed))
+    }
+
+    fn is_faulty(&self, id: BrokerId) -> bool {
+        (self.faults.get(&id)).is_some_and(|broker| !broker.status.is_usable())
+    }
+
+    fn record_stale(
+        &mut self,
+        behind: &BTreeSet<BrokerId>,
+        differences: &BTreeSet<Difference>,
+        timeout: Duration,
+    ) {
+        let waited = klamm_net::seconds(timeout);
+        let mut reasons = BTreeMap::new();
+        for &id in behind {
+            let reason = format!("it did not catch up with the metadata log within {waited}");
+            reasons.insert(id, reason);
+        }
+        for difference in differences {
+            reasons.entry(difference.broker()).or_insert_with(|| {
+                let subject = difference.subject();
+                format!("it disagreed with other brokers about {subject} for {waited}")
+            });
+        }
+        for (id, reason) in reasons {
+            if !self.is_faulty(id) {
+                let state = BrokerState::new(BrokerStatus::Stale, reason);
+                self.faults.insert(id, state);
+            }
+        }
+    }
+
+    fn view(&self, cluster: Cluster) -> View {
+        let mut view = View::new(cluster);
+        for (&id, broker) in &mut view.brokers {
+            if let Some(fault) = self.faults.get(&id) {
+                broker.clone_from(fault);
+            }
+            if broker.status == BrokerStatus::Unreachable {
+                let subject = format!("that broker {id} serves requests");
+                (view.unverified).push(Unverified::new(Some(id), subject, &broker.reason));
+            }
+        }
+        view
+    }
+}
+
+fn lagging(
+    cluster: &Cluster,
+    quorum: &QuorumDescription,
+    committed: Option<i64>,
+) -> BTreeSet<BrokerId> {
+    let brokers = cluster.brokers.keys().copied();
+    brokers
+        .filter(|&id| is_lagging(quorum, id, committed))
+        .collect()
+}
+
+/// One Metadata response from each broker.
+struct Round {
+    /// At least one snapshot.
+    snapshots: Snapshots,
+    responded: BTreeSet<BrokerId>,
+    failures: BTreeMap<BrokerId, Failure>,
+}
+
+impl Round {
+    /// Asks every broker that any response lists, and for which `is_asked` returns true.
+    async fn read(
+        admin: &Admin,
+        topics: &TopicSelection,
+        timeout: Duration,
+        is_asked: impl Fn(BrokerId) -> bool,
+    ) -> Result<Self, ClientError> {
+        let deadline = admin.deadline(None);
+        let (cluster_id, mut listed) = match admin.client.discover(&deadline).await {
+            Ok(found) => (found.id.clone(), found.nodes.clone()),
+            Err(error) if deadline.is_over() || !error.is_retriable() => return Err(error),
+            // This call retries until the deadline.
+            Err(_) => {
+                let none = TopicSelection::Named(Vec::new());
+                let found = admin::metadata_from(&admin.client, Route::Discovery, &none, deadline);
+                let found = found.await?;
+                let id = found.cluster.cluster_id.clone();
+                (id, addresses(&cluster_from(found)).collect())
+            }
+        };
+        let mut round = Self {
+            snapshots: Snapshots::default(),
+            responded: BTreeSet::new(),
+            failures: BTreeMap::new(),
+        };
+        loop {
+            listed.retain(|id, _| {
+                is_asked(*id) && !round.responded.contains(id) && !round.failures.contains_key(id)
+            });
+            if listed.is_empty() {
+                break;
+            }
+            let mut brokers = Brokers::new(admin, std::mem::take(&mut listed));
+            brokers.timeout = timeout;
+            let mut responses = brokers.spawn(|_, broker| {
+                let topics = topics.clone();
+                async move { observe(&broker, &topics).await }
+            });
+            // Handling responses one by one keeps a single copy of equal snapshots in memory.
+            while let Some(joined) = responses.join_next().await {
+                let (id, response) = joined.map_err(|_| ClientError::Stopped)?;
+                match Failure::check(response, cluster_id.as_deref().unwrap_or_default()) {
+                    Ok(cluster) => {
+                        listed.extend(addresses(&cluster));
+                        round.responded.insert(id);
+                        round.snapshots.add(Some(id), cluster);
+                    }
+                    Err(failure) => drop(round.failures.insert(id, failure)),
+                }
+            }
+        }
+        if round.responded.is_empty() {
+            // The bootstrap address may be the only one that this client can reach.
+            round.snapshots.add(None, observe(admin, topics).await?);
+        }
+        Ok(round)
+    }
+
+    /// Merges the responses, and makes `admin` prefer the brokers that agree with the result.
+    fn merge(
+        &self,
+        admin: &Admin,
+        lagging: &BTreeSet<BrokerId>,
+    ) -> (Cluster, BTreeSet<Difference>) {
+        let merged = self.snapshots.merge(lagging);
+        let (cluster, differences) = merged.expect("a round has at least one snapshot");
+        let mut current = &self.responded - lagging;
+        for difference in &differences {
+            current.remove(&difference.broker());
+        }
+        let preferred = addresses(&cluster).filter(|(id, _)| current.contains(id));
+        admin.client.prefer(preferred.map(|(_, address)| address));
+        (cluster, differences)
+    }
+}

@@ -1,0 +1,113 @@
+//! Reads the controller quorum, and confirms that its caught-up replicas are still running.
+
+use std::time::Duration;
+
+use klamm_plan::Quorum;
+use klamm_protocol::BrokerId;
+
+use crate::leadership::{LeadershipError, Poller};
+use crate::{Admin, ClientError, QuorumDescription, QuorumReplica};
+
+/// How long a replica has to catch up again. This exceeds the two seconds for which a stopped
+/// replica still counts as caught up.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a voter has to send its first fetch to a new leader.
+const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reads the controller quorum, and confirms its voters as [`confirm_quorum`] does. Returns `None`
+/// if the brokers do not support DescribeQuorum, as in ZooKeeper mode.
+pub async fn read_quorum(admin: &Admin) -> Result<Option<Quorum>, LeadershipError> {
+    let Some(earlier) = describe(admin).await.transpose()? else {
+        return Ok(None);
+    };
+    Ok(Some(Quorum::from(
+        &confirm(admin, earlier, CONFIRM_TIMEOUT, |_| false).await?,
+    )))
+}
+
+/// Describes the quorum once each caught-up replica has caught up again, or no longer counts as
+/// caught up.
+///
+/// One response is not enough, because a replica that has stopped or lost records still counts as
+/// caught up for two seconds. A rolling restart would then stop a second voter.
+pub async fn confirm_quorum(admin: &Admin) -> Result<QuorumDescription, ClientError> {
+    confirm(
+        admin,
+        admin.describe_quorum().await?,
+        CONFIRM_TIMEOUT,
+        |_| true,
+    )
+    .await
+}
+
+/// Confirms the voters, and the observers for which `is_watched` returns true, since `quorum`.
+pub(super) async fn confirm(
+    admin: &Admin,
+    mut quorum: QuorumDescription,
+    timeout: Duration,
+    is_watched: impl Fn(&QuorumReplica) -> bool,
+) -> Result<QuorumDescription, ClientError> {
+    let started = tokio::time::Instant::now();
+    let timeout = timeout.max(CONFIRM_TIMEOUT);
+    let mut poller = Poller::new(timeout);
+    let (mut epoch, mut since) = (quorum.leader_epoch, quorum.time_ms());
+    loop {
+        let is_open = |replica: &QuorumReplica| match fetch_age(&quorum, replica) {
+            _ if quorum.is_caught_up(replica) => replica.last_caught_up_ms < since,
+            // A busy replica that fetched recently may only be late.
+            Some(age) => age < timeout,
+            None => started.elapsed() < FIRST_FETCH_TIMEOUT,
+        };
+        let observers = quorum.observers.iter().filter(|it| is_watched(it));
+        let is_confirmed = !quorum.voters.iter().chain(observers).any(is_open);
+        if is_confirmed || !poller.tick().await {
+            return Ok(quorum);
+        }
+        quorum = admin.describe_quorum().await?;
+        if quorum.leader_epoch != epoch {
+            // The new leader has its own clock.
+            (epoch, since) = (quorum.leader_epoch, quorum.time_ms());
+        }
+    }
+}
+
+/// Describes the quorum. Returns `None` if the brokers do not support that.
+pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, ClientError>> {
+    match admin.describe_quorum().await {
+        Err(ClientError::Unsupported { .. }) => None,
+        result => Some(result),
+    }
+}
+
+/// Whether a node has stopped following the metadata log, or has not fetched it up to `committed`.
+/// The converse proves nothing, because a hung broker fetches records without applying them.
+pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Option<i64>) -> bool {
+    // A node appears twice after its metadata directory was replaced. A broker that is missing has
+    // not fetched from this leader yet, or runs in ZooKeeper mode during a migration.
+    let replicas = quorum.replicas().filter(|replica| replica.id == id);
+    let latest = replicas.max_by_key(|replica| replica.last_fetch_ms);
+    latest.is_some_and(|it| it.log_end_offset < committed || !quorum.is_caught_up(it))
+}
+
+/// Returns the time since the replica last fetched from the current leader, if it ever did.
+pub(super) fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<Duration> {
+    let age = quorum.time_ms()?.saturating_sub(replica.last_fetch_ms?);
+    Some(Duration::from_millis(age.max(0).unsigned_abs()))
+}
+
+impl From<&QuorumDescription> for Quorum {
+    fn from(description: &QuorumDescription) -> Self {
+        let mut quorum = Self::default();
+        for voter in &description.voters {
+            quorum.voters.insert(voter.id);
+            if description.is_caught_up(voter) {
+                quorum.caught_up.insert(voter.id);
+            }
+        }
+        quorum
+            .observers
+            .extend(description.observers.iter().map(|observer| observer.id));
+        quorum
+    }
+}

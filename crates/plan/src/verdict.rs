@@ -1,0 +1,277 @@
+//! Verdicts on a verified view: whether the cluster is healthy, or nodes can stop, and if not, why.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::{BrokerId, ErrorCode, SmallString};
+
+use crate::check::{broker_down, check_majority, check_partition, is_exposed, voter_lagging};
+use crate::{
+    BrokerState, BrokerStatus, Controllers, Finding, FindingKind, Partition, PlanError, Topic,
+    Unverified, View,
+};
+
+/// The result of a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Assessment {
+    /// The problems with their causes, most severe first.
+    pub problems: Vec<(Cause, Finding)>,
+    /// The missing evidence that the check depends on.
+    pub unverified: Vec<Unverified>,
+}
+
+/// The conclusion of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// All evidence was collected, and shows no problem.
+    Safe,
+    /// There is a problem.
+    Unsafe,
+    /// No problem was found, but some evidence could not be collected.
+    Unverified,
+}
+
+/// The cause of a [`Finding`]. A partition with several causes gets the first in this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The controllers have no majority, or would have none after the stop.
+    NoQuorum,
+    /// A leader lacks the listener to which the client is connected.
+    MissingListener,
+    /// The broker is fenced or not registered.
+    BrokerDown(BrokerId),
+    /// The broker is listed as live, but is stale, hung or silent.
+    BrokerFaulty(BrokerId, BrokerStatus),
+    /// One of the broker's log directories has failed.
+    LogDirFailed(BrokerId),
+    /// The voter is down or lagging.
+    VoterLagging(BrokerId),
+    /// The broker works, but its replicas are out of sync.
+    ReplicasLagging(BrokerId),
+    /// A running reassignment has added replicas that are not in sync yet.
+    Reassignment,
+    /// A partition has no leader although all its brokers work.
+    NoEligibleLeader,
+    /// Even with all replicas in sync, too few would be left.
+    TooFewReplicas,
+    /// The user may not describe a topic or its configuration.
+    Unreadable,
+}
+
+impl Assessment {
+    /// Returns the conclusion.
+    pub fn verdict(&self) -> Verdict {
+        match (self.problems.is_empty(), self.unverified.is_empty()) {
+            (false, _) => Verdict::Unsafe,
+            (true, false) => Verdict::Unverified,
+            (true, true) => Verdict::Safe,
+        }
+    }
+
+    fn new(mut problems: Vec<(Cause, Finding)>, unverified: Vec<Unverified>) -> Self {
+        problems.sort_by_key(|(_, finding)| finding.kind);
+        Self {
+            problems,
+            unverified,
+        }
+    }
+}
+
+impl Verdict {
+    /// Returns a stable identifier for use in reports: `safe`, `unsafe` or `unverified`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Safe => "safe",
+            Self::Unsafe => "unsafe",
+            Self::Unverified => "unverified",
+        }
+    }
+}
+
+impl View {
+    /// Like [`check_health`](crate::check_health), but also weighs the evidence about each broker.
+    pub fn check_health(&self) -> Assessment {
+        let none = BTreeSet::new();
+        let mut problems = Vec::from_iter(self.quorum_problem(&none));
+        for (name, topic, partition) in self.cluster.partitions() {
+            let finding = check_partition(&self.cluster, name, topic, partition, &none);
+            problems.extend(finding.map(|finding| (self.cause(name, partition), finding)));
+        }
+        for id in self.cluster.broker_ids() {
+            match self.brokers.get(&id) {
+                None => problems.push((Cause::BrokerDown(id), broker_down(id))),
+                Some(broker) => {
+                    problems.extend(faulty(id, broker));
+                    problems.extend(failed_log_dirs(id, broker));
+                    problems.extend(hidden(id, broker));
+                }
+            }
+        }
+        if let Controllers::Quorum(quorum) = &self.controllers {
+            let lagging = quorum.voters.difference(&quorum.caught_up);
+            problems.extend(lagging.map(|&id| (Cause::VoterLagging(id), voter_lagging(id))));
+        }
+        problems.extend(self.unreadable(|_| true));
+        Assessment::new(problems, self.unverified_about(|id| self.is_usable(id)))
+    }
+
+    /// Fails if one of `nodes` is known to be neither a broker nor a controller.
+    pub fn require_nodes(&self, nodes: &BTreeSet<BrokerId>) -> Result<(), PlanError> {
+        match &self.controllers {
+            Controllers::Unknown => self.cluster.require_brokers(nodes),
+            Controllers::Quorum(quorum) => {
+                let brokers = nodes.iter().filter(|&&id| !quorum.contains(id));
+                self.cluster.require_brokers(brokers)
+            }
+            Controllers::Unavailable(_) => Ok(()),
+        }
+    }
+
+    /// Like [`check_stop`](crate::check_stop), but also requires that the remaining in-sync
+    /// replicas work, that `nodes` host no hidden partition, and that the controllers can elect
+    /// new leaders. Unknown ids are ignored; see [`Self::require_nodes`].
+    pub fn check_stop(&self, nodes: &BTreeSet<BrokerId>) -> Assessment {
+        let mut problems = Vec::from_iter(self.quorum_problem(nodes));
+        let (mut needed, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        for (name, topic, partition) in self.cluster.partitions() {
+            if is_exposed(partition, nodes) {
+                topics.insert(name);
+                needed.extend(partition.in_sync().filter(|id| !nodes.contains(id)));
+                problems.extend(self.stop_problem(name, topic, partition, nodes));
+            }
+        }
+        let is_current = self.has_current_metadata();
+        for (&id, broker) in &self.brokers {
+            if needed.contains(&id) || !is_current {
+                problems.extend(faulty(id, broker));
+            }
+            if nodes.contains(&id) {
+                problems.extend(hidden(id, broker));
+            }
+        }
+        problems.extend(self.unreadable(|name| topics.contains(name)));
+        let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
+        Assessment::new(problems, self.unverified_about(matters))
+    }
+
+    fn stop_problem(
+        &self,
+        name: &SmallString,
+        topic: &Topic,
+        partition: &Partition,
+        nodes: &BTreeSet<BrokerId>,
+    ) -> Option<(Cause, Finding)> {
+        let check = |partition: &Partition| {
+            check_partition(&self.cluster, name, topic, partition, nodes)
+                .filter(|finding| finding.kind != FindingKind::UnderReplicated)
+        };
+        let finding = check(partition)?;
+        let repaired = Partition::new(partition.index, partition.replicas.clone());
+        Some(match check(&repaired) {
+            Some(_) => (Cause::TooFewReplicas, finding),
+            None => (self.cause(name, partition), finding),
+        })
+    }
+
+    /// Explains why a partition lacks a leader or in-sync replicas.
+    fn cause(&self, name: &SmallString, partition: &Partition) -> Cause {
+        if partition.has_unlisted_leader() {
+            return Cause::MissingListener;
+        }
+        let reassignment = self.reassignments.get(&(name.clone(), partition.index));
+        let cause = |&id: &BrokerId| match self.status(id) {
+            _ if reassignment.is_some_and(|r| r.adding.contains(&id)) => Cause::Reassignment,
+            None => Cause::BrokerDown(id),
+            Some(status) if !status.is_usable() => Cause::BrokerFaulty(id, status),
+            _ if partition.offline.contains(&id) => Cause::LogDirFailed(id),
+            _ if partition.leader.is_none() => Cause::NoEligibleLeader,
+            _ => Cause::ReplicasLagging(id),
+        };
+        let missing = (partition.replicas.iter()).filter(|id| !partition.isr.contains(id));
+        missing.map(cause).min().unwrap_or(match partition.leader {
+            Some(_) => Cause::TooFewReplicas,
+            None => Cause::NoEligibleLeader,
+        })
+    }
+
+    fn quorum_problem(&self, stopped: &BTreeSet<BrokerId>) -> Option<(Cause, Finding)> {
+        let finding = match &self.controllers {
+            Controllers::Unknown => return None,
+            Controllers::Quorum(quorum) => check_majority(quorum, stopped)?,
+            Controllers::Unavailable(error) => finding(
+                FindingKind::NoQuorum,
+                format!("no active controller responded: {error}"),
+            ),
+        };
+        Some((Cause::NoQuorum, finding))
+    }
+
+    /// Reports the topics that could not be described, and those among `checked` whose min ISR is
+    /// unknown.
+    fn unreadable(&self, checked: impl Fn(&SmallString) -> bool) -> Vec<(Cause, Finding)> {
+        let errors = self.cluster.topic_errors.iter();
+        let topics = errors
+            .filter(|&(_, &code)| code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            .map(|(name, code)| format!("failed to describe topic {name}: {code}"));
+        let configs = (self.min_isr_errors.iter())
+            .filter(|(name, _)| checked(name))
+            .map(|(name, error)| format!("failed to read the min ISR of topic {name}: {error}"));
+        let problem = |detail| (Cause::Unreadable, finding(FindingKind::Unreadable, detail));
+        topics.chain(configs).map(problem).collect()
+    }
+
+    fn unverified_about(&self, matters: impl Fn(BrokerId) -> bool) -> Vec<Unverified> {
+        let items = self.unverified.iter();
+        let items = items.filter(|item| item.broker.is_none_or(&matters));
+        items.cloned().collect()
+    }
+}
+
+fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Finding)> {
+    let (kind, summary) = match broker.status {
+        BrokerStatus::Responding | BrokerStatus::Unreachable => return None,
+        BrokerStatus::Stale => (FindingKind::BrokerStale, "has stale metadata"),
+        BrokerStatus::Hung => (FindingKind::BrokerHung, "is hung"),
+        BrokerStatus::Silent => (
+            FindingKind::BrokerSilent,
+            "is not fenced, but does not respond",
+        ),
+    };
+    let detail = format!("broker {id} {summary}: {}", broker.reason);
+    Some((
+        Cause::BrokerFaulty(id, broker.status),
+        finding(kind, detail),
+    ))
+}
+
+fn failed_log_dirs(id: BrokerId, broker: &BrokerState) -> impl Iterator<Item = (Cause, Finding)> {
+    broker.log_dirs.iter().flatten().filter_map(move |dir| {
+        let (path, error) = (&dir.path, dir.error?);
+        let detail = format!("log directory {path} of broker {id} has failed: {error}");
+        let finding = finding(FindingKind::LogDirFailed, detail);
+        Some((Cause::LogDirFailed(id), finding))
+    })
+}
+
+fn hidden(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Finding)> {
+    let (topic, index) = broker.hidden.first()?;
+    let detail = format!(
+        "broker {id} hosts partitions that this user cannot describe: {topic}-{index}{}",
+        match broker.hidden.len() - 1 {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        }
+    );
+    let finding = finding(FindingKind::HiddenPartitions, detail);
+    Some((Cause::Unreadable, finding))
+}
+
+fn finding(kind: FindingKind, detail: String) -> Finding {
+    Finding {
+        kind,
+        partition: None,
+        detail,
+    }
+}

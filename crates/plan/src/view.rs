@@ -1,0 +1,250 @@
+//! The verified view: a cluster snapshot together with the evidence for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use klamm_protocol::{BrokerId, ErrorCode, SmallString};
+
+use crate::{Cluster, Quorum};
+
+/// A topic name and a partition index.
+pub type PartitionId = (SmallString, i32);
+
+/// The metadata of all brokers merged into one [`Cluster`], and the evidence about each node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct View {
+    /// The most recent metadata. A broker that has failed but is not yet fenced is still listed as
+    /// live and in sync; see [`Self::is_usable`].
+    pub cluster: Cluster,
+    /// The evidence about each broker that [`Self::cluster`] lists as live.
+    pub brokers: BTreeMap<BrokerId, BrokerState>,
+    /// The state of the controllers.
+    pub controllers: Controllers,
+    /// The running reassignments.
+    pub reassignments: BTreeMap<PartitionId, Reassignment>,
+    /// The topics whose `min.insync.replicas` could not be read, each with the reason.
+    pub min_isr_errors: BTreeMap<SmallString, String>,
+    /// The evidence that could not be collected.
+    pub unverified: Vec<Unverified>,
+}
+
+/// The evidence about a broker that the metadata lists as live.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BrokerState {
+    /// Whether the broker works.
+    pub status: BrokerStatus,
+    /// The observation behind the status, such as a connection error. Empty if the broker works.
+    pub reason: String,
+    /// The log directories, if they were read.
+    pub log_dirs: Option<Vec<LogDir>>,
+    /// The broker's partitions that the user is not authorized to describe.
+    pub hidden: BTreeSet<PartitionId>,
+    /// The number of offsets by which the broker's replicas are behind their leaders in total, if
+    /// it was read.
+    pub lag: Option<u64>,
+}
+
+/// Whether a broker that the metadata lists as live really works.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum BrokerStatus {
+    /// The broker responds, and there is no evidence against it.
+    #[default]
+    Responding,
+    /// This client cannot reach the broker, but nothing indicates that it has failed: it still
+    /// fetches the metadata log or, in ZooKeeper mode, a firewall would explain the error.
+    Unreachable,
+    /// The broker responds, but its metadata does not advance, so it would miss an election.
+    Stale,
+    /// The broker's process runs, but it does not serve requests or does not replicate.
+    Hung,
+    /// The broker does not respond, and nothing shows it to be alive.
+    Silent,
+}
+
+/// A broker's log directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogDir {
+    /// The absolute path.
+    pub path: String,
+    /// The error of a directory that has failed. Such a directory lists no replicas.
+    pub error: Option<ErrorCode>,
+    /// Whether the directory is cordoned (KIP-1066).
+    pub is_cordoned: bool,
+    /// The size in bytes of each replica, without the future replicas of moves between directories.
+    pub replicas: BTreeMap<PartitionId, u64>,
+}
+
+/// A running reassignment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reassignment {
+    /// The replicas that are being added.
+    pub adding: Vec<BrokerId>,
+    /// The replicas to be removed once the added ones are in sync.
+    pub removing: Vec<BrokerId>,
+}
+
+/// The state of a cluster's controllers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Controllers {
+    /// The quorum was not read, or the cluster runs in ZooKeeper mode.
+    Unknown,
+    /// The quorum, as its leader describes it.
+    Quorum(Quorum),
+    /// No active controller responded. Holds the error.
+    Unavailable(String),
+}
+
+/// Evidence that a permission, a firewall or a broker's version ruled out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unverified {
+    /// The broker that the evidence is about, or `None` if it is about the whole cluster.
+    pub broker: Option<BrokerId>,
+    /// What was not verified, such as "that broker 3 serves requests".
+    pub subject: String,
+    /// Why it was not verified.
+    pub reason: String,
+}
+
+impl View {
+    /// Creates a view in which every live broker responds.
+    pub fn new(cluster: Cluster) -> Self {
+        let ids = cluster.brokers.keys();
+        Self {
+            brokers: ids.map(|&id| (id, BrokerState::default())).collect(),
+            cluster,
+            controllers: Controllers::Unknown,
+            reassignments: BTreeMap::new(),
+            min_isr_errors: BTreeMap::new(),
+            unverified: Vec::new(),
+        }
+    }
+
+    /// Returns a broker's status, or `None` if the metadata does not list it as live.
+    pub fn status(&self, id: BrokerId) -> Option<BrokerStatus> {
+        self.brokers.get(&id).map(|broker| broker.status)
+    }
+
+    /// Whether a verdict or a move may count on a broker: it is live, and there is no evidence
+    /// against it.
+    pub fn is_usable(&self, id: BrokerId) -> bool {
+        self.status(id).is_some_and(BrokerStatus::is_usable)
+    }
+
+    /// Iterates over the brokers that are listed as live, but are stale, hung or silent.
+    pub fn faulty_brokers(&self) -> impl Iterator<Item = (BrokerId, &BrokerState)> {
+        let brokers = self.brokers.iter().map(|(&id, broker)| (id, broker));
+        brokers.filter(|(_, broker)| !broker.status.is_usable())
+    }
+
+    /// Whether the metadata can be relied on. It cannot if it came only from stale brokers.
+    pub fn has_current_metadata(&self) -> bool {
+        let has = |status| self.brokers.values().any(|broker| broker.status == status);
+        has(BrokerStatus::Responding) || !has(BrokerStatus::Stale)
+    }
+
+    /// Returns the cluster without the stale, hung and silent brokers in any [`Partition::isr`], so
+    /// that no plan elects them.
+    ///
+    /// [`Partition::isr`]: crate::Partition::isr
+    pub fn usable_cluster(&self) -> Cluster {
+        let mut cluster = self.cluster.clone();
+        for partition in cluster
+            .topics
+            .values_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.isr.retain(|&id| self.is_usable(id));
+        }
+        cluster
+    }
+
+    /// Marks the replicas in failed log directories as offline, which the metadata shows only once
+    /// the controller has learned of the failure. A failed directory lists no replicas, so these
+    /// are the replicas that none of the broker's other directories lists.
+    pub fn mark_failed_replicas(&mut self) {
+        for (&id, broker) in &self.brokers {
+            let dirs = broker.log_dirs.as_deref().unwrap_or_default();
+            if dirs.iter().all(|dir| dir.error.is_none()) {
+                continue;
+            }
+            for (name, topic) in &mut self.cluster.topics {
+                for partition in &mut topic.partitions {
+                    let key = (name.clone(), partition.index);
+                    let is_listed = dirs.iter().any(|dir| dir.replicas.contains_key(&key));
+                    if partition.isr.contains(&id) && !is_listed {
+                        partition.isr.retain(|&replica| replica != id);
+                        partition.offline.push(id);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Removes the topics for which `keep` returns false, including hidden ones.
+    pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
+        self.cluster.topics.retain(|name, _| keep(name));
+        self.cluster.topic_errors.retain(|name, _| keep(name));
+        self.min_isr_errors.retain(|name, _| keep(name));
+        self.reassignments.retain(|(name, _), _| keep(name));
+        for broker in self.brokers.values_mut() {
+            broker.hidden.retain(|(name, _)| keep(name));
+        }
+    }
+}
+
+impl BrokerState {
+    /// Creates the state of a broker whose log directories and lag were not read.
+    pub fn new(status: BrokerStatus, reason: impl Into<String>) -> Self {
+        Self {
+            status,
+            reason: reason.into(),
+            ..Self::default()
+        }
+    }
+}
+
+impl BrokerStatus {
+    /// Whether there is no evidence against the broker.
+    pub fn is_usable(self) -> bool {
+        matches!(self, Self::Responding | Self::Unreachable)
+    }
+
+    /// Returns a stable identifier for use in reports, such as `hung`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Responding => "responding",
+            Self::Unreachable => "unreachable",
+            Self::Stale => "stale",
+            Self::Hung => "hung",
+            Self::Silent => "silent",
+        }
+    }
+}
+
+impl Unverified {
+    /// Records that `subject` was not verified because of `reason`.
+    pub fn new(
+        broker: Option<BrokerId>,
+        subject: impl Into<String>,
+        reason: impl ToString,
+    ) -> Self {
+        Self {
+            broker,
+            subject: subject.into(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Unverified {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.subject, self.reason)
+    }
+}
