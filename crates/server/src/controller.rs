@@ -42,7 +42,7 @@ pub use fatal::Fatal;
 pub(crate) use handle::{Handle, Shutdown, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
-pub(crate) use probe::Prober;
+pub(crate) use probe::{Prober, perform as probe_listener};
 pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.

@@ -7,6 +7,7 @@
 //! - [`mod@format`] prepares a node's data directories.
 //! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or
 //!   both.
+//! - [`check_controller`] reports what would block or change in a migration from Apache Kafka.
 //! - [`EmbeddedCluster`] runs a controller and brokers in one process, for development and tests.
 //! - [`http`] is the small HTTP server behind the health checks and metrics.
 //!
@@ -45,5 +46,6 @@ pub use embedded::{
 };
 pub use metrics::count_dropped_log_line;
 pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode, StartError};
+pub use node::{CheckFinding, CheckKind, CheckReport, check_controller};
 pub use os::{raise_limit, random_uuid};
 pub use quorum::{ReplayError, StoreError};

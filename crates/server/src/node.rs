@@ -2,6 +2,7 @@
 //! starts the threads and connects the components.
 
 mod broker;
+mod check;
 mod controller;
 mod dirs;
 mod endpoint;
@@ -11,6 +12,7 @@ mod setup;
 
 pub use broker::{BrokerFatal, BrokerNode};
 pub(crate) use broker::{Network, Workers};
+pub use check::{CheckFinding, CheckKind, CheckReport, check_controller};
 pub use controller::ControllerNode;
 pub use error::StartError;
 pub use server::{ServerFatal, ServerNode};

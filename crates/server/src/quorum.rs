@@ -35,7 +35,7 @@ use storage::LogStorage;
 use store::offset_and_epoch;
 
 pub(crate) use disk::{DiskEvent, Durability};
-pub(crate) use identity::check_identity;
+pub(crate) use identity::{check_identity, voters};
 pub(crate) use last_errors::LastErrors;
 pub use replay::ReplayError;
 pub(crate) use replay::records;

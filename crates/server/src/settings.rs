@@ -24,6 +24,7 @@ mod metadata_log;
 mod node;
 mod quorum;
 mod replicas;
+mod review;
 mod security;
 mod server;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};
 pub use quorum::{QuorumSettings, Voter};
 pub use replicas::{ReplicaFetchSettings, ReplicaSettings};
+pub(crate) use review::{Review, is_plugin_key};
 pub(crate) use security::NodeSecurity;
 pub use security::Secured;
 pub use server::ServerSettings;
@@ -99,22 +101,9 @@ impl ControllerSettings {
     /// Parses the configuration of a controller-only node.
     fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
-        let node = NodeSettings::parse(&mut reading);
-        node.check_only_role(Role::Controller, &mut reading);
-        let connections = ConnectionSettings::parse(&mut reading);
-        let authorizer = authorization::authorizer(&mut reading);
-        refuse_plugins(&mut reading);
-        check_heartbeats(&mut reading);
-        let http_listener = http_listener(&mut reading);
-        effects::check_file(&node, &keys::KEYS, &mut reading);
+        let checked = Checked::parse(&mut reading);
         let values = reading.finish()?;
-        let config = controller_config(&node, &values, properties);
-        let checked = Checked {
-            node,
-            connections,
-            authorizer,
-            http_listener,
-        };
+        let config = controller_config(&checked.node, &values, properties);
         let settings = Self::new(checked, config, &values);
         Ok((settings, values.warnings().to_vec()))
     }
@@ -164,6 +153,26 @@ struct Checked {
     connections: ConnectionSettings,
     authorizer: Option<AuthorizerConfig>,
     http_listener: Option<ServerAddress>,
+}
+
+impl Checked {
+    /// Validates the file of a controller-only node. Errors are recorded in `reading`.
+    fn parse(reading: &mut Reading<'_>) -> Self {
+        let node = NodeSettings::parse(reading);
+        node.check_only_role(Role::Controller, reading);
+        let connections = ConnectionSettings::parse(reading);
+        let authorizer = authorization::authorizer(reading);
+        refuse_plugins(reading);
+        check_heartbeats(reading);
+        let http_listener = http_listener(reading);
+        effects::check_file(&node, &keys::KEYS, reading);
+        Self {
+            node,
+            connections,
+            authorizer,
+            http_listener,
+        }
+    }
 }
 
 fn controller_config(

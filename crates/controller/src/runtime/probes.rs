@@ -42,10 +42,29 @@ impl Probe {
     /// timeout.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
+    /// The probes that a controller tries, in order, until one of them reaches the broker.
+    pub fn for_listeners(broker: &Broker) -> impl Iterator<Item = Self> {
+        let id = broker.id;
+        endpoints(broker).into_iter().map(move |endpoint| Self {
+            id: 0,
+            broker: id,
+            endpoint,
+        })
+    }
+
     /// Whether the listener expects a TLS handshake rather than a Kafka request.
     pub fn uses_tls(&self) -> bool {
         uses_tls(&self.endpoint)
     }
+}
+
+/// The listeners that can be probed, the preferred one first.
+fn endpoints(broker: &Broker) -> Vec<Endpoint> {
+    let usable = broker.listeners.values().filter(|it| it.port != 0);
+    let mut endpoints: Vec<_> = usable.cloned().collect();
+    // A proxy that terminates TLS responds even when the broker is down.
+    endpoints.sort_by_key(uses_tls);
+    endpoints
 }
 
 /// Whether the security protocol is SSL or SASL_SSL.
@@ -87,13 +106,9 @@ struct Validation {
 
 impl Validation {
     fn new(broker: &Broker, now: Now) -> Self {
-        let usable = broker.listeners.values().filter(|it| it.port != 0);
-        let mut endpoints: Vec<_> = usable.cloned().collect();
-        // A proxy that terminates TLS responds even when the broker is down.
-        endpoints.sort_by_key(uses_tls);
         Self {
             epoch: broker.epoch,
-            endpoints,
+            endpoints: endpoints(broker),
             is_valid: false,
             failures: 0,
             in_flight: None,

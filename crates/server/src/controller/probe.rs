@@ -68,7 +68,11 @@ impl Prober {
     }
 }
 
-async fn perform(connector: &dyn Connector, address: &ServerAddress, tls: bool) -> ProbeOutcome {
+pub(crate) async fn perform(
+    connector: &dyn Connector,
+    address: &ServerAddress,
+    tls: bool,
+) -> ProbeOutcome {
     let attempt = async {
         match connector.connect(address).await {
             Ok(stream) => {

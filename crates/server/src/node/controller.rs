@@ -107,7 +107,7 @@ impl ControllerNode {
             LastErrors::default(),
         );
         let listeners = &settings.node.controller_listeners;
-        let mut raft = raft_settings(&settings.node, &locked);
+        let mut raft = raft_settings(&settings.node, &locked.meta.cluster_id, locked.directory);
         raft.listener = listeners
             .first()
             .ok_or(StartError::NoListener)?

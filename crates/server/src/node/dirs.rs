@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_log::{DirLock, LogError, MetaProperties, OsDir};
+use klamm_log::{Dir, DirLock, LogError, MetaProperties, OsDir};
 use klamm_protocol::{BrokerId, Uuid};
 
 use super::StartError;
@@ -37,38 +37,9 @@ impl LockedDir {
         cluster_id: Option<&str>,
     ) -> Result<Self, StartError> {
         let path = path.to_owned();
-        let dir = match OsDir::open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(StartError::NotFormatted(path));
-            }
-            Err(source) => return Err(StartError::Dir { path, source }),
-            Ok(dir) => dir,
-        };
+        let dir = open_dir(&path)?;
         let lock = DirLock::acquire(&path)?;
-        let Some(mut meta) = MetaProperties::read(&*dir)? else {
-            if let Err(FormatError::StrayLog { .. }) = check_no_log(&path) {
-                let file = path.join(MetaProperties::FILE_NAME);
-                let problem = "the file is missing, but the directory has a metadata log; restore \
-                               the file, or follow \"Replacing a disk\" in docs/guides/quorum.md";
-                let problem = problem.to_owned();
-                return Err(LogError::Unreadable { file, problem }.into());
-            }
-            return Err(StartError::NotFormatted(path));
-        };
-        if meta.node_id != node_id {
-            return Err(StartError::OtherNode {
-                path,
-                found: meta.node_id,
-                node_id,
-            });
-        }
-        if let Some(expected) = cluster_id.filter(|id| *id != meta.cluster_id) {
-            return Err(StartError::OtherCluster {
-                path,
-                found: meta.cluster_id,
-                expected: expected.to_owned(),
-            });
-        }
+        let mut meta = read_meta(&*dir, node_id, cluster_id)?;
         let directory = match meta.directory_id {
             Some(id) => id,
             None => {
@@ -89,6 +60,47 @@ impl LockedDir {
             _lock: lock,
         })
     }
+}
+
+pub(super) fn open_dir(path: &Path) -> Result<Arc<OsDir>, StartError> {
+    OsDir::open(path).map_err(|source| match (source.kind(), path.to_owned()) {
+        (io::ErrorKind::NotFound, path) => StartError::NotFormatted(path),
+        (_, path) => StartError::Dir { path, source },
+    })
+}
+
+/// Reads `meta.properties`, and checks its node ID, and its cluster ID if one is given.
+pub(super) fn read_meta(
+    dir: &dyn Dir,
+    node_id: BrokerId,
+    cluster_id: Option<&str>,
+) -> Result<MetaProperties, StartError> {
+    let path = dir.path().to_owned();
+    let Some(meta) = MetaProperties::read(dir)? else {
+        if let Err(FormatError::StrayLog { .. }) = check_no_log(&path) {
+            let file = path.join(MetaProperties::FILE_NAME);
+            let problem = "the file is missing, but the directory has a metadata log; restore the \
+                           file, or follow \"Replacing a disk\" in docs/guides/quorum.md";
+            let problem = problem.to_owned();
+            return Err(LogError::Unreadable { file, problem }.into());
+        }
+        return Err(StartError::NotFormatted(path));
+    };
+    if meta.node_id != node_id {
+        return Err(StartError::OtherNode {
+            path,
+            found: meta.node_id,
+            node_id,
+        });
+    }
+    if let Some(expected) = cluster_id.filter(|id| *id != meta.cluster_id) {
+        return Err(StartError::OtherCluster {
+            path,
+            found: meta.cluster_id,
+            expected: expected.to_owned(),
+        });
+    }
+    Ok(meta)
 }
 
 /// The directories of a node.

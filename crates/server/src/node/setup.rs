@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use klamm_log::{LogOptions, OsDir};
 use klamm_net::{Connector, SecureConnector, ServerAddress};
+use klamm_protocol::Uuid;
 use klamm_raft::{Endpoint, Endpoints, ReplicaKey, Start, Voter, VoterSet};
 use klamm_security::ClientSecurity;
 
@@ -64,15 +65,22 @@ pub(crate) fn endpoints(
     bound: &[BoundListener],
 ) -> Vec<(String, Endpoint)> {
     let endpoint = |(listener, bound): (&Listener, &BoundListener)| {
-        let host = listener.advertised_host.clone();
-        let host = host.unwrap_or_else(host_name);
-        let port = match listener.advertised_port {
-            0 => bound.address().port(),
-            port => port,
-        };
-        (listener.name.clone(), Endpoint { host, port })
+        (
+            listener.name.clone(),
+            advertised(listener, bound.address().port()),
+        )
     };
     listeners.iter().zip(bound).map(endpoint).collect()
+}
+
+/// The advertised endpoint of a listener that is bound to `bound_port`.
+pub(super) fn advertised(listener: &Listener, bound_port: u16) -> Endpoint {
+    let host = listener.advertised_host.clone().unwrap_or_else(host_name);
+    let port = match listener.advertised_port {
+        0 => bound_port,
+        port => port,
+    };
+    Endpoint { host, port }
 }
 
 /// Opens or creates the metadata log.
@@ -139,7 +147,11 @@ fn endpoint(address: &ServerAddress) -> Endpoint {
 
 /// Builds the node's Raft settings without any endpoints. An observer uses them as they are. A
 /// controller must add its own endpoints.
-pub(crate) fn raft_settings(node: &NodeSettings, locked: &LockedDir) -> klamm_raft::Settings {
+pub(crate) fn raft_settings(
+    node: &NodeSettings,
+    cluster_id: &str,
+    directory: Uuid,
+) -> klamm_raft::Settings {
     let quorum = &node.quorum;
     let names = &node.controller_listener_names;
     let listener = names.first().cloned().unwrap_or_default();
@@ -153,7 +165,7 @@ pub(crate) fn raft_settings(node: &NodeSettings, locked: &LockedDir) -> klamm_ra
         false => quorum.bootstrap_servers.iter().map(endpoint).collect(),
     };
     klamm_raft::Settings {
-        cluster_id: locked.meta.cluster_id.clone(),
+        cluster_id: cluster_id.to_owned(),
         endpoints: Endpoints::default(),
         kraft_versions: KRAFT_VERSIONS,
         bootstrap,
@@ -165,6 +177,6 @@ pub(crate) fn raft_settings(node: &NodeSettings, locked: &LockedDir) -> klamm_ra
         fetch_max_bytes: quorum.fetch_max_bytes,
         fetch_snapshot_max_bytes: quorum.fetch_snapshot_max_bytes,
         seed: fastrand::u64(..),
-        ..klamm_raft::Settings::new(node.id, locked.directory, &listener, no_endpoint)
+        ..klamm_raft::Settings::new(node.id, directory, &listener, no_endpoint)
     }
 }

@@ -63,7 +63,7 @@ pub(crate) async fn check_identity(
 }
 
 /// The voter set with which Raft starts.
-pub(super) fn voters(start: &Start) -> &VoterSet {
+pub(crate) fn voters(start: &Start) -> &VoterSet {
     dynamic_voters(start).unwrap_or(&start.static_voters)
 }
 

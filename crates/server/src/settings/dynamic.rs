@@ -194,27 +194,51 @@ impl DynamicConfigs {
         }
     }
 
-    /// Reports the changed configs, and makes `configs` the current ones.
-    fn record(&mut self, configs: &Configs) {
-        for (key, _) in self.changes(configs, &self.node) {
-            let Some((listener, _)) = split_store_key(key) else {
-                continue;
-            };
-            let reason = if self.file.ignored.contains(key) {
-                format!("{key} is listed in {IGNORED}")
-            } else if self.file.stores.iter().all(|(name, _)| name != listener) {
-                format!("this node has no TLS listener named {listener} in lower case")
-            } else {
-                tracing::info!(key, "dynamic config overrides the node's file");
-                continue;
-            };
-            tracing::warn!(key, reason, "dynamic config has no effect");
-        }
+    /// The configs in `configs` that are new and have no effect on this node, with the reasons.
+    pub(crate) fn ignored<'a>(&'a self, configs: &'a Configs) -> Vec<(&'a str, String)> {
+        let stores = self.changes(configs, &self.node);
+        let mut ignored =
+            Vec::from_iter(stores.filter_map(|(key, _)| Some((key, self.store_reason(key)?))));
         if !self.has_broker {
             for (resource, scope) in [(&self.node, Scope::Node), (&self.cluster, Scope::Cluster)] {
                 for (key, value) in self.changes(configs, resource) {
-                    effects::report_on_controller(scope, key, value);
+                    let reason = effects::controller_reason(scope, key, value);
+                    ignored.extend(reason.map(|reason| (key, reason)));
                 }
+            }
+        }
+        ignored
+    }
+
+    /// Why a stored key store or trust store setting is not applied.
+    fn store_reason(&self, key: &str) -> Option<String> {
+        let (listener, _) = split_store_key(key)?;
+        if self.file.ignored.contains(key) {
+            Some(format!("{key} is listed in {IGNORED}"))
+        } else if self.file.stores.iter().all(|(name, _)| name != listener) {
+            Some(format!(
+                "{key} has no effect: this node has no TLS listener named {listener} in lower case"
+            ))
+        } else {
+            None
+        }
+    }
+
+    /// Reports the changed configs, and makes `configs` the current ones.
+    fn record(&mut self, configs: &Configs) {
+        for (key, _) in self.changes(configs, &self.node) {
+            if split_store_key(key).is_some() && self.store_reason(key).is_none() {
+                tracing::info!(key, "dynamic config overrides the node's file");
+            }
+        }
+        for (key, reason) in self.ignored(configs) {
+            match self.store_reason(key) {
+                Some(_) => tracing::warn!(key, reason, "dynamic config has no effect"),
+                None => tracing::warn!(
+                    key,
+                    reason,
+                    "dynamic config has no effect on the controller"
+                ),
             }
         }
         self.applied = configs.clone();

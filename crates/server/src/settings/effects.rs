@@ -133,18 +133,9 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
     Some(format!("{key} {reason}"))
 }
 
-/// Warns if a dedicated controller does not apply one of its own configs or a cluster default.
-pub(super) fn report_on_controller(scope: Scope, key: &str, value: &str) {
-    if let Some(reason) = controller_reason(scope, key, value) {
-        tracing::warn!(
-            key,
-            reason,
-            "dynamic config has no effect on the controller"
-        );
-    }
-}
-
-fn controller_reason(scope: Scope, key: &str, value: &str) -> Option<String> {
+/// Why a dedicated controller does not apply one of its own configs or a cluster default; `None`
+/// if it does.
+pub(super) fn controller_reason(scope: Scope, key: &str, value: &str) -> Option<String> {
     let is_applied =
         node_key(key).is_some_and(|it| it.support == Support::Topic && it.roles != Roles::Broker);
     match scope.validate(key, value) {

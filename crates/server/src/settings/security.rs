@@ -14,7 +14,7 @@ use super::{
     BrokerSettings, ControllerSettings, Listener, NodeSettings, ServerSettings, TokenSettings, keys,
 };
 
-const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 
 /// A node's settings, with the certificates and credentials of its listeners. `Debug` output
@@ -29,6 +29,18 @@ impl<S> Secured<S> {
     /// The settings other than TLS and SASL.
     pub fn settings(&self) -> &S {
         &self.settings
+    }
+}
+
+impl From<Secured<ControllerSettings>> for Secured<ServerSettings> {
+    fn from(Secured { settings, security }: Secured<ControllerSettings>) -> Self {
+        security.with(ServerSettings::Controller(settings.into()))
+    }
+}
+
+impl From<Secured<BrokerSettings>> for Secured<ServerSettings> {
+    fn from(Secured { settings, security }: Secured<BrokerSettings>) -> Self {
+        security.with(ServerSettings::Broker(settings.into()))
     }
 }
 
@@ -113,7 +125,7 @@ impl NodeSecurity {
     /// Loads the node's TLS and SASL settings. `warnings` holds the warnings of the general config
     /// parser. This function removes the ones about security keys, and adds the security warnings
     /// that still apply after loading.
-    fn load(
+    pub(super) fn load(
         properties: &Properties,
         node: &NodeSettings,
         broker: Option<&BrokerSettings>,

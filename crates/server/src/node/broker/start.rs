@@ -358,7 +358,8 @@ impl Startup {
         let settings = &self.settings;
         let (store, mut start) = open_store(self.metadata_dir(), settings.metadata_log.options)?;
         apply_local_configs(dynamic_configs, &store, self.metadata_dir())?;
-        let raft = raft_settings(&settings.node, self.metadata_dir());
+        let dir = self.metadata_dir();
+        let raft = raft_settings(&settings.node, &dir.meta.cluster_id, dir.directory);
         start.static_voters = static_voters(&settings.node, &raft.listener);
         let (disk_events, disk) = mpsc::unbounded_channel();
         let (outcomes, responses) = mpsc::unbounded_channel();
