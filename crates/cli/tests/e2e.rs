@@ -2,6 +2,7 @@
 
 mod broker;
 mod controller;
+mod controller_check;
 mod drill;
 mod elect;
 mod explain;

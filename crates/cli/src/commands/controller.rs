@@ -1,14 +1,16 @@
-//! `klamm controller`: runs a KRaft controller until a signal stops it.
+//! `klamm controller`: runs a KRaft controller until a signal stops it, or checks a migration.
+
+mod report;
 
 use clap::Args;
-use klamm_server::settings::{ControllerSettings, Secured};
-use klamm_server::{ControllerNode, Fatal, StartError};
+use klamm_server::check_controller;
 
-use crate::engines::node::{self, NodeArgs};
+use self::report::Report;
+use crate::engines::node::{self, Kind, NodeArgs};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::output::Output;
+use crate::ui::output::{Format, Output, show};
 
 /// Run a KRaft controller for Apache Kafka brokers.
 ///
@@ -19,46 +21,46 @@ use crate::ui::output::Output;
 #[command(after_help = "\
 Examples:
   klamm controller --config server.properties
+  klamm controller --config server.properties --check
 
-Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.
+With --check: 0 the check passed, 1 it failed, 2 invalid usage, 128+N signal N.")]
 pub(crate) struct ControllerArgs {
     #[command(flatten)]
     node: NodeArgs,
+
+    /// Do not start; report what would block or change in a migration from Apache Kafka.
+    ///
+    /// Validates the file, replays the metadata log, and probes the voters and brokers. This is
+    /// safe beside the running controller: nothing is written, locked, bound or registered. See
+    /// docs/guides/quorum.md.
+    #[arg(long, conflicts_with = "log_level")]
+    check: bool,
+
+    /// Fail the check if anything could not be verified, such as a broker that cannot be probed.
+    #[arg(long, requires = "check")]
+    strict: bool,
+
+    /// Output format of the check.
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        default_value = "table",
+        requires = "check"
+    )]
+    output: Format,
 }
 
-pub(crate) fn run(args: &ControllerArgs, _: &Output) -> Result<Exit, Problem> {
-    let settings = node::settings(&args.node, "a controller", ControllerSettings::read_secured)?;
-    node::run(serve(settings))
-}
-
-async fn serve(secured: Secured<ControllerSettings>) -> Result<Exit, Problem> {
-    let id = secured.settings().node.id;
-    let mut interrupt = Interrupt::new();
-    let node = interrupt.race(ControllerNode::start_secured(secured)).await;
-    let Ok(node) = node else {
-        return Ok(Exit::Done);
-    };
-    let mut node = node.map_err(|error| start_problem(&error))?;
-    for address in node.addresses() {
-        tracing::info!(node = id.0, %address, "listening");
+pub(crate) fn run(args: &ControllerArgs, out: &Output) -> Result<Exit, Problem> {
+    if !args.check {
+        return node::serve(&args.node, Kind::Controller);
     }
-    if let Some(address) = node.http_address() {
-        tracing::info!(node = id.0, %address, "health and metrics");
-    }
-    match interrupt.race(node.failed()).await {
-        Ok(outcome) => outcome.map_err(|error| fatal_problem(&error))?,
-        Err(_) => {
-            tracing::info!(node = id.0, "stopping");
-            node.stop().map_err(|error| fatal_problem(&error))?;
-        }
-    }
-    Ok(Exit::Done)
-}
-
-fn start_problem(error: &StartError) -> Problem {
-    Problem::failure("the controller could not start").because(error.to_string())
-}
-
-fn fatal_problem(error: &Fatal) -> Problem {
-    Problem::failure("the controller has stopped").because(error.to_string())
+    let properties = args.node.properties()?;
+    let checked = node::run(async {
+        let result = Interrupt::new().race(check_controller(properties)).await;
+        result.map_err(|by| Problem::interrupted(by, "the check has not passed"))
+    })?;
+    let report = Report::new(&checked, args.strict);
+    show(&report.render(args.output, out.look()), out)?;
+    Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }

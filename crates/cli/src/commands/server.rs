@@ -1,13 +1,10 @@
 //! `klamm server`: runs a node with any roles until a signal stops it.
 
 use clap::Args;
-use klamm_server::settings::{Secured, ServerSettings};
-use klamm_server::{ServerFatal, ServerNode, StartError};
 
-use crate::engines::node::{self, NodeArgs};
+use crate::engines::node::{self, Kind, NodeArgs};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
-use crate::ui::interrupt::Interrupt;
 use crate::ui::output::Output;
 
 /// Run a Kafka node: a broker, a controller, or both in one process.
@@ -28,49 +25,5 @@ pub(crate) struct ServerArgs {
 }
 
 pub(crate) fn run(args: &ServerArgs, _: &Output) -> Result<Exit, Problem> {
-    let settings = node::settings(&args.node, "a node", ServerSettings::read_secured)?;
-    node::run(serve(settings))
-}
-
-async fn serve(secured: Secured<ServerSettings>) -> Result<Exit, Problem> {
-    let id = secured.settings().node().id;
-    let mut interrupt = Interrupt::new();
-    let Ok(node) = interrupt.race(ServerNode::start_secured(secured)).await else {
-        return Ok(Exit::Done);
-    };
-    let mut node = node.map_err(|error| start_problem(&error))?;
-    for address in node.controller_addresses() {
-        tracing::info!(node = id.0, %address, "listening for controllers and brokers");
-    }
-    for address in node.broker_addresses() {
-        tracing::info!(node = id.0, %address, "bound broker listener");
-    }
-    if let Some(address) = node.http_address() {
-        tracing::info!(node = id.0, %address, "health and metrics");
-    }
-    if let Ok(ready) = interrupt.race(node.ready()).await {
-        ready.map_err(|error| fatal_problem(&error))?;
-        tracing::info!(node = id.0, "serving");
-        if let Ok(failed) = interrupt.race(node.failed()).await {
-            failed.map_err(|error| fatal_problem(&error))?;
-            return Ok(Exit::Done);
-        }
-    }
-    tracing::info!(node = id.0, "stopping");
-    match Interrupt::new().race(node.stop()).await {
-        Ok(stopped) => stopped.map_err(|error| fatal_problem(&error))?,
-        Err(_) => tracing::warn!(
-            node = id.0,
-            "forced shutdown: logs will be recovered at the next start"
-        ),
-    }
-    Ok(Exit::Done)
-}
-
-fn start_problem(error: &StartError) -> Problem {
-    Problem::failure("the node could not start").because(error.to_string())
-}
-
-fn fatal_problem(error: &ServerFatal) -> Problem {
-    Problem::failure("the node has stopped").because(error.to_string())
+    node::serve(&args.node, Kind::Server)
 }

@@ -1,14 +1,19 @@
-//! Arguments and start-up shared by the commands that run a node.
+//! Arguments, start-up and shutdown shared by the commands that run a node.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use klamm_config::{ConfigError, Properties, Warning};
-use klamm_server::settings::NodeSettings;
+use klamm_server::settings::{
+    BrokerSettings, ControllerSettings, NodeSettings, Secured, ServerSettings,
+};
+use klamm_server::{BrokerFatal, LifecycleError, ServerFatal, ServerNode};
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
 use crate::ui::output::Output;
 use crate::ui::properties;
 
@@ -52,28 +57,125 @@ impl From<LogLevel> for LevelFilter {
     }
 }
 
-/// Loads a node's settings, starts logging, and logs the configuration warnings.
-pub(crate) fn settings<T>(
-    args: &NodeArgs,
-    role: &str,
-    read: impl FnOnce(&Properties) -> Result<(T, Vec<Warning>), ConfigError>,
-) -> Result<T, Problem> {
-    let (path, source) = match (&args.config, &args.file) {
-        (Some(path), _) => (path, "--config"),
-        (None, Some(path)) => (path, "the command"),
-        (None, None) => unreachable!("clap requires one of the two"),
-    };
-    let properties = properties::read_with_overrides(path, source, &args.overrides)?;
-    let (settings, warnings) = read(&properties).map_err(|error| {
-        let file = path.display();
-        Problem::misuse(format!("{file} is not a valid configuration for {role}"))
+impl NodeArgs {
+    /// Loads the file and applies the overrides.
+    pub(crate) fn properties(&self) -> Result<Properties, Problem> {
+        let (path, source) = match (&self.config, &self.file) {
+            (Some(path), _) => (path, "--config"),
+            (None, Some(path)) => (path, "the command"),
+            (None, None) => unreachable!("clap requires one of the two"),
+        };
+        properties::read_with_overrides(path, source, &self.overrides)
+    }
+}
+
+/// The command that runs a node, which determines the roles that its file may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Broker,
+    Controller,
+    Server,
+}
+
+impl Kind {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Broker => "broker",
+            Self::Controller => "controller",
+            Self::Server => "node",
+        }
+    }
+
+    fn read(
+        self,
+        file: &Properties,
+    ) -> Result<(Secured<ServerSettings>, Vec<Warning>), ConfigError> {
+        match self {
+            Self::Broker => BrokerSettings::read_secured(file).map(|(it, more)| (it.into(), more)),
+            Self::Controller => {
+                ControllerSettings::read_secured(file).map(|(it, more)| (it.into(), more))
+            }
+            Self::Server => ServerSettings::read_secured(file),
+        }
+    }
+}
+
+/// Runs a node until a signal stops it or it fails.
+pub(crate) fn serve(args: &NodeArgs, kind: Kind) -> Result<Exit, Problem> {
+    let properties = args.properties()?;
+    let (settings, warnings) = kind.read(&properties).map_err(|error| {
+        let (file, noun) = (properties.file(), kind.noun());
+        Problem::misuse(format!("{file} is not a valid configuration for a {noun}"))
             .because(error.to_string())
     })?;
     crate::ui::logging::init(args.log_level.into())?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    Ok(settings)
+    run(supervise(settings, kind))?;
+    Ok(Exit::Done)
+}
+
+async fn supervise(secured: Secured<ServerSettings>, kind: Kind) -> Result<(), Problem> {
+    let id = secured.settings().node().id.0;
+    let mut interrupt = Interrupt::new();
+    let Ok(node) = interrupt.race(ServerNode::start_secured(secured)).await else {
+        return Ok(());
+    };
+    let mut node = node.map_err(|error| {
+        Problem::failure(format!("the {} could not start", kind.noun())).because(error.to_string())
+    })?;
+    for address in node.controller_addresses() {
+        match kind {
+            Kind::Server => {
+                tracing::info!(node = id, %address, "listening for controllers and brokers")
+            }
+            _ => tracing::info!(node = id, %address, "listening"),
+        }
+    }
+    for address in node.broker_addresses() {
+        tracing::info!(node = id, %address, "bound broker listener");
+    }
+    if let Some(address) = node.http_address() {
+        tracing::info!(node = id, %address, "health and metrics");
+    }
+    let fatal = |error| fatal_problem(&error, kind);
+    let serving = async {
+        node.ready().await?;
+        if kind != Kind::Controller {
+            tracing::info!(node = id, "serving");
+        }
+        node.failed().await
+    };
+    if let Ok(outcome) = interrupt.race(serving).await {
+        return outcome.map_err(fatal);
+    }
+    tracing::info!(node = id, "stopping");
+    let stopped = Interrupt::new().race(node.stop()).await;
+    let stopped = stopped.unwrap_or_else(|_| {
+        tracing::warn!(
+            node = id,
+            "forced shutdown: logs will be recovered at the next start"
+        );
+        Ok(())
+    });
+    stopped.map_err(fatal)
+}
+
+fn fatal_problem(error: &ServerFatal, kind: Kind) -> Problem {
+    let problem =
+        Problem::failure(format!("the {} has stopped", kind.noun())).because(error.to_string());
+    match error {
+        ServerFatal::Broker(BrokerFatal::Lifecycle(LifecycleError::NotRegistered {
+            asked,
+            ..
+        })) if !asked.is_empty() => problem.next(
+            "start the controllers, or correct where the broker looks for them \
+                 (controller.quorum.bootstrap.servers or controller.quorum.voters), and start it \
+                 again",
+        ),
+        _ => problem,
+    }
 }
 
 /// Runs a node to completion on a multi-threaded runtime.
