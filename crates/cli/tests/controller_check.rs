@@ -234,16 +234,51 @@ async fn problems_of_the_file_and_the_log_are_reported_together() {
     );
 }
 
+/// The entries of a controller listener with SASL/PLAIN.
+fn sasl(protocol: &str) -> String {
+    format!(
+        "listener.security.protocol.map=CONTROLLER:{protocol}\n\
+         sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.controller.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=\"admin\" password=\"{SECRET}\" user_admin=\"{SECRET}\";\n"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_login_to_a_voter_and_stored_trust_config_are_problems() {
+    let mut cluster = start(idle(), &sasl("SASL_PLAINTEXT")).await;
+    let report = check(&cluster, "").await;
+    assert_rows(
+        &report["problems"],
+        &[("address", "cannot connect to voter")],
+    );
+
+    cluster.stop_controller().await.unwrap();
+    let id = EmbeddedCluster::CONTROLLER.to_string();
+    let key = "listener.name.controller.plain.sasl.jaas.config";
+    append(
+        &cluster,
+        &[config(
+            4,
+            &id,
+            key,
+            &format!("Module required password={SECRET};"),
+        )],
+    );
+    let report = check(&cluster, "").await;
+    assert_rows(
+        &report["problems"],
+        &[("stored_config", "differs from the node's file")],
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn each_security_problem_is_reported() {
     let more = format!(
-        "listener.security.protocol.map=CONTROLLER:SASL_SSL\n\
-         principal.builder.class=com.example.Builder\n\
-         ssl.keystore.location=/nonexistent/node.p12\nssl.keystore.password={SECRET}\n\
-         sasl.enabled.mechanisms=OAUTHBEARER\nsasl.mechanism.controller.protocol=PLAIN\n\
-         listener.name.controller.plain.sasl.jaas.config=\
-         org.apache.kafka.common.security.plain.PlainLoginModule required \
-         username=\"admin\" password=\"{SECRET}\";\n"
+        "{}principal.builder.class=com.example.Builder\nsasl.enabled.mechanisms=OAUTHBEARER\n\
+         ssl.keystore.location=/nonexistent/node.p12\nssl.keystore.password={SECRET}\n",
+        sasl("SASL_SSL")
     );
     let cluster = start(idle(), &more).await;
     let report = check(&cluster, "").await;
