@@ -15,6 +15,7 @@ use crate::commands::history::HistoryArgs;
 use crate::commands::leaders::LeadersArgs;
 use crate::commands::pages::{CompletionsArgs, ManArgs};
 use crate::commands::quorum::QuorumArgs;
+use crate::commands::reassignments::ReassignmentsArgs;
 use crate::commands::restore::RestoreArgs;
 use crate::commands::server::ServerArgs;
 use crate::commands::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
@@ -53,6 +54,7 @@ pub(crate) enum Command {
     Transfer(TransferArgs),
     Balance(BalanceArgs),
     Apply(ApplyArgs),
+    Reassignments(ReassignmentsArgs),
     Check(CheckArgs),
     Explain(ExplainArgs),
     Format(FormatArgs),

@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod leaders;
 pub(crate) mod pages;
 pub(crate) mod quorum;
+pub(crate) mod reassignments;
 pub(crate) mod restore;
 pub(crate) mod server;
 pub(crate) mod storage;

@@ -41,6 +41,7 @@ fn main() -> ExitCode {
         Command::Transfer(args) => commands::transfer::run(args, &out),
         Command::Balance(args) => commands::balance::run(args, &out),
         Command::Apply(args) => commands::apply::run(args, &out),
+        Command::Reassignments(args) => commands::reassignments::run(args, &out),
         Command::Check(args) => commands::check::run(args, &out),
         Command::Explain(args) => commands::explain::run(args, &out),
         Command::Format(args) => commands::storage::format(args, &out),

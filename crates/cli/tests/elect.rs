@@ -435,8 +435,15 @@ async fn waves_stop_on_degradation_only_with_the_flag() {
         let (finished, waves) = run(flag, failing).await;
         assert_eq!((finished.code, waves), (Some(0), 2), "{finished}");
     }
-    let (stopped, waves) = run("--stop-if-degraded", Some(3)).await;
+    // The fake cluster does not report its replicas' offsets.
+    let (strict, waves) = run("--stop-if-degraded --strict", None).await;
+    assert_eq!((strict.code, waves), (Some(1), 0), "{strict}");
+    let (mut stopped, waves) = run("--stop-if-degraded", Some(3)).await;
     assert_eq!(waves, 1);
+    let lines = stopped.stderr.split_inclusive('\n');
+    let (warnings, rest): (Vec<_>, _) = lines.partition(|line| line.contains("not verified"));
+    assert!(!warnings.is_empty(), "{stopped}");
+    stopped.stderr = rest.concat();
     expect![[r#"
         topic=a partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
         topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
@@ -453,6 +460,20 @@ async fn waves_stop_on_degradation_only_with_the_flag() {
           next step: run 'klamm check', then repeat this command to finish
         --- exit 1
     "#]].assert_eq(&stopped.to_string());
+}
+
+#[tokio::test]
+async fn health_is_checked_after_the_last_wave() {
+    let cluster = FakeCluster::start(&[1, 2, 3], &[("a", vec![part(2, &[1, 2], &[1, 2])])]).await;
+    cluster.fail_during_election(3);
+    let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
+    let run = klamm(&format!(
+        "elect {} {flags} --stop-if-degraded",
+        cluster.flag()
+    ))
+    .await;
+    let is_reported = run.stdout.contains("1 elected") && run.stderr.contains("broker 3 is down");
+    assert!(run.code == Some(1) && is_reported, "{run}");
 }
 
 #[tokio::test]

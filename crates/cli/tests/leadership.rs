@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod degraded;
+mod reassignments;
+
 use std::fs;
 use std::time::Duration;
 
@@ -56,9 +59,16 @@ fn config(servers: &str) -> ClientConfig {
 
 impl Fixture {
     async fn new(assignment: &[&[i32]]) -> Self {
-        let builder = EmbeddedCluster::builder()
+        Self::with(assignment, &[]).await
+    }
+
+    async fn with(assignment: &[&[i32]], properties: &[(&str, &str)]) -> Self {
+        let mut builder = EmbeddedCluster::builder()
             .property("min.insync.replicas", "2")
             .property("broker.rack", "east");
+        for &(key, value) in properties {
+            builder = builder.property(key, value);
+        }
         let cluster = builder.start().await.unwrap();
         let config = config(&cluster.bootstrap_servers());
         let admin = Admin::connect(config.clone()).await.unwrap();

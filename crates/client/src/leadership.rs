@@ -7,18 +7,22 @@
 //!
 //! # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 //! let mut file = PlanFile::open("drain-1.json")?;
-//! let cluster = leadership::read_cluster(admin).await?;
-//! let mut drain = plan::drain(&cluster, &[BrokerId(1)].into(), &[].into(), file.plan())?;
+//! let view = leadership::read_view(admin, Default::default()).await?.for_moves();
+//! let brokers = [BrokerId(1)].into();
+//! let mut drain = plan::drain(&view.cluster, &brokers, &[].into(), file.plan())?;
 //! if let Some(previous) = file.plan() {
-//!     drain.supersede(previous, &cluster)?;
+//!     drain.supersede(previous, &view.cluster)?;
 //! }
-//! drain.begin_apply(&cluster)?;
+//! drain.begin_apply(&view.cluster)?;
 //! file.save(&drain)?;
 //!
-//! let mut executor = Executor::new(admin, drain, cluster);
+//! let mut executor = Executor::with_view(admin, drain, view);
 //! let result = executor.run(ExecuteOptions::default(), |event| println!("{event:?}")).await;
-//! file.save(&executor.finish().plan)?;
-//! # Ok(result?)
+//! let execution = executor.finish();
+//! file.save(&execution.plan)?;
+//! result?;
+//! let is_drained = execution.view.leaderships(&brokers).is_empty();
+//! # Ok(())
 //! # }
 //! ```
 
@@ -27,13 +31,14 @@ mod execute;
 mod executor;
 mod file;
 mod observe;
+mod reorder;
 mod view;
 mod waves;
 mod weights;
 
 use std::time::Duration;
 
-use klamm_plan::{Finding, PlanError};
+use klamm_plan::{Finding, PlanError, Unverified};
 use thiserror::Error;
 
 pub use election::Election;
@@ -73,9 +78,12 @@ pub enum LeadershipError {
         /// The reason why the information could not be read.
         cause: String,
     },
-    /// The cluster's health degraded during the run, so the remaining partitions were not changed.
+    /// The cluster's health degraded during the run, so any remaining partitions were not changed.
     #[error("the cluster got worse: {0}")]
     Degraded(Finding),
+    /// A strict run stopped because evidence was missing.
+    #[error("not verified: {0}")]
+    Unverified(Unverified),
     /// The controller accepted changes, but they did not appear in the brokers' metadata within
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]

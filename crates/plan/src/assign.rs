@@ -49,7 +49,7 @@ impl<'a> Problem<'a> {
     /// a reassignment is in progress. Such a partition still counts towards its leader's load.
     pub(crate) fn new(
         cluster: &'a Cluster,
-        list_candidates: impl Fn(&Partition, &mut Vec<BrokerId>),
+        list_candidates: impl Fn(&str, &Partition, &mut Vec<BrokerId>),
     ) -> Self {
         let (mut brokers, mut items, mut candidates) = (Vec::new(), Vec::new(), Vec::new());
         let mut indexes = BTreeMap::new();
@@ -60,13 +60,13 @@ impl<'a> Problem<'a> {
             })
         };
         let mut listed = Vec::new();
-        for (topic, partitions) in cluster.topics.values().map(|t| &t.partitions).enumerate() {
-            for partition in partitions {
+        for (topic, (name, contents)) in cluster.topics.iter().enumerate() {
+            for partition in &contents.partitions {
                 let Some(leader) = partition.leader else {
                     continue;
                 };
                 if !partition.reassigning {
-                    list_candidates(partition, &mut listed);
+                    list_candidates(name, partition, &mut listed);
                 }
                 if listed.is_empty() {
                     listed.push(leader);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
-use crate::PlanError;
+use crate::{BrokerStatus, PlanError};
 
 /// A snapshot of a cluster's metadata.
 ///
@@ -25,6 +25,8 @@ pub struct Cluster {
     pub topic_errors: BTreeMap<SmallString, ErrorCode>,
     /// The brokers that do not cap the min ISR at the replication factor, as before Kafka 3.7.
     pub uncapped_min_isr: BTreeSet<BrokerId>,
+    /// The brokers that [`View::usable_cluster`](crate::View::usable_cluster) made unelectable.
+    pub(crate) faulty: BTreeMap<BrokerId, BrokerStatus>,
 }
 
 /// A topic in a [`Cluster`].
@@ -82,6 +84,7 @@ impl Cluster {
             addresses: BTreeMap::new(),
             topic_errors: BTreeMap::new(),
             uncapped_min_isr: BTreeSet::new(),
+            faulty: BTreeMap::new(),
         }
     }
 

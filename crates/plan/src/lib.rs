@@ -24,9 +24,11 @@
 mod assign;
 mod check;
 mod cluster;
+mod drain;
 mod error;
 mod forecast;
 mod format;
+mod guard;
 mod merge;
 mod plan;
 mod planners;
@@ -35,13 +37,15 @@ mod view;
 
 pub use check::{Finding, FindingKind, Quorum, check_health, check_stop, regression};
 pub use cluster::{Cluster, Partition, Topic};
+pub use drain::{drain, drain_selected, drained_brokers};
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
+pub use guard::Leadership;
 pub use klamm_protocol::BrokerId;
 pub use merge::{Difference, Snapshots};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
-pub use planners::{BalanceOptions, Goal, balance, drain, elect, transfer};
+pub use planners::{BalanceOptions, Goal, balance, elect, transfer};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,

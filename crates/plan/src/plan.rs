@@ -14,7 +14,7 @@ use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::id_list;
-use crate::{Cluster, Partition, PlanError, Topic};
+use crate::{BrokerStatus, Cluster, Partition, PlanError, Topic};
 
 /// A set of replica reorderings and preferred leader elections for one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,10 @@ pub enum Obstacle {
     NotInSync(BrokerId),
     /// All replicas are on drained brokers.
     NoOtherReplica,
+    /// The change needs this broker, which is listed as live but is stale, hung or silent.
+    Faulty(BrokerId, BrokerStatus),
+    /// The partition has no leader, and a preferred election cannot give it one.
+    Offline,
 }
 
 impl Plan {
@@ -301,12 +305,22 @@ impl Plan {
         let goal = self.goal(change);
         let preferred = goal[0];
         let reorder = partition.replicas != goal;
+        let working = |id| match cluster.faulty.get(&id) {
+            Some(&status) => Err(Obstacle::Faulty(id, status)),
+            None => Ok(()),
+        };
         let in_sync = |id| {
-            partition
-                .isr
-                .contains(&id)
-                .then_some(())
-                .ok_or(Obstacle::NotInSync(id))
+            working(id)?;
+            if partition.isr.contains(&id) {
+                Ok(())
+            } else if self.operation == Operation::Transfer
+                && !self.is_restore()
+                && cluster.possible_leaders(partition).next().is_none()
+            {
+                Err(Obstacle::Offline)
+            } else {
+                Err(Obstacle::NotInSync(id))
+            }
         };
 
         let must_lead = if self.is_restore() {
@@ -318,7 +332,10 @@ impl Plan {
             preferred != change.target[0] || in_sync(preferred).is_ok()
         } else if change.elect {
             true
-        } else if partition.leader.is_some_and(|leader| self.drains(leader)) {
+        } else if cluster
+            .possible_leaders(partition)
+            .any(|id| self.drains(id))
+        {
             if self.drains(preferred) {
                 return Err(Obstacle::NoOtherReplica);
             }
@@ -330,6 +347,9 @@ impl Plan {
         let elect = must_lead && partition.leader != Some(preferred);
         if elect {
             in_sync(preferred)?;
+        } else if ![partition.leader, partition.preferred_leader()].contains(&Some(preferred)) {
+            // Automatic rebalancing would elect the new preferred replica while it is in the ISR.
+            working(preferred)?;
         }
         Ok(if reorder || elect {
             Step::Change { reorder, elect }
@@ -480,6 +500,8 @@ impl Obstacle {
             Self::Reordered => "reordered",
             Self::NotInSync(_) => "not_in_sync",
             Self::NoOtherReplica => "no_other_replica",
+            Self::Faulty(..) => "faulty_broker",
+            Self::Offline => "offline",
         }
     }
 
@@ -502,6 +524,8 @@ impl fmt::Display for Obstacle {
             Self::Reordered => "the replicas were reordered outside this plan",
             Self::NotInSync(id) => return write!(f, "broker {id} is not in sync"),
             Self::NoOtherReplica => "all replicas are on drained brokers",
+            Self::Faulty(id, status) => return write!(f, "broker {id} is {}", status.name()),
+            Self::Offline => "the partition is offline",
         })
     }
 }

@@ -1,14 +1,14 @@
-//! Functions that create drain, balance, transfer and election plans.
+//! Functions that create balance, transfer and election plans.
 //!
 //! Each function considers every topic in the given `Cluster`. To limit a plan to some topics,
 //! remove the others from that value first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
 use crate::assign::Problem;
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
+use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 
 /// The measure of broker load that [`balance`] evens out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,82 +39,6 @@ pub struct BalanceOptions {
     pub preferred_racks: Vec<String>,
 }
 
-/// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
-/// every replica list, and spreads their leaderships evenly over the other brokers.
-///
-/// All other partitions keep their leader. Brokers in `avoided`, and brokers that appear to be
-/// drained already, take over only as a last resort. The plan also lists partitions that cannot
-/// move, and [`Plan::step`] gives the reason. `previous` is the plan that this one will
-/// [supersede](Plan::supersede), if any.
-pub fn drain(
-    cluster: &Cluster,
-    brokers: &BTreeSet<BrokerId>,
-    avoided: &BTreeSet<BrokerId>,
-    previous: Option<&Plan>,
-) -> Result<Plan, PlanError> {
-    cluster.require_brokers(avoided)?;
-    require_other_broker(cluster, brokers)?;
-    let demoted = demoted_brokers(cluster, previous);
-    let problem = Problem::new(cluster, |partition, candidates| {
-        if partition
-            .leader
-            .is_some_and(|leader| brokers.contains(&leader))
-        {
-            candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
-            prefer(candidates, |id| !avoided.contains(id));
-            prefer(candidates, |id| !demoted.contains(id));
-        }
-    });
-    let leaders = problem.solve(Goal::BrokersThenTopics, None).leaders;
-
-    let mut moves = Vec::new();
-    for ((name, topic, partition), leader) in cluster.partitions().zip(leaders) {
-        if !partition.replicas.iter().any(|id| brokers.contains(id)) {
-            continue;
-        }
-        let mut change = Move::new(name, topic, partition);
-        if partition.reassigning {
-            moves.push(change);
-            continue;
-        }
-        let is_leader = partition.leader.is_some_and(|id| brokers.contains(&id));
-        let is_preferred = brokers.contains(&partition.replicas[0]);
-        change.target.sort_by_key(|id| brokers.contains(id));
-        if let Some(leader) = leader.filter(|id| !brokers.contains(id))
-            && (is_leader || is_preferred)
-        {
-            change = change.led_by(leader);
-        }
-        if is_leader || change.reorders() {
-            moves.push(change);
-        }
-    }
-    Ok(Plan::new(cluster, Operation::Drain(brokers.clone()), moves))
-}
-
-/// Returns the live brokers that appear to be drained already. Kafka does not record drains, so a
-/// broker counts as drained if it is not the preferred leader of any multi-replica partition.
-///
-/// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
-/// its first run.
-fn demoted_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
-    let originals: BTreeMap<_, _> = previous
-        .into_iter()
-        .filter(|plan| plan.state != State::Restored)
-        .flat_map(Plan::moves)
-        .filter(|change| !change.restored && change.locate(cluster).is_ok())
-        .map(|change| ((&change.topic, change.partition), &change.original))
-        .collect();
-    let mut demoted: BTreeSet<_> = cluster.brokers.keys().copied().collect();
-    for (name, _, partition) in cluster.partitions() {
-        let original = originals.get(&(name, partition.index)).copied();
-        if let [preferred, _, ..] = original.unwrap_or(&partition.replicas)[..] {
-            demoted.remove(&preferred);
-        }
-    }
-    demoted
-}
-
 /// Plans to even out leadership, with the fewest leader changes that reach the [`Goal`].
 ///
 /// The plan minimizes the sum of squared broker loads, which also minimizes the highest leader
@@ -132,7 +56,7 @@ pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, Plan
         }
         in_preferred_rack.extend(members.map(|(&id, _)| id));
     }
-    let problem = Problem::new(cluster, |partition, candidates| {
+    let problem = Problem::new(cluster, |_, partition, candidates| {
         candidates.extend(
             partition
                 .in_sync()
@@ -209,7 +133,10 @@ fn find(cluster: &Cluster, name: &str, index: i32) -> Result<Move, PlanError> {
 }
 
 /// Checks that `brokers` exist and that at least one live broker is not among them.
-fn require_other_broker(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Result<(), PlanError> {
+pub(crate) fn require_other_broker(
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+) -> Result<(), PlanError> {
     cluster.require_brokers(brokers)?;
     if cluster.brokers.keys().all(|id| brokers.contains(id)) {
         return Err(PlanError::NoBrokerLeft);
@@ -218,7 +145,7 @@ fn require_other_broker(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Resu
 }
 
 /// Keeps only the `candidates` that satisfy `is_preferred`. Keeps all of them if none does.
-fn prefer(candidates: &mut Vec<BrokerId>, is_preferred: impl Fn(&BrokerId) -> bool) {
+pub(crate) fn prefer(candidates: &mut Vec<BrokerId>, is_preferred: impl Fn(&BrokerId) -> bool) {
     if candidates.iter().any(&is_preferred) {
         candidates.retain(is_preferred);
     }

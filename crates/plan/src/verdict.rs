@@ -229,7 +229,7 @@ impl View {
     }
 }
 
-fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Finding)> {
+pub(crate) fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Finding)> {
     let (kind, summary) = match broker.status {
         BrokerStatus::Responding | BrokerStatus::Unreachable => return None,
         BrokerStatus::Stale => (FindingKind::BrokerStale, "has stale metadata"),

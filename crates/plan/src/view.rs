@@ -155,6 +155,10 @@ impl View {
     /// [`Partition::isr`]: crate::Partition::isr
     pub fn usable_cluster(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
+        let faulty = self
+            .faulty_brokers()
+            .map(|(id, broker)| (id, broker.status));
+        cluster.faulty = faulty.collect();
         for partition in cluster
             .topics
             .values_mut()

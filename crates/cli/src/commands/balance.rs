@@ -86,7 +86,8 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
     options.preferred_racks.clone_from(&args.prefer_rack);
 
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
-    session.run(async |admin, cluster, stored| {
+    session.run(async |admin, view, stored| {
+        let cluster = &view.cluster;
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
         let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
         options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));

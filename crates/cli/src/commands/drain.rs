@@ -1,19 +1,20 @@
 //! `klamm drain`: moves leadership off brokers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use klamm_client::{Admin, BrokerId, DescribeClusterOptions};
-use klamm_plan::PlanError;
+use klamm_plan::{Cluster, Plan, PlanError, drain_selected, drained_brokers};
 
 use crate::connect::read_problem;
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue, select};
+use crate::engines::leadership::{CommonArgs, Planned, Scope, Session, Source, epilogue};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::TopicArg;
+use crate::ui::table::plural;
 
 /// Move leadership off brokers, for example before a restart.
 ///
@@ -35,6 +36,14 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "PATTERN")]
     topic: Vec<TopicArg>,
 
+    /// Leave out topics that match this name or pattern; may be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    exclude_topic: Vec<TopicArg>,
+
+    /// Drain only the replicas in this log directory of one broker; may be repeated.
+    #[arg(long, value_name = "PATH", conflicts_with = "rack")]
+    log_dir: Vec<PathBuf>,
+
     /// Move leadership to this broker only as a last resort; may be repeated.
     #[arg(long, value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
     exclude_broker: Vec<BrokerId>,
@@ -48,14 +57,44 @@ pub(crate) struct DrainArgs {
 }
 
 pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
+    if !args.log_dir.is_empty() && args.brokers.len() > 1 {
+        return Err(Problem::misuse("--log-dir requires exactly one broker")
+            .next("drain each broker's directories with a separate command"));
+    }
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
-    session.run(async |admin, cluster, stored| {
+    session.run(async |admin, view, stored| {
         let mut brokers = brokers_in_racks(admin, &args.rack).await?;
         brokers.extend(&args.brokers);
         let avoided = args.exclude_broker.iter().copied().collect();
-        klamm_plan::drain(&select(cluster, &args.topic)?, &brokers, &avoided, stored)
-            .map_err(plan_problem)
+        let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
+        if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
+            scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
+        }
+        let is_selected = |topic: &str, index| scope.contains(topic, index);
+        let plan = drain_selected(&view.cluster, &brokers, &avoided, stored, is_selected)
+            .map_err(plan_problem)?;
+        warn_about_refills(&view.cluster, &plan, stored, out);
+        let scope = Some(scope);
+        Ok(Planned { plan, scope })
     })
+}
+
+/// Warns if `plan` has to give leadership back to a broker that appears to be drained.
+fn warn_about_refills(cluster: &Cluster, plan: &Plan, stored: Option<&Plan>, out: &Output) {
+    let (before, after) = (
+        cluster.leader_counts(),
+        plan.forecast(cluster).leader_counts(),
+    );
+    for id in drained_brokers(cluster, stored) {
+        let count = |counts: &BTreeMap<_, usize>| counts.get(&id).copied().unwrap_or(0);
+        if let gained @ 1.. = count(&after).saturating_sub(count(&before)) {
+            out.warn(&format!(
+                "broker {id} is rarely a preferred leader, as if drained, but takes over {} for \
+                 lack of a better replica",
+                plural(gained, "partition")
+            ));
+        }
+    }
 }
 
 /// Returns the IDs of the brokers in `racks`, and fails if a rack has none. Fenced brokers are

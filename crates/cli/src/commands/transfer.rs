@@ -39,7 +39,8 @@ pub(crate) struct TransferArgs {
 
 pub(crate) fn run(args: &TransferArgs, out: &Output) -> Result<Exit, Problem> {
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
-    session.run(async |_, cluster, _| {
-        klamm_plan::transfer(cluster, &args.topic, args.partition, args.to).map_err(plan_problem)
+    session.run(async |_, view, _| {
+        klamm_plan::transfer(&view.cluster, &args.topic, args.partition, args.to)
+            .map_err(plan_problem)
     })
 }

@@ -4,13 +4,16 @@
 mod args;
 mod journal;
 mod render;
+mod scope;
 mod session;
 
+use klamm_client::ErrorCode;
 use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
 pub(crate) use journal::Journal;
-pub(crate) use session::{Session, Source};
+pub(crate) use scope::Scope;
+pub(crate) use session::{Planned, Session, Source};
 
 use crate::ui::errors::Problem;
 use crate::ui::patterns::{TopicArg, any_matches};
@@ -22,10 +25,23 @@ pub(crate) fn select(cluster: &Cluster, topics: &[TopicArg]) -> Result<Cluster, 
         .iter()
         .find(|arg| !cluster.topics.keys().any(|name| arg.matches(name)))
     {
-        return Err(Problem::failure(format!("no topic matches {unmatched}"))
-            .next("list topics with 'klamm leaders --partitions'"));
+        return Err(no_topic_matches(unmatched));
     }
     let mut selected = cluster.clone();
     selected.topics.retain(|name, _| any_matches(topics, name));
     Ok(selected)
+}
+
+pub(crate) fn no_topic_matches(arg: &TopicArg) -> Problem {
+    Problem::failure(format!("no topic matches {arg}"))
+        .next("list topics with 'klamm leaders --partitions'")
+}
+
+/// Explains a request for a change that the cluster did not authorize.
+pub(crate) fn not_authorized(what: &str, code: ErrorCode) -> Problem {
+    Problem::failure(what)
+        .because(format!(
+            "this user is not authorized to alter the cluster: {code}"
+        ))
+        .next("run as a user with ALTER on the cluster, or have an administrator grant it")
 }

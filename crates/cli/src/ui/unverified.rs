@@ -19,7 +19,6 @@ pub(crate) struct StrictArgs {
 
 impl StrictArgs {
     /// Prints a warning for each item, and then fails if there is one and `--strict` is set.
-    #[allow(dead_code, reason = "the plan commands are about to use it")]
     pub(crate) fn enforce(self, unverified: &[Unverified], out: &Output) -> Result<(), Problem> {
         warn(unverified, out);
         if self.strict && !unverified.is_empty() {

@@ -4,10 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Partition};
+use klamm_plan::{Cluster, Partition, Unverified, View, forecast_preferred, forecast_unclean};
 
-use super::execute::{Outcome, WaveOptions, Work, elect, run_waves};
+use super::execute::{
+    HealthCheck, Outcome, Stage, WaveOptions, Work, elect, keep_unverified, run_waves,
+    without_evidence,
+};
 use super::observe::observe;
+use super::view::read_broker_view;
 use super::{Event, LeadershipError, Poller};
 use crate::{Admin, ClientError, ElectionType, TopicPartition, TopicSelection};
 
@@ -21,6 +25,8 @@ pub struct Election<'a> {
     admin: &'a Admin,
     election_type: ElectionType,
     outcomes: BTreeMap<TopicPartition, Outcome>,
+    /// The view at the last health check, if the run has one.
+    view: Option<View>,
 }
 
 impl<'a> Election<'a> {
@@ -30,6 +36,7 @@ impl<'a> Election<'a> {
             admin,
             election_type,
             outcomes: BTreeMap::new(),
+            view: None,
         }
     }
 
@@ -37,7 +44,7 @@ impl<'a> Election<'a> {
     pub async fn run(
         &mut self,
         partitions: &[TopicPartition],
-        mut options: WaveOptions,
+        options: WaveOptions,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let sorted = Vec::from_iter(BTreeSet::from_iter(partitions));
@@ -45,10 +52,17 @@ impl<'a> Election<'a> {
             .iter()
             .map(|&id| (id.clone(), Outcome::Pending))
             .collect();
+        self.view = None;
         if sorted.is_empty() {
             return self.apply(&[]).await.map(drop);
         }
-        run_waves(self, &sorted, &mut options, notify).await
+        let health = options.baseline.map(|cluster| HealthCheck {
+            baseline: without_evidence(cluster),
+            ignored: BTreeSet::new(),
+            strict: options.strict,
+        });
+        let pace = (options.batch_size, options.pause);
+        run_waves(self, &sorted, pace, health, notify).await
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot
@@ -100,11 +114,42 @@ impl<'a> Election<'a> {
         self.outcomes
     }
 
+    /// Returns the evidence that the run's health checks could not collect.
+    pub fn unverified(&self) -> &[Unverified] {
+        self.view.as_ref().map_or(&[], |view| &view.unverified)
+    }
+
+    /// Whether any partition's election has not been requested.
+    pub fn has_pending(&self) -> bool {
+        self.outcomes
+            .values()
+            .any(|outcome| *outcome == Outcome::Pending)
+    }
+
     /// Whether any partition has an outcome other than [`Outcome::Pending`].
     pub fn has_results(&self) -> bool {
         self.outcomes
             .values()
             .any(|outcome| *outcome != Outcome::Pending)
+    }
+
+    /// Fails if the last health check shows that an election in `wave` would choose a faulty broker.
+    fn verify_winners(&self, wave: &[&TopicPartition]) -> Result<(), LeadershipError> {
+        let Some(view) = &self.view else {
+            return Ok(());
+        };
+        let forecast = match self.election_type {
+            ElectionType::Preferred => forecast_preferred,
+            ElectionType::Unclean => forecast_unclean,
+        };
+        let winners: BTreeSet<_> = wave
+            .iter()
+            .filter_map(|id| forecast(&view.cluster, find(&view.cluster, id)?).ok())
+            .collect();
+        match winners.into_iter().find_map(|id| view.fault(id)) {
+            Some(finding) => Err(LeadershipError::Degraded(finding)),
+            None => Ok(()),
+        }
     }
 
     fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
@@ -124,11 +169,17 @@ impl<'a> Election<'a> {
 impl Work for Election<'_> {
     type Change = TopicPartition;
 
-    async fn observe(&mut self) -> Result<Cluster, LeadershipError> {
-        Ok(observe(self.admin, &TopicSelection::All).await?)
+    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError> {
+        let mut view =
+            read_broker_view(self.admin, stage == Stage::BeforeWave, self.view.as_ref()).await?;
+        if let Some(previous) = &self.view {
+            keep_unverified(&mut view, previous);
+        }
+        Ok(self.view.insert(view).clone())
     }
 
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
+        self.verify_winners(wave)?;
         let wave: Vec<_> = wave.iter().copied().cloned().collect();
         elect(
             self.admin,

@@ -1,12 +1,12 @@
 //! The steps that plans and elections share: the loop over waves, the health check between them,
 //! and ElectLeaders calls whose results survive a cancellation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Obstacle, regression};
-use klamm_protocol::ErrorCode;
+use klamm_plan::{Cluster, Obstacle, View};
+use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::{Event, LeadershipError, Waves};
 use crate::{
@@ -39,9 +39,12 @@ pub struct WaveOptions {
     pub batch_size: NonZeroUsize,
     /// The pause between waves.
     pub pause: Duration,
-    /// If set, the cluster is read before each wave. The run fails with
-    /// [`LeadershipError::Degraded`] if it is worse than this view, or than at the previous wave.
+    /// If set, the verified view is read before each wave and after the last. The run fails with
+    /// [`LeadershipError::Degraded`] if the cluster is worse than this snapshot or than at the
+    /// previous wave, or if the next wave would elect a stale, hung or silent broker.
     pub baseline: Option<Cluster>,
+    /// Whether those views fail the run with [`LeadershipError::Unverified`] if they lack evidence.
+    pub strict: bool,
 }
 
 impl Default for WaveOptions {
@@ -50,6 +53,7 @@ impl Default for WaveOptions {
             batch_size: NonZeroUsize::MAX,
             pause: Duration::ZERO,
             baseline: None,
+            strict: false,
         }
     }
 }
@@ -85,38 +89,87 @@ impl ElectLeadersError {
     }
 }
 
+/// When a health check runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    BeforeWave,
+    /// After the last wave. Followers back off after an election, so this view does not wait for
+    /// replication.
+    Final,
+}
+
+/// Stops a run when the cluster gets worse.
+pub(super) struct HealthCheck {
+    /// The view at the previous check.
+    pub(super) baseline: View,
+    /// The brokers whose failure does not stop the run, because it is draining them.
+    pub(super) ignored: BTreeSet<BrokerId>,
+    pub(super) strict: bool,
+}
+
+impl HealthCheck {
+    async fn run(&mut self, work: &mut impl Work, stage: Stage) -> Result<(), LeadershipError> {
+        let view = work.observe(stage).await?;
+        if let Some(finding) = view.regression(&self.baseline, &self.ignored) {
+            return Err(LeadershipError::Degraded(finding));
+        }
+        if let Some(item) = view.unverified.first().filter(|_| self.strict) {
+            return Err(LeadershipError::Unverified(item.clone()));
+        }
+        self.baseline = view;
+        Ok(())
+    }
+}
+
+/// Adds the evidence that `previous` lacked to that which `view` lacks, because the earlier waves
+/// were made without it.
+pub(super) fn keep_unverified(view: &mut View, previous: &View) {
+    for old in &previous.unverified {
+        if view.unverified.iter().all(|new| new.subject != old.subject) {
+            view.unverified.push(old.clone());
+        }
+    }
+}
+
+/// Wraps a snapshot in a view that has no evidence for or against any broker.
+pub(super) fn without_evidence(cluster: Cluster) -> View {
+    let mut view = View::new(cluster);
+    view.brokers.clear();
+    view
+}
+
 /// The changes that [`run_waves`] makes.
 pub(super) trait Work {
     /// The change to one partition.
     type Change;
 
-    /// Reads the cluster for the health check.
-    async fn observe(&mut self) -> Result<Cluster, LeadershipError>;
+    /// Reads the view for the health check.
+    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError>;
 
     /// Makes one wave of changes, and returns how many of them failed.
     async fn apply(&mut self, wave: &[&Self::Change]) -> Result<usize, LeadershipError>;
 }
 
-/// Makes `changes` in waves. Leaves the view from before the last wave in `options.baseline`.
+/// Makes `changes` in waves, with the `health` check before each wave and after the last.
 pub(super) async fn run_waves<W: Work>(
     work: &mut W,
     changes: &[&W::Change],
-    options: &mut WaveOptions,
+    (batch_size, pause): (NonZeroUsize, Duration),
+    mut health: Option<HealthCheck>,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    let mut waves = Waves::new(changes, options.batch_size, options.pause, notify);
+    let mut waves = Waves::new(changes, batch_size, pause, notify);
     while let Some(wave) = waves.next().await {
-        if let Some(baseline) = &mut options.baseline {
-            let current = work.observe().await?;
-            if let Some(finding) = regression(baseline, &current) {
-                return Err(LeadershipError::Degraded(finding));
-            }
-            *baseline = current;
+        if let Some(health) = &mut health {
+            health.run(work, Stage::BeforeWave).await?;
         }
         let failed = work.apply(wave).await?;
         waves.finish(failed);
     }
-    Ok(())
+    match &mut health {
+        Some(health) => health.run(work, Stage::Final).await,
+        None => Ok(()),
+    }
 }
 
 /// Calls ElectLeaders and records the results in `outcomes`, even if the call fails or the future

@@ -1,26 +1,29 @@
 //! Executes a plan of leadership changes in waves. A *wave* is a group of at most
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
-//! reads the cluster's metadata, reorders replicas, elects leaders and confirms the result.
+//! reads the verified view, reorders replicas, elects leaders and confirms the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Move, Obstacle, Plan, Step};
+use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, Plan, Step, View};
 use tokio::task::JoinSet;
 
-use super::execute::{Outcome, WaveOptions, Work, elect, run_waves};
+use super::execute::{
+    HealthCheck, Outcome, Stage, Work, elect, keep_unverified, run_waves, without_evidence,
+};
 use super::observe::read_metadata;
-use super::{Event, LeadershipError, Poller, read_cluster};
+use super::reorder::{Rejections, reorder};
+use super::view::reread_view;
+use super::{Event, LeadershipError, Poller, ViewOptions, read_view};
 use crate::client::Route;
 use crate::{
-    Admin, AlterReassignmentsOptions, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST,
+    Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicPartition, TopicSelection,
 };
 
-/// How long the executor waits, after its last change, for every broker's metadata to show the
-/// changes.
+/// How long the executor waits for every broker's metadata to show a wave's changes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of [`Executor::run`].
@@ -31,8 +34,11 @@ pub struct ExecuteOptions {
     pub batch_size: NonZeroUsize,
     /// The pause after each group of `batch_size` partitions, before the next group is changed.
     pub pause: Duration,
-    /// How long to wait for replicas to join the ISR before the first partitions are changed.
+    /// How long to wait for replicas to join the ISR, and for faulty brokers to recover, before the
+    /// first partitions are changed.
     pub wait: Duration,
+    /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
+    pub strict: bool,
 }
 
 impl Default for ExecuteOptions {
@@ -41,6 +47,7 @@ impl Default for ExecuteOptions {
             batch_size: NonZeroUsize::new(1_000).expect("not zero"),
             pause: Duration::ZERO,
             wait: Duration::ZERO,
+            strict: false,
         }
     }
 }
@@ -57,20 +64,27 @@ pub struct Execution {
     pub after: Cluster,
     /// One outcome for each of [`Plan::moves`].
     pub outcomes: Vec<Outcome>,
+    /// The last view, whose cluster is [`Self::after`]. A drain has reached its goal only if
+    /// [`View::leaderships`] finds none: a plan omits hidden partitions and those created later.
+    pub view: View,
 }
 
 /// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
 /// `Plan::begin_apply` to apply the plan, or `Plan::begin_restore` to revert it.
+///
+/// Each wave acts on a new [`View`], and skips the moves to a stale, hung or silent broker.
 #[derive(Debug)]
 pub struct Executor<'a> {
     admin: &'a Admin,
     plan: Arc<Plan>,
     before: Cluster,
-    current: Cluster,
-    /// Whether the cluster state in `current` has passed [`Self::verify`]. The plan's progress is
+    view: View,
+    rejections: Rejections,
+    /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// The controller's response for each partition whose change has been requested.
+    /// The controller's response for each partition whose change has been requested, and the
+    /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
 }
 
@@ -78,11 +92,18 @@ impl<'a> Executor<'a> {
     /// Creates an executor. `cluster` must be the same cluster state that the caller passed to
     /// `Plan::begin_apply` or `Plan::begin_restore`.
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
+        Self::with_view(admin, plan, without_evidence(cluster))
+    }
+
+    /// Like [`Executor::new`], but the forecast also accounts for the evidence in `view`.
+    pub fn with_view(admin: &'a Admin, plan: Plan, view: View) -> Self {
+        let view = view.for_moves();
         Self {
             admin,
             plan: Arc::new(plan),
-            before: cluster.clone(),
-            current: cluster,
+            before: view.cluster.clone(),
+            rejections: Rejections::new(&view),
+            view,
             is_verified: false,
             requested: BTreeMap::new(),
         }
@@ -90,7 +111,28 @@ impl<'a> Executor<'a> {
 
     /// Predicts the result of executing the plan, without sending any request.
     pub fn forecast(&self) -> Execution {
-        self.execution(self.plan.forecast(&self.current))
+        let mut after = self.view.clone();
+        after.cluster = self.plan.forecast(&self.view.cluster);
+        let mut rejected = BTreeMap::new();
+        for change in self.plan.moves() {
+            if let Step::Change { reorder: true, .. } = self.step(change)
+                && let Some(error) = self.rejections.predict(self.plan.goal(change))
+                && let Some(old) = self.view.cluster.partition(&change.topic, change.partition)
+                && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
+            {
+                new.clone_from(old);
+                rejected.insert(id(change), Outcome::Failed(error));
+            }
+        }
+        self.execution(after, &rejected)
+    }
+
+    /// Looks for unregistered brokers in the replica lists, so that the forecast shows the changes
+    /// that the controller will reject. Sends a request only if a replica's broker is not live.
+    pub async fn read_registrations(&mut self) {
+        self.rejections
+            .read_registrations(self.admin, &self.view.cluster)
+            .await;
     }
 
     /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
@@ -101,55 +143,39 @@ impl<'a> Executor<'a> {
         options: ExecuteOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        self.verify(&self.current).await?;
+        self.verify(&self.view.cluster).await?;
         self.is_verified = true;
         self.wait_for_replicas(options.wait, &mut notify).await?;
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
-        open.retain(|change| matches!(self.step(change), Step::Change { .. }));
-
-        let mut waves = WaveOptions {
-            batch_size: options.batch_size,
-            pause: options.pause,
-            baseline: Some(self.current.clone()),
+        open.retain(|change| self.next_change(change).is_some());
+        let health = HealthCheck {
+            baseline: self.view.clone(),
+            ignored: self.drained(),
+            strict: options.strict,
         };
-        run_waves(self, &open, &mut waves, notify).await?;
-        // Elections are the last records of a wave, so prefer one as the marker.
-        let baseline = waves.baseline.as_ref().unwrap_or(&self.current);
-        let is_election = |change| {
-            matches!(
-                plan.step(change, baseline),
-                Step::Change { elect: true, .. }
-            )
-        };
-        let done = open
-            .into_iter()
-            .filter(|change| self.step(change) == Step::Done);
-        let last = done.max_by_key(|&change| is_election(change));
-        if let Some(last) = last {
-            self.wait_for_propagation(last).await;
-        }
-        Ok(())
+        let pace = (options.batch_size, options.pause);
+        run_waves(self, &open, pace, Some(health), notify).await
     }
 
     /// Consumes the executor and returns the result, even if the run is incomplete. The caller
     /// should save the returned plan, which records the completed partition changes. Without that
     /// record, a later run could repeat those changes or undo newer changes made by other plans.
     pub fn finish(self) -> Execution {
-        self.execution(self.current.clone())
+        self.execution(self.view.clone(), &self.requested)
     }
 
-    fn execution(&self, after: Cluster) -> Execution {
-        let outcome = |change| match (
-            self.plan.step(change, &after),
-            self.requested.get(&id(change)),
-        ) {
+    fn execution(&self, view: View, requested: &BTreeMap<TopicPartition, Outcome>) -> Execution {
+        let after = view.cluster.clone();
+        let outcome = |change| match (self.plan.step(change, &after), requested.get(&id(change))) {
             (Step::Done, _) if self.plan.step(change, &self.before) == Step::Done => {
                 Outcome::NotNeeded
             }
             (Step::Done, _) => Outcome::Changed,
             (Step::Blocked(obstacle), _) => Outcome::Skipped(obstacle),
-            (Step::Change { .. }, Some(Outcome::Failed(error))) => Outcome::Failed(error.clone()),
+            (Step::Change { .. }, Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_)))) => {
+                known.clone()
+            }
             (Step::Change { .. }, Some(_)) => Outcome::Unknown,
             (Step::Change { .. }, None) => Outcome::Pending,
         };
@@ -163,15 +189,40 @@ impl<'a> Executor<'a> {
             before: self.before.clone(),
             after,
             outcomes,
+            view,
         }
     }
 
     fn step(&self, change: &Move) -> Step {
-        self.plan.step(change, &self.current)
+        self.plan.step(change, &self.view.cluster)
+    }
+
+    /// Returns whether a partition needs a reorder and whether it needs an election, if it needs
+    /// either and is not blocked. An obstacle is recorded, because it may be gone in the final view.
+    fn next_change(&mut self, change: &Move) -> Option<(bool, bool)> {
+        match self.step(change) {
+            Step::Change { reorder, elect } => return Some((reorder, elect)),
+            Step::Blocked(obstacle) => self
+                .requested
+                .insert(id(change), Outcome::Skipped(obstacle)),
+            Step::Done => None,
+        };
+        None
+    }
+
+    /// The brokers that this run drains.
+    fn drained(&self) -> BTreeSet<BrokerId> {
+        match self.plan.operation() {
+            Operation::Drain(brokers) if !self.plan.is_restore() => brokers.clone(),
+            _ => BTreeSet::new(),
+        }
     }
 
     fn was_accepted(&self, id: &TopicPartition) -> bool {
-        !matches!(self.requested.get(id), None | Some(Outcome::Failed(_)))
+        !matches!(
+            self.requested.get(id),
+            None | Some(Outcome::Failed(_) | Outcome::Skipped(_))
+        )
     }
 
     /// Checks that the plan was made for `cluster`. If a topic in the plan is missing from
@@ -197,10 +248,10 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    async fn refresh(&mut self) -> Result<(), LeadershipError> {
-        let cluster = read_cluster(self.admin).await?;
-        self.verify(&cluster).await?;
-        self.current = cluster;
+    async fn adopt(&mut self, view: View) -> Result<(), LeadershipError> {
+        let view = view.for_moves();
+        self.verify(&view.cluster).await?;
+        self.view = view;
         Ok(())
     }
 
@@ -209,14 +260,21 @@ impl<'a> Executor<'a> {
         timeout: Duration,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
+        if self.view.brokers.is_empty() && !timeout.is_zero() {
+            // The caller's snapshot does not show faulty brokers.
+            self.adopt(read_view(self.admin, Default::default()).await?)
+                .await?;
+        }
         let mut poller = Poller::new(timeout);
         loop {
             // Use the forecast, because a drain can reorder a partition that it cannot yet move.
-            let expected = self.plan.forecast(&self.current);
+            let expected = self.plan.forecast(&self.view.cluster);
             let lags = |change: &&Move| {
                 matches!(
                     self.plan.step(change, &expected),
-                    Step::Blocked(Obstacle::NotInSync(_))
+                    Step::Blocked(
+                        Obstacle::NotInSync(_) | Obstacle::Faulty(..) | Obstacle::Offline
+                    )
                 )
             };
             let lagging = self.plan.moves().iter().filter(lags).count();
@@ -224,56 +282,55 @@ impl<'a> Executor<'a> {
                 return Ok(());
             }
             notify(Event::Waiting(lagging));
-            self.refresh().await?;
+            self.adopt(read_view(self.admin, Default::default()).await?)
+                .await?;
         }
     }
 
     async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
         let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
         for change in batch {
-            if let Step::Change { reorder, elect } = self.step(change) {
-                self.requested.insert(id(change), Outcome::Unknown);
+            if let Some((reorder, elect)) = self.next_change(change) {
+                self.requested.remove(&id(change));
                 orders.extend(reorder.then(|| (id(change), Some(self.plan.goal(change).to_vec()))));
                 elections.extend(elect.then(|| id(change)));
             }
         }
         if !orders.is_empty() {
-            // Where the controller supports it, this rejects a stale list of a different length.
-            let guarded = AlterReassignmentsOptions {
-                allow_replication_factor_change: false,
-                ..Default::default()
-            };
-            let results = match self
-                .admin
-                .alter_partition_reassignments(&orders, guarded)
-                .await
-            {
-                Err(ClientError::Unsupported { .. }) => {
-                    self.admin
-                        .alter_partition_reassignments(&orders, Default::default())
-                        .await?
-                }
-                result => result?,
-            };
-            let outcomes = results
-                .into_iter()
-                .map(|(id, result)| (id, Outcome::of(result)));
-            self.requested.extend(outcomes);
+            reorder(self.admin, &orders, &mut self.requested).await?;
         }
         // After a failed reorder, an election would choose the old preferred replica.
-        elections.retain(|id| self.was_accepted(id));
+        elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));
         if !elections.is_empty() {
             let partitions = Vec::from_iter(elections.iter().cloned());
-            elect(
+            let preferred = ElectionType::Preferred;
+            let result = elect(
                 self.admin,
-                ElectionType::Preferred,
+                preferred,
                 &partitions,
                 false,
                 &mut self.requested,
             )
-            .await?;
+            .await;
+            if let Err(ElectLeadersError::NotAuthorized { code, .. }) = result {
+                let denied = Outcome::Failed(PartitionError {
+                    code,
+                    message: None,
+                });
+                self.requested
+                    .extend(partitions.into_iter().map(|id| (id, denied.clone())));
+            }
+            result?;
         }
-        self.confirm(batch, &elections).await
+        self.confirm(batch, &elections).await?;
+        // Elections are the last records of a wave, so prefer one as the marker.
+        let done = batch
+            .iter()
+            .filter(|change| self.step(change) == Step::Done);
+        if let Some(last) = done.max_by_key(|change| elections.contains(&id(change))) {
+            self.wait_for_propagation(last).await;
+        }
+        Ok(())
     }
 
     /// Waits until a broker's metadata shows the accepted changes.
@@ -284,6 +341,11 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
+        // A broker is often drained because it is slow.
+        let route = self
+            .drained()
+            .pop_first()
+            .map_or(Route::Discovery, Route::Avoiding);
         let mut unconfirmed = batch.to_vec();
         unconfirmed.retain(|change| self.was_accepted(&id(change)));
         while !unconfirmed.is_empty() {
@@ -294,11 +356,13 @@ impl<'a> Executor<'a> {
                 .iter()
                 .map(|change| change.topic.clone())
                 .collect();
-            let seen =
-                read_metadata(self.admin, Route::Discovery, &TopicSelection::named(names)).await?;
+            let seen = read_metadata(self.admin, route, &TopicSelection::named(names)).await?;
             unconfirmed.retain(|change| {
                 if let Some(new) = seen.partition(&change.topic, change.partition)
-                    && let Some(old) = self.current.partition_mut(&change.topic, change.partition)
+                    && let Some(old) = self
+                        .view
+                        .cluster
+                        .partition_mut(&change.topic, change.partition)
                 {
                     old.clone_from(new);
                 }
@@ -311,14 +375,16 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Waits until every broker's metadata shows the plan's last change. Brokers apply changes in
-    /// order, so they then have the earlier ones too. This keeps the next command from planning
-    /// with stale metadata.
+    /// Waits until the metadata of every responding broker shows a wave's last change. Brokers apply
+    /// changes in order, so they then have the earlier ones too. This keeps the next view from
+    /// mistaking a busy broker for a stale one.
     ///
     /// A timeout is ignored, because the controller has already committed the changes.
     async fn wait_for_propagation(&self, last: &Move) {
         let mut brokers = JoinSet::new();
-        for &broker in self.current.brokers.keys() {
+        let is_responding =
+            |id: &&BrokerId| self.view.status(**id) == Some(BrokerStatus::Responding);
+        for &broker in self.view.brokers.keys().filter(is_responding) {
             let (admin, plan, last) = (self.admin.clone(), Arc::clone(&self.plan), last.clone());
             brokers.spawn(async move {
                 let topic = TopicSelection::named([last.topic.clone()]);
@@ -336,9 +402,15 @@ impl<'a> Executor<'a> {
 impl Work for Executor<'_> {
     type Change = Move;
 
-    async fn observe(&mut self) -> Result<Cluster, LeadershipError> {
-        self.refresh().await?;
-        Ok(self.current.clone())
+    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError> {
+        let options = ViewOptions {
+            replication: stage == Stage::BeforeWave,
+            ..Default::default()
+        };
+        let mut view = reread_view(self.admin, options, Some(&self.view)).await?;
+        keep_unverified(&mut view, &self.view);
+        self.adopt(view).await?;
+        Ok(self.view.clone())
     }
 
     async fn apply(&mut self, wave: &[&Move]) -> Result<usize, LeadershipError> {

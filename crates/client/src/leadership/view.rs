@@ -13,7 +13,9 @@ mod min_isr;
 mod quorum;
 mod replication;
 
-use klamm_plan::{BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View};
+use klamm_plan::{
+    BrokerState, BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View,
+};
 
 pub use liveness::probe_brokers;
 pub use metadata::observe_merged;
@@ -59,26 +61,22 @@ impl Default for ViewOptions {
 /// default at least five seconds. Afterwards, `admin` prefers the brokers with current metadata for
 /// requests that any broker can serve.
 pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, LeadershipError> {
-    let mut reader = MetadataReader::new(admin);
-    let mut view = reader.read().await?;
-    if options.replication {
-        let findings = replication::check(admin, &view).await;
-        let has_waited = !findings.faults.is_empty();
-        reader.faults.extend(findings.faults);
-        if has_waited {
-            view = reader.read().await?;
-        }
-        view.unverified.extend(findings.unverified);
-        for (id, broker) in &mut view.brokers {
-            broker.lag = findings.lags.get(id).copied();
-        }
-    }
+    reread_view(admin, options, None).await
+}
+
+/// Like [`read_view`], but the faulty brokers of `previous` keep their status, so that a run of
+/// many waves waits for each of them only once.
+pub(super) async fn reread_view(
+    admin: &Admin,
+    options: ViewOptions,
+    previous: Option<&View>,
+) -> Result<View, LeadershipError> {
+    let (mut view, reader) = read_brokers(admin, options.replication, previous).await?;
     if view.cluster.id.is_empty() || !options.health {
         require_complete(&view.cluster)?;
     }
-    if !options.health && !view.has_current_metadata() {
-        let cause = "every broker that responded has stale metadata";
-        return Err(LeadershipError::unreadable("the current metadata", cause));
+    if !options.health {
+        require_current(&mut view, &reader)?;
     }
     let brokers = Brokers::responding(admin, &view);
     if options.log_dirs {
@@ -95,11 +93,18 @@ pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, Lead
         }
     } else {
         read_reassignments(admin, &mut view).await?;
-        if let Some(Err(error)) = reader.quorum {
-            let subject = "that the brokers keep up with the metadata log";
-            view.unverified.push(Unverified::new(None, subject, error));
-        }
     }
+    Ok(view)
+}
+
+/// Like [`reread_view`], but without log directories and reassignments. It needs no permission.
+pub(super) async fn read_broker_view(
+    admin: &Admin,
+    replication: bool,
+    previous: Option<&View>,
+) -> Result<View, LeadershipError> {
+    let (mut view, reader) = read_brokers(admin, replication, previous).await?;
+    require_current(&mut view, &reader)?;
     Ok(view)
 }
 
@@ -114,6 +119,46 @@ pub async fn read_cluster(admin: &Admin) -> Result<Cluster, LeadershipError> {
         health: false,
     };
     Ok(read_view(admin, options).await?.usable_cluster())
+}
+
+/// Reads the metadata and each broker's status.
+async fn read_brokers<'a>(
+    admin: &'a Admin,
+    replication: bool,
+    previous: Option<&View>,
+) -> Result<(View, MetadataReader<'a>), ClientError> {
+    let mut reader = MetadataReader::new(admin);
+    for (id, broker) in previous.into_iter().flat_map(View::faulty_brokers) {
+        let state = BrokerState::new(broker.status, &broker.reason);
+        reader.faults.insert(id, state);
+    }
+    let mut view = reader.read().await?;
+    if replication {
+        let findings = replication::check(admin, &view).await;
+        let has_waited = !findings.faults.is_empty();
+        reader.faults.extend(findings.faults);
+        if has_waited {
+            view = reader.read().await?;
+        }
+        view.unverified.extend(findings.unverified);
+        for (id, broker) in &mut view.brokers {
+            broker.lag = findings.lags.get(id).copied();
+        }
+    }
+    Ok((view, reader))
+}
+
+/// Fails if the metadata is known to be stale, and records it if that could not be tested.
+fn require_current(view: &mut View, reader: &MetadataReader<'_>) -> Result<(), LeadershipError> {
+    if !view.has_current_metadata() {
+        let cause = "every broker that responded has stale metadata";
+        return Err(LeadershipError::unreadable("the current metadata", cause));
+    }
+    if let Some(Err(error)) = &reader.quorum {
+        let subject = "that the brokers keep up with the metadata log";
+        view.unverified.push(Unverified::new(None, subject, error));
+    }
+    Ok(())
 }
 
 /// Confirms that the voters and the brokers still follow the metadata log. A broker that was cut

@@ -1,7 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use klamm_plan::{BrokerId, Cluster, Goal, Obstacle, Plan, PlanError, State, Step, transfer};
+use klamm_plan::{
+    BrokerId, Cluster, Goal, Obstacle, Partition, Plan, PlanError, State, Step, Topic,
+    drain_selected, drained_brokers, transfer,
+};
 
 use crate::balance::{brute_force, leaders, score};
 use crate::{apply, cluster, degraded, healthy, ids, partitions, partitions_mut, restore};
@@ -291,4 +294,57 @@ fn any_sequence_of_drains_and_restores_can_be_undone() {
             assert_eq!(plan.state(), State::Restored, "seed {seed}");
         }
     }
+}
+
+/// Every order of three of the brokers 1 to `brokers`, five times.
+fn evenly_placed(brokers: i32) -> Cluster {
+    let all = || 1..=brokers;
+    let orders = all().flat_map(|a| all().flat_map(move |b| all().map(move |c| [a, b, c])));
+    let orders: Vec<_> = orders
+        .filter(|[a, b, c]| a != b && b != c && a != c)
+        .collect();
+    let lists: Vec<_> = orders.iter().map(|order| &order[..]).collect();
+    cluster(brokers, &lists.repeat(5))
+}
+
+#[test]
+fn new_partitions_do_not_hide_earlier_drains() {
+    for (brokers, drained) in [(3, &[1][..]), (6, &[1, 2])] {
+        let mut now = evenly_placed(brokers);
+        assert_eq!(drained_brokers(&now, None), ids(&[]));
+        for &broker in drained {
+            now = apply(&mut drain(&now, &[broker]), &now);
+            let new = Partition::new(0, ids(&[broker, brokers, 3 - broker]));
+            now.topics
+                .insert(format!("new{broker}").into(), Topic::new(None, vec![new]));
+        }
+        assert_eq!(drained_brokers(&now, None), ids(drained));
+        let after = apply(&mut drain(&now, &[3]), &now);
+        for partition in &after.topics["t"].partitions {
+            let has_choice = partition
+                .replicas
+                .iter()
+                .any(|id| id.0 != 3 && !drained.contains(&id.0));
+            assert!(!has_choice || !drained.contains(&partition.leader.unwrap().0));
+        }
+    }
+}
+
+#[test]
+fn selection_limits_the_moves_but_not_the_search_for_drained_brokers() {
+    let before = evenly_placed(3);
+    let mut now = apply(&mut drain(&before, &[1]), &before);
+    let lists = [[2, 1, 3], [2, 1, 3], [1, 2, 3]];
+    let new = (0..)
+        .zip(lists)
+        .map(|(index, list)| Partition::new(index, ids(&list)));
+    now.topics
+        .insert("new".into(), Topic::new(None, new.collect()));
+    let is_selected = |topic: &str, index| topic == "new" && index != 1;
+    let plan = drain_selected(&now, &ids(&[2]), &ids(&[]), None, is_selected).unwrap();
+    let moves = plan.moves().iter().map(|m| (m.partition, m.target.clone()));
+    assert_eq!(
+        Vec::from_iter(moves),
+        [(0, ids(&[3, 1, 2])), (2, ids(&[1, 3, 2]))]
+    );
 }

@@ -6,6 +6,7 @@ mod balance;
 mod check;
 mod drain;
 mod format;
+mod guard;
 
 use std::collections::BTreeSet;
 

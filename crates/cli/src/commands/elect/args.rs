@@ -73,9 +73,16 @@ pub(crate) struct ElectArgs {
     #[command(flatten)]
     pub(crate) execution: ExecutionArgs,
 
-    /// Stop between waves if a broker is lost, a partition goes offline or an ISR shrinks.
+    /// Verify the cluster around each wave, and stop if it gets worse.
+    ///
+    /// Stops if a broker fails, a partition goes offline or an ISR shrinks, and before a wave that
+    /// would elect a dead, stale or hung broker.
     #[arg(long, requires = "batch_size", help_heading = "Execution")]
     pub(crate) stop_if_degraded: bool,
+
+    /// With --stop-if-degraded, also stop if anything could not be verified.
+    #[arg(long, requires = "stop_if_degraded", help_heading = "Execution")]
+    pub(crate) strict: bool,
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,

@@ -21,6 +21,7 @@ pub(crate) struct Request {
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
     pub(crate) stop_if_degraded: bool,
+    pub(crate) strict: bool,
     pub(crate) wait: Option<Duration>,
     pub(crate) plan_file: Option<PathBuf>,
 }
@@ -57,6 +58,7 @@ impl Request {
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
             stop_if_degraded: args.stop_if_degraded,
+            strict: args.strict,
             wait: args.execution.wait,
             plan_file: args.plan.clone(),
         };

@@ -16,6 +16,7 @@ use crate::ui::input;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{self, Format, Output};
 use crate::ui::progress::Progress;
+use crate::ui::unverified;
 
 use super::advice::election_problem;
 use super::args::{ElectArgs, ElectionType};
@@ -149,6 +150,17 @@ async fn elect(
     let executed = execute(&mut election, request, &planned, before.as_ref(), out);
     let (problem, signal) = match interrupt.race(executed).await {
         Ok(Ok(())) => (None, None),
+        Ok(Err(error @ (LeadershipError::Degraded(_) | LeadershipError::Unverified(_))))
+            if !election.has_pending() =>
+        {
+            (
+                Some(election_problem(
+                    &error,
+                    "the final health check did not pass",
+                )),
+                None,
+            )
+        }
         Ok(Err(error)) if election.has_results() => (
             Some(election_problem(&error, "the election ended early")),
             None,
@@ -211,10 +223,13 @@ async fn execute(
     waves.batch_size = request.batch_size.unwrap_or(waves.batch_size);
     waves.pause = request.pause;
     waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
+    waves.strict = request.strict;
     let mut progress = Progress::new(out);
-    election
-        .run(planned, waves, |event| progress.update(event))
-        .await
+    let result = election
+        .run(planned, waves, move |event| progress.update(event))
+        .await;
+    unverified::warn(election.unverified(), out);
+    result
 }
 
 /// Fetches the metadata from before the election. With `--wait`, polls until the preferred replicas

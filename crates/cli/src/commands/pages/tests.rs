@@ -29,6 +29,8 @@ fn help_texts() {
     expect_file!["../../../tests/snapshots/help-transfer.txt"].assert_eq(&help(&["transfer"]));
     expect_file!["../../../tests/snapshots/help-balance.txt"].assert_eq(&help(&["balance"]));
     expect_file!["../../../tests/snapshots/help-apply.txt"].assert_eq(&help(&["apply"]));
+    expect_file!["../../../tests/snapshots/help-reassignments.txt"]
+        .assert_eq(&help(&["reassignments"]));
     expect_file!["../../../tests/snapshots/help-check.txt"].assert_eq(&help(&["check"]));
     expect_file!["../../../tests/snapshots/help-explain.txt"].assert_eq(&help(&["explain"]));
     expect_file!["../../../tests/snapshots/help-format.txt"].assert_eq(&help(&["format"]));
@@ -60,6 +62,7 @@ fn man_pages() {
         "klamm-transfer",
         "klamm-balance",
         "klamm-apply",
+        "klamm-reassignments",
         "klamm-check",
         "klamm-explain",
         "klamm-format",
@@ -79,12 +82,19 @@ fn man_pages() {
         "klamm-quorum-remove",
     ];
     assert_eq!(names, commands);
-    expect_file!["../../../tests/snapshots/klamm.1"].assert_eq(&pages[0].text);
-    expect_file!["../../../tests/snapshots/klamm-elect.1"].assert_eq(&pages[1].text);
-    expect_file!["../../../tests/snapshots/klamm-leaders.1"].assert_eq(&pages[2].text);
-    expect_file!["../../../tests/snapshots/klamm-explain.1"].assert_eq(&pages[9].text);
-    expect_file!["../../../tests/snapshots/klamm-format.1"].assert_eq(&pages[10].text);
-    expect_file!["../../../tests/snapshots/klamm-info.1"].assert_eq(&pages[11].text);
+    let page = |name: &str| {
+        &pages
+            .iter()
+            .find(|page| page.name == name)
+            .expect(name)
+            .text
+    };
+    expect_file!["../../../tests/snapshots/klamm.1"].assert_eq(page("klamm"));
+    expect_file!["../../../tests/snapshots/klamm-elect.1"].assert_eq(page("klamm-elect"));
+    expect_file!["../../../tests/snapshots/klamm-leaders.1"].assert_eq(page("klamm-leaders"));
+    expect_file!["../../../tests/snapshots/klamm-explain.1"].assert_eq(page("klamm-explain"));
+    expect_file!["../../../tests/snapshots/klamm-format.1"].assert_eq(page("klamm-format"));
+    expect_file!["../../../tests/snapshots/klamm-info.1"].assert_eq(page("klamm-info"));
 }
 
 #[test]

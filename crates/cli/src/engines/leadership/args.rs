@@ -6,6 +6,7 @@ use clap::Args;
 use crate::connect::ConnectionArgs;
 use crate::ui::duration;
 use crate::ui::output::Format;
+use crate::ui::unverified::StrictArgs;
 
 /// The end of a plan command's long help.
 pub(crate) fn epilogue(example: &str) -> String {
@@ -15,8 +16,8 @@ Example:
   klamm {example} --bootstrap-server kafka-1:9092
 
 Exit status:
-  0         every partition reached the planned state, or this was a dry run
-  1         a partition was skipped or failed, or the command stopped early
+  0         a final read shows the command's goal, or this was a dry run
+  1         the goal was not reached, or the cluster got worse
   2         invalid arguments or an unreadable plan file
   128+N     interrupted by signal N; run the command again to finish
 
@@ -25,9 +26,13 @@ Reference: docs/guides/moving-leadership.md"
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(super) execution: ExecutionArgs,
+
+    #[command(flatten)]
+    pub(super) strict: StrictArgs,
 
     #[command(flatten)]
     pub(super) connection: ConnectionArgs,

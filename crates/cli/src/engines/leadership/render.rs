@@ -1,12 +1,14 @@
 //! Renders the results of `drain`, `restore`, `transfer`, `balance` and `apply`.
 //! `docs/guides/moving-leadership.md` specifies the JSON and plain output formats.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_client::ErrorCode;
 use klamm_client::leadership::{Execution, Outcome};
-use klamm_plan::{Cluster, Move, Obstacle};
+use klamm_plan::{Cluster, Move, Obstacle, Operation};
 use serde::Serialize;
 
+use super::Scope;
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::output::Format;
 use crate::ui::table::{
@@ -24,6 +26,19 @@ pub(super) struct Report<'a> {
     counts: Counts,
     partitions: Vec<Row<'a>>,
     brokers: Vec<BrokerRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    still_leading: Vec<StillLeading>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unverified: Vec<String>,
+}
+
+/// A selected partition that a drained broker leads in the end, or may lead if it is hidden.
+#[derive(Serialize)]
+struct StillLeading {
+    topic: String,
+    partition: i32,
+    broker: i32,
+    hidden: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -60,7 +75,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn new(execution: &'a Execution, dry_run: bool) -> Self {
+    pub(super) fn new(execution: &'a Execution, scope: Option<&Scope>, dry_run: bool) -> Self {
         let plan = &execution.plan;
         let mut report = Self::empty(
             if plan.is_restore() {
@@ -95,17 +110,27 @@ impl<'a> Report<'a> {
                 outcome,
             });
         }
+        let view = &execution.view;
+        if let (Some(scope), Operation::Drain(brokers)) = (scope, plan.operation()) {
+            let led = view.leaderships(brokers).into_iter();
+            let selected = led.filter(|led| scope.contains(&led.partition.0, led.partition.1));
+            report
+                .still_leading
+                .extend(selected.map(|led| StillLeading {
+                    topic: led.partition.0.to_string(),
+                    partition: led.partition.1,
+                    broker: led.broker.0,
+                    hidden: led.is_hidden,
+                }));
+        }
+        report.unverified = view.unverified.iter().map(ToString::to_string).collect();
         report
     }
 
-    /// Whether every partition that still exists is in the planned state.
+    /// Whether every partition that still exists is in the planned state, and no drained broker
+    /// leads a selected partition.
     pub(super) fn is_complete(&self) -> bool {
-        self.partitions.iter().all(|row| {
-            matches!(
-                row.outcome,
-                Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
-            )
-        })
+        self.still_leading.is_empty() && self.partitions.iter().all(Row::is_complete)
     }
 
     pub(super) fn render(&self, format: Format, look: Look) -> String {
@@ -168,6 +193,7 @@ impl<'a> Report<'a> {
                 Outcome::NotNeeded => continue,
                 Outcome::Changed if self.dry_run => Cell::new("would change", Style::Good),
                 Outcome::Changed => Cell::new(row.result, Style::Good),
+                Outcome::Failed(_) if self.dry_run => Cell::new("would fail", Style::Bad),
                 _ => Cell::new(row.result, Style::Bad),
             };
             table.row(vec![
@@ -193,19 +219,44 @@ impl<'a> Report<'a> {
             }
         }
         let mut text = String::new();
-        for ((result, detail, advice), mut names) in groups {
-            let heading = format!(
-                "{} {result}: {}",
-                plural(names.len(), "partition"),
-                printable(detail)
-            );
-            if names.len() > MAX_NAMED {
-                let more = names.drain(MAX_NAMED..).len();
-                names.push(format!("and {more} more"));
+        for ((result, detail, advice), names) in groups {
+            let heading = format!("{} {result}: {detail}", plural(names.len(), "partition"));
+            text += &group(&heading, names, advice, look);
+        }
+        text + &self.unexplained_leaders(look)
+    }
+
+    /// Renders the partitions that a drained broker still leads, unless their row says why.
+    fn unexplained_leaders(&self, look: Look) -> String {
+        let open = self.partitions.iter().filter(|row| !row.is_complete());
+        let explained: BTreeSet<_> = open.map(|row| (row.topic, row.partition)).collect();
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for led in &self.still_leading {
+            if !explained.contains(&(&led.topic, led.partition)) {
+                let name = format!("{}-{}", led.topic, led.partition);
+                groups
+                    .entry((led.broker, led.hidden))
+                    .or_default()
+                    .push(name);
             }
-            text += &closing(&heading, Style::Bad, look);
-            text += &wrapped(&printable(&names.join(", ")), "  ", look.width);
-            text += &wrapped(&format!("next step: {advice}"), "  ", look.width);
+        }
+        let mut text = String::new();
+        for ((broker, is_hidden), names) in groups {
+            let count = plural(names.len(), "partition");
+            let (heading, advice) = if is_hidden {
+                (
+                    format!("broker {broker} may lead {count} that this user cannot describe"),
+                    "grant DESCRIBE on these topics, or leave them out with --exclude-topic",
+                )
+            } else {
+                (
+                    format!(
+                        "broker {broker} still leads {count}, created or elected since the plan"
+                    ),
+                    "repeat this command to move them",
+                )
+            };
+            text += &group(&heading, names, advice, look);
         }
         text
     }
@@ -239,6 +290,7 @@ impl<'a> Report<'a> {
             (failed, "failed"),
             (unknown, "unknown"),
             (pending, "pending"),
+            (self.still_leading.len(), "not drained"),
         ];
         for (count, label) in others.into_iter().filter(|&(count, _)| count > 0) {
             text += &format!(", {count} {label}");
@@ -265,6 +317,13 @@ impl Counts {
 }
 
 impl Row<'_> {
+    fn is_complete(&self) -> bool {
+        matches!(
+            self.outcome,
+            Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
+        )
+    }
+
     fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }
@@ -283,6 +342,17 @@ impl Row<'_> {
             list(&self.replicas_after),
         )
     }
+}
+
+/// Renders a heading, the first few of the partitions that it is about, and the next step.
+fn group(heading: &str, mut names: Vec<String>, advice: &str, look: Look) -> String {
+    if names.len() > MAX_NAMED {
+        let more = names.drain(MAX_NAMED..).len();
+        names.push(format!("and {more} more"));
+    }
+    closing(&printable(heading), Style::Bad, look)
+        + &wrapped(&printable(&names.join(", ")), "  ", look.width)
+        + &wrapped(&format!("next step: {advice}"), "  ", look.width)
 }
 
 fn advice(outcome: &Outcome) -> &'static str {
@@ -305,7 +375,23 @@ fn advice(outcome: &Outcome) -> &'static str {
             "make sure that the broker is running, then repeat this command with --wait"
         }
         Outcome::Skipped(Obstacle::NoOtherReplica) => {
-            "add a replica on another broker, or expect an outage while these brokers are down"
+            "add a replica on another broker, or accept an outage while these brokers are down and \
+             leave the topic out with --exclude-topic"
+        }
+        Outcome::Skipped(Obstacle::Faulty(..)) => {
+            "run 'klamm check' for the cause, restart the broker if it does not recover, then repeat \
+             this command with --wait"
+        }
+        Outcome::Skipped(Obstacle::Offline) => {
+            "'klamm recover' compares the surviving replicas, and elects the best one or the one \
+             given with --to"
+        }
+        Outcome::Failed(error) if error.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "run as a user with ALTER on the cluster"
+        }
+        Outcome::Failed(error) if error.code == ErrorCode::INVALID_REPLICA_ASSIGNMENT => {
+            "for a cordoned broker, clear its cordoned.log.dirs for the duration of this command; \
+             for an unregistered broker, first reassign its replicas to other brokers"
         }
         _ => "run 'klamm check', then repeat this command",
     }
@@ -316,7 +402,12 @@ fn advice(outcome: &Outcome) -> &'static str {
 fn observe(cluster: &Cluster, change: &Move) -> (Option<i32>, Vec<i32>) {
     match cluster.partition(&change.topic, change.partition) {
         Some(partition) => (
-            Some(partition.leader.map_or(-1, |id| id.0)),
+            Some(
+                cluster
+                    .possible_leaders(partition)
+                    .next()
+                    .map_or(-1, |id| id.0),
+            ),
             partition.replicas.iter().map(|id| id.0).collect(),
         ),
         None => (None, Vec::new()),

@@ -4,19 +4,22 @@
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::Admin;
-use klamm_client::leadership::{ExecuteOptions, Execution, Executor, read_cluster};
-use klamm_plan::{Cluster, Plan, State};
+use klamm_client::leadership::{ExecuteOptions, Execution, Executor, LeadershipError, read_view};
+use klamm_client::{Admin, ApiKey, ClientError, ElectLeadersError};
+use klamm_plan::{Operation, Plan, State, Unverified, View};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
+use super::{Scope, not_authorized};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::progress::Progress;
+use crate::ui::table::plural;
+use crate::ui::unverified::{self, StrictArgs};
 
 const DEFAULT_RESTORE_WAIT: Duration = Duration::from_secs(300);
 const UNCHANGED: &str = "nothing was changed";
@@ -34,11 +37,29 @@ pub(crate) enum Source {
     Reversed,
 }
 
+/// A planner's result.
+pub(crate) struct Planned {
+    pub(crate) plan: Plan,
+    /// The partitions that the drained brokers must not lead in the end, whether or not the plan
+    /// lists them.
+    pub(crate) scope: Option<Scope>,
+}
+
+impl From<Plan> for Planned {
+    fn from(plan: Plan) -> Self {
+        Self { plan, scope: None }
+    }
+}
+
 pub(crate) struct Session<'a> {
     source: Source,
     journal: Option<Journal<'a>>,
     target: Target,
     args: &'a ExecutionArgs,
+    strict: StrictArgs,
+    scope: Option<Scope>,
+    /// The missing evidence that the user has already been warned about.
+    warned: Vec<Unverified>,
     out: &'a Output,
 }
 
@@ -54,6 +75,9 @@ impl<'a> Session<'a> {
             target: broker_target(&args.connection, out)?,
             journal: path.map(Journal::open).transpose()?,
             args: &args.execution,
+            strict: args.strict,
+            scope: None,
+            warned: Vec::new(),
             out,
         })
     }
@@ -73,10 +97,10 @@ impl<'a> Session<'a> {
     }
 
     /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.
-    /// `planner` receives the current metadata and the plan saved in the plan file, if any.
-    pub(crate) fn run(
+    /// `planner` receives the verified view and the plan saved in the plan file, if any.
+    pub(crate) fn run<P: Into<Planned>>(
         mut self,
-        planner: impl AsyncFnOnce(&Admin, &Cluster, Option<&Plan>) -> Result<Plan, Problem>,
+        planner: impl AsyncFnOnce(&Admin, &View, Option<&Plan>) -> Result<P, Problem>,
     ) -> Result<Exit, Problem> {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
@@ -86,20 +110,31 @@ impl<'a> Session<'a> {
                 .await
                 .map_err(interrupted)??;
             let prepared = interrupt.race(async {
-                let cluster = read_cluster(&admin).await.map_err(read_problem)?;
-                let plan = planner(
-                    &admin,
-                    &cluster,
-                    self.journal.as_ref().and_then(Journal::stored),
-                )
-                .await?;
-                self.prepare(&admin, plan, cluster).await
+                let view = self.observe(&admin).await?;
+                let stored = self.journal.as_ref().and_then(Journal::stored);
+                let Planned { plan, scope } = planner(&admin, &view, stored).await?.into();
+                self.scope = scope;
+                self.prepare(&admin, plan, view).await
             });
             match prepared.await.map_err(interrupted)?? {
                 Some(executor) => self.execute(executor, &mut interrupt).await,
                 None => Ok(Exit::Done),
             }
         })
+    }
+
+    /// Reads the view to plan with, and warns about faulty brokers and missing evidence.
+    async fn observe(&mut self, admin: &Admin) -> Result<View, Problem> {
+        let view = read_view(admin, Default::default()).await;
+        let view = view.map_err(read_problem)?.for_moves();
+        for finding in view.brokers.keys().filter_map(|&id| view.fault(id)) {
+            self.out.warn(&format!(
+                "{finding}; it receives no leadership in this state"
+            ));
+        }
+        self.strict.enforce(&view.unverified, self.out)?;
+        self.warned.clone_from(&view.unverified);
+        Ok(view)
     }
 
     /// Validates the leadership plan, prompts for confirmation and saves the plan, without changing
@@ -109,11 +144,12 @@ impl<'a> Session<'a> {
         &mut self,
         admin: &'b Admin,
         mut plan: Plan,
-        cluster: Cluster,
+        view: View,
     ) -> Result<Option<Executor<'b>>, Problem> {
-        plan.verify_cluster(&cluster).map_err(plan_problem)?;
+        let cluster = &view.cluster;
+        plan.verify_cluster(cluster).map_err(plan_problem)?;
         if let (Source::New, Some(journal)) = (self.source, &mut self.journal) {
-            journal.admit(&mut plan, &cluster)?;
+            journal.admit(&mut plan, cluster)?;
             if self.args.dry_run {
                 journal.save_draft(&plan, self.out)?;
             }
@@ -129,12 +165,17 @@ impl<'a> Session<'a> {
                 return Err(Problem::failure("this plan has never been applied")
                     .next("restore the plan file of the command that made the change"));
             }
-            (Source::Reversed, _) => plan.begin_restore(&cluster).map_err(plan_problem)?,
-            _ => plan.begin_apply(&cluster).map_err(plan_problem)?,
+            (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
+            _ => plan.begin_apply(cluster).map_err(plan_problem)?,
         }
-        let executor = Executor::new(admin, plan.clone(), cluster);
+        let mut executor = Executor::with_view(admin, plan.clone(), view);
+        executor.read_registrations().await;
         if self.args.dry_run {
-            self.show(&Report::new(&executor.forecast(), true))?;
+            self.show(&Report::new(
+                &executor.forecast(),
+                self.scope.as_ref(),
+                true,
+            ))?;
             return Ok(None);
         }
         if !self.args.yes && self.out.can_ask() {
@@ -145,7 +186,8 @@ impl<'a> Session<'a> {
     }
 
     async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {
-        let Some(preview) = Report::new(forecast, true).preview(self.out.talk_look()) else {
+        let report = Report::new(forecast, self.scope.as_ref(), true);
+        let Some(preview) = report.preview(self.out.talk_look()) else {
             return Ok(());
         };
         self.out.talk(&preview);
@@ -165,6 +207,7 @@ impl<'a> Session<'a> {
         options.pause = self.args.pause.unwrap_or_default();
         let default_wait = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
         options.wait = self.args.wait.or(default_wait).unwrap_or_default();
+        options.strict = self.strict.strict;
 
         let mut progress = Progress::new(self.out);
         let result = interrupt
@@ -172,21 +215,58 @@ impl<'a> Session<'a> {
             .await;
         let execution = executor.finish();
         let saved = self.save(&execution.plan);
-        let mut report = Report::new(&execution, false);
+        if let Some(scope) = &mut self.scope {
+            scope.update(&execution.view);
+        }
+        self.warn_about(&execution);
+        let mut report = Report::new(&execution, self.scope.as_ref(), false);
         report.interrupted = result.is_err();
         let written = saved.and(self.show(&report));
 
-        let what = "the plan is incomplete";
+        let what = if report.is_complete() {
+            "the changes were made, but the final check did not pass"
+        } else {
+            "the plan is incomplete"
+        };
+        let repeat = "run 'klamm check', then repeat this command to finish";
         let stopped = match result {
             Ok(Ok(())) if report.is_complete() => return written.map(|()| Exit::Done),
             Ok(Ok(())) => return written.map(|()| Exit::Failed),
-            Ok(Err(error)) => Problem::failure(what).because(error.to_string()),
-            Err(by) => Problem::interrupted(by, what),
+            Ok(Err(
+                LeadershipError::Client(ClientError::NotAuthorized {
+                    api: ApiKey::ALTER_PARTITION_REASSIGNMENTS,
+                    code,
+                    ..
+                })
+                | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }),
+            )) => not_authorized(what, code),
+            Ok(Err(error)) => Problem::failure(what)
+                .because(error.to_string())
+                .next(repeat),
+            Err(by) => Problem::interrupted(by, what).next(repeat),
         };
         if let Err(problem) = written {
             self.out.problem(&problem);
         }
-        Err(stopped.next("run 'klamm check', then repeat this command to finish"))
+        Err(stopped)
+    }
+
+    /// Warns about what the final view shows, beyond the report and the earlier warnings.
+    fn warn_about(&self, execution: &Execution) {
+        let mut missing = execution.view.unverified.clone();
+        missing.retain(|new| self.warned.iter().all(|old| old.subject != new.subject));
+        unverified::warn(&missing, self.out);
+        // A plan file does not record which topics its drain selected.
+        if let (Source::Stored, Operation::Drain(brokers)) =
+            (self.source, execution.plan.operation())
+            && let count @ 1.. = execution.view.leaderships(brokers).len()
+        {
+            self.out.warn(&format!(
+                "the drained brokers may still lead {}; 'klamm drain' with this plan file moves \
+                 those that the plan does not list",
+                plural(count, "partition")
+            ));
+        }
     }
 
     fn save(&mut self, plan: &Plan) -> Result<(), Problem> {

@@ -1,0 +1,179 @@
+//! `klamm reassignments`: lists running reassignments, and cancels selected ones.
+
+mod cancel;
+mod progress;
+mod report;
+
+use clap::{ArgGroup, Args};
+use klamm_client::Admin;
+use klamm_client::leadership::read_view;
+use klamm_plan::View;
+
+use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
+use crate::engines::leadership::no_topic_matches;
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::output::{Format, Output};
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::{TopicArg, any_matches};
+use crate::ui::unverified::StrictArgs;
+
+use cancel::Outcome;
+use progress::Progress;
+use report::Report;
+
+const UNCHANGED: &str = "nothing was cancelled";
+
+/// List running reassignments with their progress, or cancel them.
+///
+/// Shows how much of the leader's log each new replica has copied, and which broker a stuck
+/// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("selection").multiple(true))]
+#[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
+#[command(after_long_help = "\
+Examples:
+  klamm reassignments --bootstrap-server kafka-1:9092
+  klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
+
+Exit status:
+  0         listed, or no selected reassignment is running any longer
+  1         a reassignment was not cancelled, or the command failed
+  2         invalid arguments
+  128+N     interrupted by signal N
+
+Reference: docs/reference/klamm-reassignments.md")]
+pub(crate) struct ReassignmentsArgs {
+    /// Select topics that match this name or pattern (* and ?); may be repeated.
+    #[arg(long, value_name = "PATTERN", group = "selection")]
+    topic: Vec<TopicArg>,
+
+    /// Select these partitions of the topics: 0, or a list such as 0,2,5-7.
+    #[arg(long, requires = "topic")]
+    partition: Option<PartitionSet>,
+
+    /// Select only reassignments that are stuck.
+    #[arg(long, group = "selection")]
+    stuck: bool,
+
+    /// Select every reassignment.
+    #[arg(long, group = "selection", conflicts_with_all = ["topic", "stuck"])]
+    all: bool,
+
+    /// Cancel the selected reassignments; requires --topic, --stuck or --all.
+    #[arg(long, requires = "selection")]
+    cancel: bool,
+
+    /// Show what would be cancelled, without changing the cluster.
+    #[arg(long, requires = "cancel")]
+    dry_run: bool,
+
+    /// Cancel without a prompt; required without a terminal.
+    #[arg(long, requires = "cancel")]
+    yes: bool,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+
+    #[command(flatten)]
+    strict: StrictArgs,
+
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
+    let is_changing = args.cancel && !args.dry_run;
+    if is_changing && !args.yes && !out.can_ask() {
+        return Err(
+            Problem::misuse("--cancel requires --yes without a terminal")
+                .next("review the reassignments with --dry-run, then add --yes"),
+        );
+    }
+    let target = broker_target(&args.connection, out)?;
+    block_on(async {
+        let mut interrupt = Interrupt::new();
+        let prepared = interrupt.race(async {
+            let admin = target.connect().await?;
+            let report = prepare(&admin, args, out).await?;
+            Ok((admin, report))
+        });
+        let interrupted = |by| Problem::interrupted(by, UNCHANGED);
+        let (admin, mut report) = prepared.await.map_err(interrupted)??;
+        if !is_changing {
+            return report.show(args.output, out).map(|()| Exit::Done);
+        }
+        report.dry_run = false;
+        let cancelled = cancel::execute(&admin, &mut report.rows, target.timeout());
+        let result = interrupt.race(cancelled).await;
+        let shown = report.show(args.output, out);
+        result.map_err(|by| {
+            Problem::interrupted(by, "the cancellation is incomplete").next(cancel::LIST_AGAIN)
+        })??;
+        shown?;
+        let is_cancelled = |row: &Progress| row.outcome == Some(Outcome::Cancelled);
+        Ok(if report.rows.iter().all(is_cancelled) {
+            Exit::Done
+        } else {
+            Exit::Failed
+        })
+    })
+}
+
+/// Reads the selected reassignments and, for `--cancel`, has the user confirm them.
+async fn prepare(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
+    let mut report = observe(admin, args, out).await?;
+    if !args.cancel || args.dry_run || args.yes || !report.has_pending() {
+        return Ok(report);
+    }
+    out.talk(&report.table(out.talk_look()));
+    if !out.confirm("Cancel, and delete the copied data?").await {
+        return Err(Problem::failure(UNCHANGED).because("the cancellation was not confirmed"));
+    }
+    // The prompt may have been open for a long time.
+    let confirmed = std::mem::replace(&mut report, observe(admin, args, out).await?);
+    let identity = |row: &Progress| (row.id(), row.original.clone(), row.target.clone());
+    if !(confirmed.rows.iter().map(identity)).eq(report.rows.iter().map(identity)) {
+        return Err(Problem::failure(UNCHANGED)
+            .because("a selected reassignment started or finished during the prompt")
+            .next("repeat this command"));
+    }
+    Ok(report)
+}
+
+async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
+    let view = read_view(admin, Default::default()).await;
+    let view = view.map_err(read_problem)?;
+    args.strict.enforce(&view.unverified, out)?;
+    let mut rows = select(&view, args)?;
+    if args.cancel {
+        for row in &mut rows {
+            row.outcome = Some(cancel::forecast(&view, row));
+        }
+    }
+    Ok(Report {
+        cancel: args.cancel,
+        dry_run: args.cancel,
+        rows,
+        unverified: view.unverified.iter().map(ToString::to_string).collect(),
+    })
+}
+
+fn select(view: &View, args: &ReassignmentsArgs) -> Result<Vec<Progress>, Problem> {
+    let reassigned = view.reassignments.keys().map(|(topic, _)| topic);
+    let names = view.cluster.topics.keys().chain(reassigned);
+    let is_unmatched = |arg: &&TopicArg| !names.clone().any(|name| arg.matches(name));
+    if let Some(arg) = args.topic.iter().find(is_unmatched) {
+        return Err(no_topic_matches(arg));
+    }
+    let selected = view.reassignments.iter().filter(|((topic, index), _)| {
+        any_matches(&args.topic, topic)
+            && args.partition.as_ref().is_none_or(|p| p.contains(*index))
+    });
+    let rows = selected.map(|(id, reassignment)| Progress::new(view, id, reassignment));
+    Ok(rows
+        .filter(|row| !args.stuck || row.stuck.is_some())
+        .collect())
+}

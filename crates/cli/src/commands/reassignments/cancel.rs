@@ -1,0 +1,188 @@
+//! Cancels reassignments, unless that could lose records or availability.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_client::leadership::{Poller, observe};
+use klamm_client::{
+    Admin, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicSelection,
+};
+use klamm_plan::{BrokerId, Cluster, View};
+use serde::Serialize;
+
+use super::progress::{Progress, fault};
+use crate::connect::client_problem;
+use crate::engines::leadership::not_authorized;
+use crate::ui::duration::Shown;
+use crate::ui::errors::Problem;
+
+pub(super) const LIST_AGAIN: &str = "run 'klamm reassignments' to see which are still running";
+
+/// The result of cancelling one reassignment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "result", content = "detail", rename_all = "snake_case")]
+pub(super) enum Outcome {
+    /// Cancelling is safe, but has not been requested.
+    Pending,
+    /// Cancelling is unsafe, for this reason.
+    Skipped(String),
+    /// The controller rejected the request, for this reason.
+    Failed(String),
+    /// The request was sent, but its effect was not observed.
+    Unknown,
+    /// The controller accepted the request, and a final read shows the original replicas.
+    Cancelled,
+}
+
+/// Decides whether a reassignment can be cancelled safely.
+///
+/// A cancellation deletes the new replicas even if they are the only ones in sync. Kafka refuses
+/// that only if unclean elections are disabled, and only once the other brokers have left the ISR.
+pub(super) fn forecast(view: &View, row: &Progress) -> Outcome {
+    let Some(partition) = view.cluster.partition(&row.topic, row.partition) else {
+        return Outcome::Skipped(
+            "this user cannot describe the topic, so its ISR is unknown".into(),
+        );
+    };
+    let is_new = |id: &BrokerId| row.adding.iter().any(|new| new.broker == id.0);
+    let is_kept = |id: &BrokerId| !is_new(id) && partition.reported_isr.contains(id);
+    let kept = partition.replicas.iter().copied().filter(is_kept);
+    let faults: Vec<_> = kept.map(|id| fault(view, partition, id)).collect();
+    let hazard = match &faults[..] {
+        [] => "no original replica is in sync, so cancelling could lose records".to_owned(),
+        // The first of these replicas succeeds a leader that is removed.
+        [Some(fault), ..] if partition.leader.as_ref().is_some_and(is_new) => {
+            format!("{fault}, and would become the leader")
+        }
+        [Some(fault), ..]
+            if faults.iter().all(Option::is_some) && partition.reported_isr.iter().any(is_new) =>
+        {
+            format!("{fault}, and only new replicas are both in sync and working")
+        }
+        _ => return Outcome::Pending,
+    };
+    Outcome::Skipped(hazard)
+}
+
+/// Cancels the pending reassignments in `rows`. Their outcomes are up to date even if the call
+/// fails or the future is dropped.
+pub(super) async fn execute(
+    admin: &Admin,
+    rows: &mut [Progress],
+    timeout: Duration,
+) -> Result<(), Problem> {
+    let is_pending = |row: &&mut Progress| row.outcome == Some(Outcome::Pending);
+    let mut rows: Vec<_> = rows.iter_mut().filter(is_pending).collect();
+    // The controller's limit on records per operation applies to reassignments as well.
+    for batch in rows.chunks_mut(MAX_ELECTIONS_PER_REQUEST) {
+        request(admin, batch).await?;
+        confirm(admin, batch, timeout).await?;
+    }
+    Ok(())
+}
+
+async fn request(admin: &Admin, batch: &mut [&mut Progress]) -> Result<(), Problem> {
+    let cancellations: BTreeMap<_, _> = batch.iter().map(|row| (row.id(), None)).collect();
+    for row in &mut *batch {
+        row.outcome = Some(Outcome::Unknown);
+    }
+    let call = admin.alter_partition_reassignments(&cancellations, Default::default());
+    let what = "failed to cancel the reassignments";
+    let results = match call.await {
+        Ok(results) => results,
+        Err(ClientError::NotAuthorized { code, .. }) => {
+            for row in batch {
+                row.outcome = Some(Outcome::Failed(code.to_string()));
+            }
+            return Err(not_authorized(what, code));
+        }
+        Err(error) => return Err(client_problem(what, &error).next(LIST_AGAIN)),
+    };
+    for row in batch {
+        if let Some(Err(error)) = results.get(&row.id()) {
+            row.outcome = Some(Outcome::Failed(explain(error)));
+        }
+    }
+    Ok(())
+}
+
+fn explain(error: &PartitionError) -> String {
+    if error.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS {
+        "the reassignment ended before the request arrived".to_owned()
+    } else {
+        error.to_string()
+    }
+}
+
+/// Waits until the controller no longer lists the cancelled reassignments, and the metadata shows
+/// the original replicas.
+async fn confirm(
+    admin: &Admin,
+    batch: &mut [&mut Progress],
+    timeout: Duration,
+) -> Result<(), Problem> {
+    let names = BTreeSet::from_iter(batch.iter().map(|row| row.id().topic));
+    let topics = TopicSelection::named(names);
+    let mut poller = Poller::new(timeout);
+    while batch
+        .iter()
+        .any(|row| row.outcome == Some(Outcome::Unknown))
+    {
+        if !poller.tick().await {
+            return Err(Problem::failure("the cancellation is unconfirmed")
+                .because(format!(
+                    "the original replicas did not appear within {}",
+                    Shown(timeout)
+                ))
+                .next(LIST_AGAIN));
+        }
+        let problem = |error| client_problem("the cancellation is unconfirmed", &error);
+        let running = admin.list_partition_reassignments(None, Default::default());
+        let running = running.await.map_err(problem)?;
+        let cluster = observe(admin, &topics).await.map_err(problem)?;
+        for row in &mut *batch {
+            if row.outcome == Some(Outcome::Unknown)
+                && !running.contains_key(&row.id())
+                && is_reverted(&cluster, row)
+            {
+                row.outcome = Some(Outcome::Cancelled);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_reverted(cluster: &Cluster, row: &Progress) -> bool {
+    let partition = cluster.partition(&row.topic, row.partition);
+    partition
+        .zip(row.original.as_ref())
+        .is_some_and(|(now, original)| {
+            now.replicas.len() == original.len()
+                && now.replicas.iter().all(|id| original.contains(&id.0))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::progress::tests::running;
+    use super::*;
+
+    #[test]
+    fn cancellation_never_removes_the_last_working_in_sync_replica() {
+        let hazard = |state, hung| {
+            let (view, row) = running((&[3, 4], &[]), state, hung);
+            match forecast(&view, &row) {
+                Outcome::Skipped(hazard) => hazard,
+                _ => String::new(),
+            }
+        };
+        assert_eq!(hazard((1, &[1]), &[]), "");
+        assert_eq!(hazard((1, &[1]), &[1]), "");
+        assert_eq!(hazard((1, &[1, 2, 3]), &[1]), "");
+        assert_eq!(hazard((3, &[1, 2, 3]), &[2]), "");
+        assert!(hazard((3, &[3]), &[]).contains("could lose records"));
+        assert!(hazard((-1, &[]), &[]).contains("could lose records"));
+        assert!(hazard((3, &[1, 2, 3]), &[1]).contains("would become the leader"));
+        assert!(hazard((1, &[1, 3]), &[1]).contains("only new replicas"));
+    }
+}

@@ -1,0 +1,150 @@
+//! The partitions that a drain selects.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use klamm_plan::{BrokerId, PartitionId, View};
+
+use super::no_topic_matches;
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+use crate::ui::patterns::{TopicArg, any_matches};
+
+/// The partitions that a drain selects, including hidden ones and those created later.
+pub(crate) struct Scope {
+    topics: Vec<TopicArg>,
+    excluded: Vec<TopicArg>,
+    log_dirs: Option<LogDirs>,
+}
+
+struct LogDirs {
+    broker: BrokerId,
+    paths: Vec<PathBuf>,
+    /// The partitions that any view has shown in these directories.
+    partitions: BTreeSet<PartitionId>,
+}
+
+impl Scope {
+    /// Selects the topics that match `topics` but not `excluded`. An argument that matches no topic
+    /// is an error in `topics`, and a warning in `excluded`.
+    pub(crate) fn new(
+        view: &View,
+        topics: &[TopicArg],
+        excluded: &[TopicArg],
+        out: &Output,
+    ) -> Result<Self, Problem> {
+        let is_unmatched = |arg: &&TopicArg| {
+            let hidden = view.brokers.values().flat_map(|broker| &broker.hidden);
+            let mut names = view.cluster.topics.keys().chain(hidden.map(|id| &id.0));
+            !names.any(|name| arg.matches(name))
+        };
+        if let Some(arg) = topics.iter().find(is_unmatched) {
+            return Err(no_topic_matches(arg));
+        }
+        for arg in excluded.iter().filter(is_unmatched) {
+            out.warn(&format!("--exclude-topic {arg} matches no topic"));
+        }
+        Ok(Self {
+            topics: topics.to_vec(),
+            excluded: excluded.to_vec(),
+            log_dirs: None,
+        })
+    }
+
+    /// Selects only the partitions whose replica on `broker` is in one of the directories `paths`.
+    pub(crate) fn limit_to_log_dirs(
+        &mut self,
+        view: &View,
+        broker: BrokerId,
+        paths: &[PathBuf],
+    ) -> Result<(), Problem> {
+        let whole_broker = "drain the whole broker instead, without --log-dir";
+        let Some(dirs) = view.brokers.get(&broker).and_then(|b| b.log_dirs.as_ref()) else {
+            let what = format!("broker {broker} did not report its log directories");
+            return Err(Problem::failure(what).next(whole_broker));
+        };
+        for path in paths {
+            let shown = path.display();
+            let Some(dir) = dirs.iter().find(|dir| Path::new(&dir.path) == path) else {
+                let known: Vec<_> = dirs.iter().map(|dir| dir.path.as_str()).collect();
+                let what = format!("broker {broker} has no log directory {shown}");
+                return Err(Problem::failure(what).next(format!("use one of {}", known.join(", "))));
+            };
+            if let Some(code) = dir.error {
+                let what = format!("log directory {shown} of broker {broker} has failed: {code}");
+                return Err(Problem::failure(what)
+                    .because(
+                        "a failed directory lists no replicas; Kafka moves their leaders itself",
+                    )
+                    .next(format!("run 'klamm check', or {whole_broker}")));
+            }
+        }
+        self.log_dirs = Some(LogDirs {
+            broker,
+            paths: paths.to_vec(),
+            partitions: BTreeSet::new(),
+        });
+        self.update(view);
+        Ok(())
+    }
+
+    /// Adds the partitions that `view` shows in the selected log directories.
+    pub(super) fn update(&mut self, view: &View) {
+        if let Some(selected) = &mut self.log_dirs
+            && let Some(broker) = view.brokers.get(&selected.broker)
+        {
+            for dir in broker.log_dirs.iter().flatten() {
+                if selected
+                    .paths
+                    .iter()
+                    .any(|path| Path::new(&dir.path) == path)
+                {
+                    selected.partitions.extend(dir.replicas.keys().cloned());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn contains(&self, topic: &str, index: i32) -> bool {
+        let is_in = |dirs: &LogDirs| dirs.partitions.contains(&(topic.into(), index));
+        any_matches(&self.topics, topic)
+            && !self.excluded.iter().any(|arg| arg.matches(topic))
+            && self.log_dirs.as_ref().is_none_or(is_in)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::LogDir;
+
+    use super::*;
+    use crate::connect::testing::cluster;
+
+    /// Broker 1 has these partitions of `t` in `/a` and in `/b`.
+    fn view(dirs: [&[i32]; 2]) -> View {
+        let mut view = View::new(cluster(&[1], &[]));
+        let dirs = ["/a", "/b"].into_iter().zip(dirs).map(|(path, indexes)| {
+            let mut dir = LogDir::default();
+            dir.path = path.to_owned();
+            dir.replicas
+                .extend(indexes.iter().map(|&index| (("t".into(), index), 0)));
+            dir
+        });
+        view.brokers.entry(BrokerId(1)).or_default().log_dirs = Some(dirs.collect());
+        view
+    }
+
+    #[test]
+    fn log_dir_selects_its_partitions_including_later_ones() {
+        let before = view([&[0], &[1]]);
+        let mut scope = Scope::new(&before, &[], &[], &Output::detect()).unwrap();
+        scope
+            .limit_to_log_dirs(&before, BrokerId(1), &["/b".into()])
+            .unwrap();
+        scope.update(&view([&[0, 2], &[1, 3]]));
+        assert_eq!(
+            [0, 1, 2, 3].map(|index| scope.contains("t", index)),
+            [false, true, false, true]
+        );
+    }
+}

@@ -1,0 +1,234 @@
+//! Moves in a cluster whose metadata is misleading: with dead, hung, stale or hidden parts.
+
+use klamm_client::TopicSelection;
+use klamm_client::leadership::{Outcome, observe, read_view};
+use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
+use klamm_plan::{BrokerStatus, Obstacle};
+use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+
+use super::*;
+
+/// The controller does not fence a failed broker during the test.
+const NO_FENCING: &[(&str, &str)] = &[
+    ("klamm.broker.connection.loss.grace.ms", "0"),
+    ("broker.session.timeout.ms", "600000"),
+];
+
+impl Fixture {
+    /// Returns the leaders of `t` in one broker's own metadata.
+    async fn leaders_at(&self, broker: i32) -> Vec<i32> {
+        let admin = Admin::connect(config(&self.address(broker))).await.unwrap();
+        let cluster = observe(&admin, &TopicSelection::All).await.unwrap();
+        let partitions = cluster.topics["t"].partitions.iter();
+        partitions.map(|p| p.leader.unwrap().0).collect()
+    }
+
+    fn address(&self, broker: i32) -> String {
+        let mut brokers = self.cluster.brokers();
+        let (_, address) = brokers.find(|(id, _)| id.0 == broker).unwrap();
+        address.unwrap().to_string()
+    }
+
+    /// Allows this client everything on a resource except `operation`.
+    async fn deny(&self, resource: ResourceType, name: &str, operation: Operation) {
+        let acls = [
+            (Operation::All, Permission::Allow),
+            (operation, Permission::Deny),
+        ];
+        let creations = acls.map(|(operation, permission)| AclCreation {
+            resource_type: resource.to_wire(),
+            resource_name: name.to_owned().into(),
+            resource_pattern_type: PatternType::Literal.to_wire(),
+            principal: "User:ANONYMOUS".into(),
+            host: "*".into(),
+            operation: operation.to_wire(),
+            permission_type: permission.to_wire(),
+            ..Default::default()
+        });
+        let request = CreateAclsRequest {
+            creations: creations.into(),
+            ..Default::default()
+        };
+        let response = klamm_testkit::call(&self.address(1).parse().unwrap(), &request).await;
+        assert!(response.results.iter().all(|result| result.error_code == 0));
+        // Brokers apply metadata in order.
+        self.create(&format!("after-{name}"), &[&[2]]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_elects_a_dead_broker_before_it_is_fenced() {
+    let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]], NO_FENCING).await;
+    f.run("drain 1 --plan @p").await;
+    f.reassign(2, &[1, 3, 2]).await;
+    let snapshot = read_cluster(&f.admin).await.unwrap();
+    let before = f.leaders_at(3).await;
+    f.cluster.kill_broker(BrokerId(1)).await.unwrap();
+
+    for command in [
+        "restore @p --wait 0s",
+        "transfer --topic t --partition 0 --to 1",
+    ] {
+        f.expect(command, 1, "skipped: broker 1 is silent").await;
+    }
+    let elect = "elect --election-type preferred --all-topic-partitions --batch-size 5";
+    f.expect(
+        &format!("{elect} --stop-if-degraded"),
+        1,
+        "broker 1 is not fenced",
+    )
+    .await;
+
+    let mut plan = klamm_plan::transfer(&snapshot, "t", 0, BrokerId(1)).unwrap();
+    plan.begin_apply(&snapshot).unwrap();
+    let mut executor = Executor::new(&f.admin, plan, snapshot);
+    executor.run(Default::default(), |_| {}).await.unwrap();
+    let obstacle = Obstacle::Faulty(BrokerId(1), BrokerStatus::Silent);
+    assert_eq!(executor.finish().outcomes, [Outcome::Skipped(obstacle)]);
+    assert_eq!(f.leaders_at(3).await, before);
+
+    f.run("drain 2 --plan @q").await;
+    assert_eq!(f.leaders_at(3).await, [3, 3, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_continues_if_its_own_broker_hangs() {
+    let mut f = Fixture::with(SKEWED, NO_FENCING).await;
+    let child = f
+        .start_until("drain 1 --plan @p --batch-size 6 --pause 2s", "wave 1 of")
+        .await;
+    signal(&child, Signal::STOP);
+    f.cluster.pause_broker(BrokerId(1)).unwrap();
+    signal(&child, Signal::CONT);
+    let finished = finish(child).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(finished.stderr.contains("not verified"), "{finished}");
+    assert!(!f.leaders_at(3).await.contains(&1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_through_a_stale_broker_uses_the_current_assignment() {
+    let mut f = Fixture::with(&[&[2, 1, 3], &[1, 3, 2]], NO_FENCING).await;
+    f.cluster
+        .part(BrokerId(3), EmbeddedCluster::CONTROLLER)
+        .unwrap();
+    let admin = Admin::connect(config(&f.address(1))).await.unwrap();
+    let change = [(TopicPartition::new("t", 0), Some(ids(&[1])))].into();
+    let shrunk = admin.alter_partition_reassignments(&change, Default::default());
+    assert!(shrunk.await.unwrap().values().all(Result::is_ok));
+
+    let drain = format!("drain 1 --plan @p --bootstrap-server {}", f.address(3));
+    let finished = klamm(&f.expand(&drain)).await;
+    let is_refused = finished
+        .stdout
+        .contains("all replicas are on drained brokers");
+    assert!(finished.code == Some(1) && is_refused, "{finished}");
+    assert_eq!(f.leaders_at(2).await, [1, 2], "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_fails_until_its_broker_leads_no_selected_partition() {
+    let mut f = Fixture::new(SKEWED).await;
+    f.create("single", &[&[1]]).await;
+    let drain = "drain 1 --plan @p --exclude-topic sing*";
+    f.disturb(drain, "broker 1 still leads 1 partition", async |f| {
+        f.create("new", &[&[1, 2, 3]]).await;
+    })
+    .await;
+    f.expect(drain, 0, "new-0").await;
+    f.run("restore @p").await;
+
+    let view = read_view(&f.admin, Default::default()).await.unwrap();
+    let dir = &view.brokers[&BrokerId(1)].log_dirs.as_ref().unwrap()[0].path;
+    f.expect(
+        &format!("{drain} --log-dir /other"),
+        1,
+        &format!("use one of {dir}"),
+    )
+    .await;
+    f.expect(
+        &format!("{drain} 2 --log-dir {dir}"),
+        2,
+        "exactly one broker",
+    )
+    .await;
+    f.run(&format!("{drain} --log-dir {dir}/")).await;
+    assert_eq!(f.counts().await[0], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_names_missing_permissions() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let properties = [
+        ("authorizer.class.name", authorizer),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let f = Fixture::with(EVEN, &properties).await;
+    f.create("secret", &[&[1, 2]]).await;
+    f.deny(ResourceType::Topic, "secret", Operation::Describe)
+        .await;
+    let hidden = r#""still_leading":[{"topic":"secret","partition":0,"broker":1,"hidden":true}]"#;
+    f.expect("drain 1 --plan @p --output json", 1, hidden).await;
+    assert_eq!(f.counts().await, [0, 3, 3]);
+    f.run("drain 1 --plan @p --exclude-topic secret").await;
+
+    f.deny(ResourceType::Cluster, "kafka-cluster", Operation::Alter)
+        .await;
+    let report = f.expect("restore @p", 1, "with ALTER on the cluster").await;
+    assert!(
+        report.contains("4 failed") && !report.contains("unknown"),
+        "{report}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transfer_of_an_offline_partition_names_recover() {
+    let mut f = Fixture::new(&[&[1, 2]]).await;
+    f.kill(2).await;
+    f.kill(1).await;
+    f.expect(
+        "transfer --topic t --partition 0 --to 2",
+        1,
+        "klamm recover",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forecast_shows_the_replica_lists_that_will_be_rejected() {
+    let mut f = Fixture::new(&[&[1, 2], &[1, 3]]).await;
+    let mut view = read_view(&f.admin, Default::default()).await.unwrap();
+    let cordoned = view.brokers.get_mut(&BrokerId(3)).unwrap();
+    cordoned.log_dirs.as_mut().unwrap()[0].is_cordoned = true;
+    let plan = klamm_plan::drain(&view.cluster, &[BrokerId(1)].into(), &[].into(), None).unwrap();
+    let outcomes = Executor::with_view(&f.admin, plan, view)
+        .forecast()
+        .outcomes;
+    let [Outcome::Changed, Outcome::Failed(error)] = &outcomes[..] else {
+        panic!("{outcomes:?}");
+    };
+    assert!(
+        error.to_string().contains("broker 3 is cordoned"),
+        "{error}"
+    );
+
+    f.create("wide", &[&[1, 2, 3]]).await;
+    f.kill(3).await;
+    let drain = "drain 1 --topic wide --plan @p";
+    f.expect(&format!("{drain} --dry-run"), 0, "1 partition would change")
+        .await;
+    let request = UnregisterBrokerRequest {
+        broker_id: 3,
+        ..Default::default()
+    };
+    klamm_testkit::call(&f.address(1).parse().unwrap(), &request).await;
+    f.create("later", &[&[1]]).await;
+    f.expect(
+        &format!("{drain} --dry-run"),
+        0,
+        "broker 3 is not registered",
+    )
+    .await;
+    f.expect(drain, 1, "first reassign its replicas").await;
+}

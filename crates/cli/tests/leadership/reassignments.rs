@@ -1,0 +1,54 @@
+//! `klamm reassignments`.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stuck_reassignments_are_explained_and_cancelled() {
+    let mut f = Fixture::new(&[&[1, 2] as &[i32]; 3]).await;
+    f.expect("reassignments", 0, "no reassignments found").await;
+    f.kill(3).await;
+    for partition in 0..3 {
+        f.reassign(partition, &[1, 2, 3]).await;
+    }
+    expect![[r#"
+        PARTITION  REPLICAS      COPIED  STATE
+        t-0        1,2 -> 1,2,3  3: -    stuck: broker 3 is down
+
+        1 reassignment, 1 stuck
+    "#]]
+    .assert_eq(&f.run("reassignments --topic t --partition 0").await);
+    for (flags, status, text) in [
+        ("--yes", 2, "--topic"),
+        ("--all", 2, "requires --yes"),
+        ("--topic typo --yes", 1, "no topic matches"),
+        ("--stuck --dry-run", 0, "would cancel 3 of 3"),
+    ] {
+        f.expect(&format!("reassignments --cancel {flags}"), status, text)
+            .await;
+    }
+    let running = async || Vec::from_iter(f.partitions().await.iter().map(|p| p.reassigning));
+    assert_eq!(running().await, [true; 3]);
+
+    let cancel = "reassignments --cancel --topic t --partition 1 --yes --output";
+    expect![[r#"
+        {"cancel":true,"dry_run":false,"reassignments":[{"topic":"t","partition":1,"original":[1,2],"target":[1,2,3],"adding":[{"broker":3,"bytes":null,"in_sync":false}],"removing":[],"leader_bytes":0,"stuck":"broker 3 is down","result":"cancelled"}],"unverified":[]}
+    "#]]
+    .assert_eq(&f.run(&format!("{cancel} json")).await);
+    assert_eq!(running().await, [true, false, true]);
+    assert_eq!(f.run(&format!("{cancel} plain")).await, "");
+
+    for (reply, is_running) in [("n", true), ("y", false)] {
+        let mut terminal = Terminal::start(&f.line("reassignments --cancel --all"), (80, 24));
+        terminal.expect("[y/N]").await;
+        terminal.press(&format!("{reply}{ENTER}")).await;
+        let (status, screen) = terminal.end().await;
+        assert_eq!(status.success(), !is_running, "{screen}");
+        assert_eq!(running().await, [is_running, false, is_running]);
+    }
+    assert!(
+        f.partitions()
+            .await
+            .iter()
+            .all(|p| p.replicas == ids(&[1, 2]))
+    );
+}

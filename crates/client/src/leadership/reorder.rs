@@ -1,0 +1,106 @@
+//! Reorders replica lists, and predicts which lists the controller will reject.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{Cluster, View};
+
+use super::Outcome;
+use crate::{
+    Admin, AlterReassignmentsOptions, BrokerId, ClientError, DescribeClusterOptions, ErrorCode,
+    PartitionError, TopicPartition,
+};
+
+/// The brokers that make a replica list invalid. The request is sent nevertheless, because the
+/// controller decides: Apache Kafka 4.3 still accepts cordoned brokers.
+#[derive(Debug)]
+pub(super) struct Rejections {
+    cordoned: BTreeSet<BrokerId>,
+    unregistered: BTreeSet<BrokerId>,
+}
+
+impl Rejections {
+    pub(super) fn new(view: &View) -> Self {
+        let ids = view.brokers.keys().copied();
+        Self {
+            cordoned: ids.filter(|&id| view.is_cordoned(id)).collect(),
+            unregistered: BTreeSet::new(),
+        }
+    }
+
+    /// Finds the unregistered brokers in `cluster`'s replica lists. Only Kafka 4.0 and later tell
+    /// them from fenced ones. A failure is ignored, because it affects only the prediction.
+    pub(super) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
+        let mut unlisted = cluster.broker_ids();
+        unlisted.retain(|id| !cluster.brokers.contains_key(id));
+        // A broker that lacks this client's listener is unlisted too, but can be in an ISR.
+        for (_, _, partition) in cluster.partitions() {
+            if cluster.possible_leaders(partition).next().is_some() {
+                unlisted.retain(|id| !partition.reported_isr.contains(id));
+            }
+        }
+        let options = DescribeClusterOptions {
+            include_fenced: true,
+            ..Default::default()
+        };
+        if !unlisted.is_empty()
+            && let Ok(described) = admin.describe_cluster(options).await
+            && described.brokers.iter().any(|b| b.fenced.is_some())
+        {
+            unlisted.retain(|id| described.brokers.iter().all(|broker| broker.id != *id));
+            self.unregistered = unlisted;
+        }
+    }
+
+    /// Returns the error that the controller is expected to return for `replicas`.
+    pub(super) fn predict(&self, replicas: &[BrokerId]) -> Option<PartitionError> {
+        let message = replicas.iter().find_map(|id| {
+            if self.unregistered.contains(id) {
+                Some(format!("broker {id} is not registered"))
+            } else if self.cordoned.contains(id) {
+                Some(format!(
+                    "broker {id} is cordoned, and Kafka 4.4 rejects every replica list that \
+                     contains it"
+                ))
+            } else {
+                None
+            }
+        })?;
+        Some(PartitionError {
+            code: ErrorCode::INVALID_REPLICA_ASSIGNMENT,
+            message: Some(message.into()),
+        })
+    }
+}
+
+/// Sets the replica orders and records the results in `outcomes`, even if the call fails or the
+/// future is dropped.
+pub(super) async fn reorder(
+    admin: &Admin,
+    orders: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
+    outcomes: &mut BTreeMap<TopicPartition, Outcome>,
+) -> Result<(), ClientError> {
+    outcomes.extend(orders.keys().map(|id| (id.clone(), Outcome::Unknown)));
+    // Where the controller supports it, this rejects a stale list of a different length.
+    let guarded = AlterReassignmentsOptions {
+        allow_replication_factor_change: false,
+        ..Default::default()
+    };
+    let mut result = admin.alter_partition_reassignments(orders, guarded).await;
+    if let Err(ClientError::Unsupported { .. }) = result {
+        result = admin
+            .alter_partition_reassignments(orders, Default::default())
+            .await;
+    }
+    if let Err(ClientError::NotAuthorized { code, message, .. }) = &mut result {
+        // Apache Kafka's message is a dump of the request.
+        *message = None;
+        let denied = Outcome::Failed(PartitionError {
+            code: *code,
+            message: None,
+        });
+        outcomes.extend(orders.keys().map(|id| (id.clone(), denied.clone())));
+    }
+    let results = result?.into_iter();
+    outcomes.extend(results.map(|(id, result)| (id, Outcome::of(result))));
+    Ok(())
+}

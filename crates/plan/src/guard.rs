@@ -1,0 +1,125 @@
+//! What the evidence in a [`View`] means for moves: which brokers may become leaders, when a run
+//! must stop, and whether a drain has reached its goal.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
+
+use crate::verdict::faulty;
+use crate::{
+    BrokerStatus, Cluster, Finding, FindingKind, Partition, PartitionId, View, regression,
+};
+
+/// A partition that a broker leads, or may lead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Leadership {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The broker.
+    pub broker: BrokerId,
+    /// Whether the user may not describe the partition, so that its leader is unknown.
+    pub is_hidden: bool,
+}
+
+impl View {
+    /// Replaces [`Self::cluster`] with the [usable cluster](Self::usable_cluster). Planners then
+    /// avoid the faulty brokers, and [`Plan::step`](crate::Plan::step) blocks the moves to them.
+    #[must_use]
+    pub fn for_moves(mut self) -> Self {
+        self.cluster = self.usable_cluster();
+        self
+    }
+
+    /// Describes a broker's fault, if it is stale, hung or silent.
+    pub fn fault(&self, broker: BrokerId) -> Option<Finding> {
+        faulty(broker, self.brokers.get(&broker)?).map(|(_, finding)| finding)
+    }
+
+    /// Describes a broker's failure since `before`, while the metadata still lists it as live.
+    fn new_fault(&self, before: &Self, id: BrokerId) -> Option<Finding> {
+        let now = self.brokers.get(&id)?;
+        match (before.status(id)?, now.status) {
+            // A firewall does not explain this.
+            (BrokerStatus::Responding, BrokerStatus::Unreachable) => Some(Finding {
+                kind: FindingKind::BrokerSilent,
+                partition: None,
+                detail: format!("broker {id} no longer responds: {}", now.reason),
+            }),
+            (old, _) => self.fault(id).filter(|_| old.is_usable()),
+        }
+    }
+
+    /// Like [`regression`], but also returns a broker that has become faulty or unreachable.
+    ///
+    /// The loss of a broker, or of its place in an ISR, does not count if the broker is in
+    /// `ignored` or was faulty before: that is often the reason for moving leadership away from it.
+    pub fn regression(&self, before: &Self, ignored: &BTreeSet<BrokerId>) -> Option<Finding> {
+        let mut watched = self.brokers.keys().filter(|id| !ignored.contains(id));
+        watched
+            .find_map(|&id| self.new_fault(before, id))
+            .or_else(|| {
+                let failed = before.faulty_brokers().chain(self.faulty_brokers());
+                let mut ignored = ignored.clone();
+                ignored.extend(failed.map(|(id, _)| id));
+                let mut before = before.cluster.clone();
+                before.brokers.retain(|id, _| !ignored.contains(id));
+                for partition in before.topics.values_mut().flat_map(|t| &mut t.partitions) {
+                    partition.isr.retain(|id| !ignored.contains(id));
+                }
+                regression(&before, &self.cluster)
+            })
+    }
+
+    /// Lists the partitions that `brokers` lead, and the hidden ones that they may lead.
+    pub fn leaderships(&self, brokers: &BTreeSet<BrokerId>) -> Vec<Leadership> {
+        let mut found = Vec::new();
+        for (name, _, partition) in self.cluster.partitions() {
+            let mut leaders = self.cluster.possible_leaders(partition);
+            found.extend(
+                leaders
+                    .find(|id| brokers.contains(id))
+                    .map(|broker| Leadership {
+                        partition: (name.clone(), partition.index),
+                        broker,
+                        is_hidden: false,
+                    }),
+            );
+        }
+        for (&broker, state) in self.brokers.iter().filter(|(id, _)| brokers.contains(id)) {
+            // A broker that did not list its replicas may host any partition that is hidden.
+            let hidden: BTreeSet<_> = match state.log_dirs {
+                Some(_) => state.hidden.iter().collect(),
+                None => self.brokers.values().flat_map(|b| &b.hidden).collect(),
+            };
+            found.extend(hidden.into_iter().map(|partition| Leadership {
+                partition: partition.clone(),
+                broker,
+                is_hidden: true,
+            }));
+        }
+        found
+    }
+
+    /// Whether every log directory of a broker is cordoned. Apache Kafka 4.4 then rejects each
+    /// replica list that contains the broker, even if only the order changes.
+    pub fn is_cordoned(&self, broker: BrokerId) -> bool {
+        let dirs = self.brokers.get(&broker).and_then(|b| b.log_dirs.as_ref());
+        let mut online = dirs.into_iter().flatten().filter(|dir| dir.error.is_none());
+        online.clone().next().is_some() && online.all(|dir| dir.is_cordoned)
+    }
+}
+
+impl Cluster {
+    /// Yields a partition's leader. If the leader is [unlisted](Partition::has_unlisted_leader),
+    /// yields every in-sync replica whose broker is unlisted, because one of them is the leader.
+    pub fn possible_leaders<'a>(
+        &'a self,
+        partition: &'a Partition,
+    ) -> impl Iterator<Item = BrokerId> + 'a {
+        let is_unlisted = partition.leader.is_none() && partition.has_unlisted_leader();
+        let isr = partition.reported_isr.iter().copied();
+        let unlisted = isr.filter(move |id| is_unlisted && !self.brokers.contains_key(id));
+        partition.leader.into_iter().chain(unlisted)
+    }
+}

@@ -1,0 +1,141 @@
+use klamm_plan::BrokerStatus::{Hung, Responding, Silent, Stale, Unreachable};
+use klamm_plan::{
+    BrokerId, BrokerState, BrokerStatus, Cluster, FindingKind, LogDir, Obstacle, Step, View,
+    balance, drain, transfer,
+};
+use klamm_protocol::ErrorCode;
+
+use crate::{apply, cluster, healthy, ids, partitions, restore};
+
+fn view(cluster: &Cluster, broker: i32, status: BrokerStatus) -> View {
+    let mut view = View::new(cluster.clone());
+    let state = BrokerState::new(status, "");
+    view.brokers.insert(BrokerId(broker), state);
+    view.for_moves()
+}
+
+#[test]
+fn no_plan_elects_or_prefers_a_faulty_broker() {
+    for seed in 0..300 {
+        let original = healthy(&mut fastrand::Rng::with_seed(seed), 20);
+        let mut earlier = drain(&original, &ids(&[2]), &ids(&[]), None).unwrap();
+        let drained = apply(&mut earlier, &original);
+        let now = view(&drained, 2, [Stale, Hung, Silent][seed as usize % 3]).cluster;
+        let mut results = vec![restore(&mut earlier, &now)];
+        // These plans may also predate the fault.
+        for seen in [&now, &drained] {
+            results.push(apply(
+                &mut drain(seen, &ids(&[1]), &ids(&[]), None).unwrap(),
+                &now,
+            ));
+            results.push(apply(
+                &mut balance(seen, &Default::default()).unwrap(),
+                &now,
+            ));
+        }
+        for after in &results {
+            for (old, new) in partitions(&now).zip(partitions(after)) {
+                let has_role = |p: &klamm_plan::Partition| {
+                    [p.leader, p.preferred_leader()].contains(&Some(BrokerId(2)))
+                };
+                assert!(has_role(old) || !has_role(new), "seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn blocked_transfer_names_its_cause() {
+    let mut now = cluster(2, &[&[1, 2]]);
+    let plan = transfer(&now, "t", 0, BrokerId(2)).unwrap();
+    let step = |cluster: &Cluster| plan.step(&plan.moves()[0], cluster);
+    let faulty = Obstacle::Faulty(BrokerId(2), Hung);
+    assert_eq!(step(&view(&now, 2, Hung).cluster), Step::Blocked(faulty));
+    assert!(matches!(
+        step(&view(&now, 2, Unreachable).cluster),
+        Step::Change { .. }
+    ));
+    let partition = now.partition_mut("t", 0).unwrap();
+    (partition.leader, partition.isr) = (None, Vec::new());
+    assert_eq!(step(&now), Step::Blocked(Obstacle::Offline));
+}
+
+#[test]
+fn failure_of_a_drained_or_already_faulty_broker_is_no_regression() {
+    let whole = cluster(3, &[&[2, 3, 1]]);
+    let mut fenced = whole.clone();
+    fenced.brokers.remove(&BrokerId(1));
+    fenced.partition_mut("t", 0).unwrap().isr = ids(&[2, 3]);
+    let mut fenced = View::new(fenced);
+    let at = |status| view(&whole, 1, status);
+    let kind = |before: &View, after: &View, drained: &[i32]| {
+        after
+            .regression(before, &ids(drained))
+            .map(|finding| finding.kind)
+    };
+    let healthy = at(Responding);
+    assert_eq!(
+        kind(&healthy, &at(Hung), &[]),
+        Some(FindingKind::BrokerHung)
+    );
+    assert_eq!(
+        kind(&healthy, &at(Unreachable), &[]),
+        Some(FindingKind::BrokerSilent)
+    );
+    assert_eq!(kind(&healthy, &fenced, &[]), Some(FindingKind::BrokerDown));
+    assert_eq!(kind(&healthy, &at(Hung), &[1]), None);
+    assert_eq!(kind(&healthy, &fenced, &[1]), None);
+    assert_eq!(kind(&at(Hung), &fenced, &[]), None);
+    assert_eq!(kind(&at(Unreachable), &at(Unreachable), &[]), None);
+    fenced.cluster.partition_mut("t", 0).unwrap().isr = ids(&[2]);
+    assert_eq!(
+        kind(&healthy, &fenced, &[1]),
+        Some(FindingKind::UnderReplicated)
+    );
+}
+
+#[test]
+fn leader_without_the_clients_listener_is_drained() {
+    let mut now = cluster(2, &[&[1, 2]]);
+    now.brokers.remove(&BrokerId(1));
+    let partition = now.partition_mut("t", 0).unwrap();
+    (partition.leader, partition.isr) = (None, ids(&[2]));
+    partition.error = Some(ErrorCode::LISTENER_NOT_FOUND);
+    let led = |cluster: &Cluster| View::new(cluster.clone()).leaderships(&ids(&[1])).len();
+    assert_eq!(led(&now), 1);
+    let after = apply(&mut drain(&now, &ids(&[1]), &ids(&[]), None).unwrap(), &now);
+    assert_eq!(after.partition("t", 0).unwrap().leader, Some(BrokerId(2)));
+    assert_eq!(led(&after), 0);
+}
+
+#[test]
+fn broker_without_a_listing_may_lead_any_hidden_partition() {
+    let mut view = View::new(cluster(3, &[]));
+    for id in [1, 2] {
+        view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(Vec::new());
+    }
+    let host = view.brokers.get_mut(&BrokerId(1)).unwrap();
+    host.hidden.insert(("secret".into(), 0));
+    assert_eq!(
+        [1, 2, 3].map(|id| view.leaderships(&ids(&[id])).len()),
+        [1, 0, 1]
+    );
+}
+
+#[test]
+fn broker_is_cordoned_only_if_all_its_directories_are() {
+    for (cordoned, expected) in [
+        (&[][..], false),
+        (&[true, false], false),
+        (&[true; 2], true),
+    ] {
+        let mut view = View::new(cluster(1, &[]));
+        let dirs = cordoned.iter().map(|&is_cordoned| {
+            let mut dir = LogDir::default();
+            dir.is_cordoned = is_cordoned;
+            dir
+        });
+        view.brokers.get_mut(&BrokerId(1)).unwrap().log_dirs = Some(dirs.collect());
+        assert_eq!(view.is_cordoned(BrokerId(1)), expected);
+    }
+}
