@@ -124,7 +124,7 @@ impl<C: Coordinator> Runtime<C> {
     ) {
         match log.append_marker(marker) {
             Ok(log_end) => {
-                self.log_end = log_end;
+                self.advance_log_end(log_end);
                 self.coordinator
                     .replay_marker(marker.producer.id, marker.is_commit);
                 self.hold(id, None, context);
@@ -171,6 +171,11 @@ impl<C: Coordinator> Runtime<C> {
     /// Updates the partition's high watermark. The caller must have read `offset` during the leader
     /// epoch in which this coordinator was loaded.
     pub fn set_high_watermark(&mut self, offset: Offset) {
+        debug_assert!(
+            offset >= self.high_watermark,
+            "the high watermark never decreases in a leader epoch: {:?}, then {offset:?}",
+            self.high_watermark
+        );
         self.high_watermark = offset;
     }
 
@@ -213,6 +218,10 @@ impl<C: Coordinator> Runtime<C> {
         context: &Context<'_>,
         log: &mut dyn PartitionWriter,
     ) {
+        debug_assert!(
+            (out.batches.iter().rev().skip(1)).all(|(_, producer)| producer.is_none()),
+            "only an event's last batch is transactional, because it is applied after its append"
+        );
         for (records, producer) in out.batches {
             let Err(failure) = self.append(&records, producer, context, log) else {
                 continue;
@@ -249,11 +258,11 @@ impl<C: Coordinator> Runtime<C> {
                 log.append(batch)
             });
         let Some(producer) = producer else {
-            self.log_end = appended.map_err(WriteFailure::Diverged)?;
+            self.advance_log_end(appended.map_err(WriteFailure::Diverged)?);
             return Ok(());
         };
         let base = self.log_end;
-        self.log_end = appended.map_err(WriteFailure::Rejected)?;
+        self.advance_log_end(appended.map_err(WriteFailure::Rejected)?);
         for (offset, record) in (base.0..).map(Offset).zip(records) {
             self.coordinator
                 .replay(offset, record, Some(producer.id))
@@ -262,12 +271,26 @@ impl<C: Coordinator> Runtime<C> {
         Ok(())
     }
 
+    fn advance_log_end(&mut self, log_end: Offset) {
+        debug_assert!(
+            log_end > self.log_end,
+            "an append advances the log end offset: {:?}, then {log_end:?}",
+            self.log_end
+        );
+        self.log_end = log_end;
+    }
+
     fn hold(&mut self, id: RequestId, response: Option<C::Response>, context: &Context<'_>) {
+        let deadline = context.now + self.commit_timeout;
+        debug_assert!(
+            (self.responses.back()).is_none_or(|last| last.deadline <= deadline),
+            "held responses are ordered by deadline"
+        );
         self.responses.push_back(HeldResponse {
             id,
             response,
             log_end: self.log_end,
-            deadline: context.now + self.commit_timeout,
+            deadline,
         });
     }
 }

@@ -203,6 +203,7 @@ impl ConsumerGroup {
 
     fn set_assignment(&mut self, member_id: &SmallString, next: Assignment, scope: &mut Scope<'_>) {
         let member = self.members.existing(member_id);
+        member.assert_transition(&next, &self.owned);
         for partition in member.current.owned() {
             self.owned.remove(partition);
         }

@@ -11,6 +11,7 @@ use klamm_metadata::Image;
 use klamm_protocol::{Offset, SmallString};
 
 use crate::group::Group;
+use crate::membership::Membership;
 use crate::record::Key;
 use crate::scope::Scope;
 use crate::{GroupCall, GroupSettings, Request, Response, admin};
@@ -74,6 +75,9 @@ impl GroupCoordinator {
         };
         event(group, &mut scope);
         scope.flush();
+        if let Membership::Classic(group) = &group.membership {
+            group.assert_invariants();
+        }
         let wakeup = scope.wakeup.filter(|_| group.exists());
         if wakeup != group.wakeup {
             if let Some(previous) = std::mem::replace(&mut group.wakeup, wakeup) {

@@ -20,6 +20,7 @@ mod consumer;
 mod consumer_protocol;
 mod coordinator;
 mod group;
+mod invariants;
 mod members;
 mod membership;
 mod migration;

@@ -13,6 +13,7 @@ use klamm_protocol::messages::describe_transactions::{self, TopicData};
 use klamm_protocol::messages::list_transactions::{self, ListTransactionsRequest};
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 
+use crate::invariants::assert_transition;
 use crate::markers::PendingMarkers;
 use crate::transaction::{State, Transaction};
 use crate::{Effect, Operation, Reply, Request, by_topic, record};
@@ -180,6 +181,11 @@ impl TransactionCoordinator {
         context: &Context<'_>,
         out: &mut Outbox<Self>,
     ) {
+        assert_transition(self.transactions.get(id), &transaction);
+        debug_assert!(
+            self.markers.get(id).is_none_or(PendingMarkers::is_empty),
+            "a prepared transaction changes only after all of its markers are written: {id}"
+        );
         transaction.update_ms = context.now_ms;
         out.write(vec![record::encode(
             id,
@@ -222,7 +228,7 @@ impl TransactionCoordinator {
 
     fn complete_if_written(&mut self, id: &str, context: &Context<'_>, out: &mut Outbox<Self>) {
         if self.markers.get(id).is_some_and(PendingMarkers::is_empty)
-            && let Some(mut transaction) = self.transactions.remove(id)
+            && let Some(mut transaction) = self.transactions.get(id).cloned()
         {
             transaction.complete();
             self.store(id, transaction, context, out);

@@ -14,6 +14,7 @@
 //! This crate is pure; a [`klamm_coordinator::Runtime`] drives it.
 
 mod coordinator;
+mod invariants;
 mod markers;
 mod partition;
 mod record;

@@ -200,6 +200,7 @@ impl ClassicGroup {
     }
 
     fn transition(&mut self, state: State, scope: &Scope<'_>) {
+        self.assert_transition(state);
         self.state = state;
         self.state_timestamp = Some(scope.now_ms);
     }

@@ -8,6 +8,7 @@ use regex_lite::Regex;
 
 use super::{ConsumerGroup, Member};
 use crate::assignor::Subscriber;
+use crate::invariants::assert_targets;
 use crate::members::{InstanceId, most_voted};
 use crate::record::{Key, RESOLVED_REGEX};
 use crate::scope::{Scope, topics_hash};
@@ -143,6 +144,7 @@ impl ConsumerGroup {
             }
         });
         let targets = assignor.assign(&Vec::from_iter(subscribers), &topics);
+        assert_targets(&targets);
         for ((id, member), target) in members.into_iter().zip(targets) {
             if member.target != target {
                 member.target = target;
