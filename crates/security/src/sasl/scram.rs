@@ -232,12 +232,17 @@ impl ScramHash {
         }
     }
 
-    pub(crate) fn derive_keys(self, password: &str, salt: &[u8], iterations: u32) -> Keys {
+    /// Computes `SaltedPassword` with PBKDF2, which blocks for milliseconds.
+    pub fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         let password = password.as_bytes();
-        let salted = match self {
+        match self {
             Self::Sha256 => pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
             Self::Sha512 => pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),
-        };
+        }
+    }
+
+    pub(crate) fn derive_keys(self, password: &str, salt: &[u8], iterations: u32) -> Keys {
+        let salted = self.salted_password(password, salt, iterations);
         Keys {
             salt: salt.to_vec(),
             iterations,

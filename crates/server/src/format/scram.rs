@@ -8,8 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use klamm_metadata::{MetadataVersion, Record, ScramMechanism};
 use klamm_protocol::data::metadata::UserScramCredentialRecord;
-use pbkdf2::pbkdf2_hmac;
-use sha2::{Sha256, Sha512};
+use klamm_security::server::ScramHash;
 use thiserror::Error;
 
 use super::FormatError;
@@ -171,18 +170,14 @@ pub(super) fn records(
 
 impl NewScramCredential {
     fn salted_password(&self, salt: &[u8]) -> Vec<u8> {
-        let rounds = self.iterations.unsigned_abs();
-        match (&self.secret, self.mechanism) {
-            (Secret::Salted(salted), _) => salted.clone(),
-            (Secret::Password(password), ScramMechanism::Sha256) => {
-                let mut salted = [0; 32];
-                pbkdf2_hmac::<Sha256>(password.as_bytes(), salt, rounds, &mut salted);
-                salted.to_vec()
-            }
-            (Secret::Password(password), ScramMechanism::Sha512) => {
-                let mut salted = [0; 64];
-                pbkdf2_hmac::<Sha512>(password.as_bytes(), salt, rounds, &mut salted);
-                salted.to_vec()
+        let hash = match self.mechanism {
+            ScramMechanism::Sha256 => ScramHash::Sha256,
+            ScramMechanism::Sha512 => ScramHash::Sha512,
+        };
+        match &self.secret {
+            Secret::Salted(salted) => salted.clone(),
+            Secret::Password(password) => {
+                hash.salted_password(password, salt, self.iterations.unsigned_abs())
             }
         }
     }
@@ -210,12 +205,13 @@ impl NewScramCredential {
 #[cfg(test)]
 mod tests {
     use hmac::{Hmac, KeyInit, Mac};
+    use sha2::Sha256;
 
     use super::*;
 
     fn record(text: &str) -> UserScramCredentialRecord {
         let user: NewScramCredential = text.parse().expect("a user");
-        user.record().expect("the system has chance")
+        user.record().expect("a random salt")
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -242,9 +238,10 @@ mod tests {
 
     #[test]
     fn a_salted_password_gives_the_keys_of_the_password() {
-        let mut salted = [0; 64];
-        pbkdf2_hmac::<Sha512>(b"secret", b"pepper", 8192, &mut salted);
-        let (salt, salted) = (BASE64.encode(b"pepper"), BASE64.encode(salted));
+        // From Python's `hashlib.pbkdf2_hmac("sha512", b"secret", b"pepper", 8192)`.
+        let salted = "+DQY1/MafaUgMcC7JijqwaDKti89HWJJePMiTIiEHTh1\
+                      F+DbbNO6BHTKDBtsL7dnStwpD8MZ7O988RiCuV8sHQ==";
+        let salt = BASE64.encode(b"pepper");
         let from = |secret: String| {
             let text = format!("SCRAM-SHA-512=[name=a,iterations=8192,salt=\"{salt}\",{secret}]");
             record(&text)
