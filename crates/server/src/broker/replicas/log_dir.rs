@@ -4,6 +4,7 @@
 //! low costs recovery time or delays a deletion, but one that is too high hides or exposes records
 //! after a crash. The files are therefore updated *before* a log is created or truncated.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -233,12 +234,8 @@ impl LogDir {
             if before != self.lowered.load(Ordering::Acquire) {
                 continue;
             }
-            let known = written.of(checkpoint);
-            if known.entries != entries {
-                checkpoint.write(&*self.root, &entries)?;
-                known.entries = entries;
-            }
-            known.at = changes;
+            self.write(&mut written, checkpoint, entries)?;
+            written.of(checkpoint).at = changes;
             return Ok(());
         }
     }
@@ -266,16 +263,17 @@ impl LogDir {
         self.first_dirty.truncate(partition, Offset(0))?;
         let mut written = self.written();
         for checkpoint in CHECKPOINTS {
-            let entries = &mut written.of(checkpoint).entries;
-            if find(entries, partition).is_some() {
+            let entries = &written.of(checkpoint).entries;
+            if position(entries, partition).is_some() {
                 // Remove all deleted logs, so that a recreated topic costs one write per file.
-                entries.retain(|entry| {
+                let existing = entries.iter().filter(|entry| {
                     self.contains(&PartitionDir {
                         topic: entry.topic.clone(),
                         partition: entry.partition,
                     })
                 });
-                checkpoint.write(&*self.root, entries)?;
+                let existing = existing.cloned().collect();
+                self.write(&mut written, checkpoint, existing)?;
             }
         }
         Ok(())
@@ -310,18 +308,32 @@ impl LogDir {
         let mut written = self.written();
         self.lowered.fetch_add(1, Ordering::AcqRel);
         for checkpoint in checkpoints {
-            let CachedCheckpoint { entries, at } = written.of(*checkpoint);
-            let mut is_lowered = false;
+            let mut entries = Cow::from(&written.of(*checkpoint).entries);
             for (partition, limit) in limits {
-                if let Some(entry) = find(entries, partition).filter(|it| it.offset > *limit) {
-                    entry.offset = *limit;
-                    is_lowered = true;
+                let index = position(&entries, partition);
+                if let Some(index) = index.filter(|index| entries[*index].offset > *limit) {
+                    entries.to_mut()[index].offset = *limit;
                 }
             }
-            if is_lowered {
-                *at = None;
-                checkpoint.write(&*self.root, entries)?;
+            if let Cow::Owned(lowered) = entries {
+                self.write(&mut written, *checkpoint, lowered)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Writes a checkpoint file unless it has these entries. The cache changes only after the
+    /// write, so that a retry repeats a write that failed.
+    fn write(
+        &self,
+        cache: &mut CheckpointCache,
+        checkpoint: OffsetCheckpoint,
+        entries: Vec<PartitionOffset>,
+    ) -> Result<(), LogError> {
+        let cached = cache.of(checkpoint);
+        if cached.entries != entries {
+            checkpoint.write(&*self.root, &entries)?;
+            *cached = CachedCheckpoint { entries, at: None };
         }
         Ok(())
     }
@@ -353,13 +365,10 @@ impl LogDir {
 }
 
 /// Finds a partition in the sorted entries of a checkpoint.
-fn find<'e>(
-    entries: &'e mut [PartitionOffset],
-    name: &PartitionDir,
-) -> Option<&'e mut PartitionOffset> {
+fn position(entries: &[PartitionOffset], name: &PartitionDir) -> Option<usize> {
     let key = (&name.topic, name.partition);
     let index = entries.binary_search_by(|entry| (&entry.topic, entry.partition).cmp(&key));
-    entries.get_mut(index.ok()?)
+    index.ok()
 }
 
 #[cfg(test)]
@@ -411,6 +420,25 @@ mod tests {
         );
         assert_eq!(checkpoints.of(&partition(2)).recovery_point, None);
         assert!(dir.load_checkpoints().unwrap().clean.is_none());
+    }
+
+    #[test]
+    fn failed_write_is_repeated_by_a_retry() {
+        let lower = |dir: &LogDir| dir.lower_checkpoints(&[(&partition(0), Offset(0))]);
+        let remove = |dir: &LogDir| dir.remove_from_checkpoints(&partition(0));
+        for change in [lower, remove] {
+            let temporary = tempfile::tempdir().unwrap();
+            let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+            dir.checkpoint(OffsetCheckpoint::LogStart, || vec![entry(0, 9)])
+                .unwrap();
+            let obstacle = temporary.path().join("log-start-offset-checkpoint.tmp");
+            std::fs::create_dir(&obstacle).unwrap();
+            change(&dir).unwrap_err();
+            std::fs::remove_dir(&obstacle).unwrap();
+            change(&dir).unwrap();
+            let checkpoints = dir.load_checkpoints().unwrap();
+            assert_eq!(checkpoints.of(&partition(0)).log_start, Offset(0));
+        }
     }
 
     #[test]
