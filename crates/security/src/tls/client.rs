@@ -9,6 +9,7 @@ use openssl::x509::verify::X509CheckFlags;
 use openssl::x509::{X509Ref, X509VerifyResult};
 
 use super::context::{self, Side};
+use super::stores::{self, Stores};
 use super::{ReloadableStores, diagnosis, reason};
 use crate::SecurityError;
 use crate::client::check_trust_store;
@@ -27,16 +28,21 @@ pub struct TlsClient {
 
 impl TlsClient {
     pub(crate) fn new(options: &Options, env: &Environment) -> Result<Self, Invalid> {
-        Self::with_context(options, ContextSource::Fixed(build(options, env)?))
+        let stores = Stores {
+            trusted: context::trust_store(options, env)?,
+            identity: stores::identity(options)?,
+        };
+        Self::with_context(options, ContextSource::Fixed(build(options, stores)?))
     }
 
     /// Like [`TlsClient::new`], but reloads the stores when their files change.
     pub(crate) fn reloading(options: &Options, env: &Environment) -> Result<Self, Invalid> {
         let env = env.clone();
-        let stores = ReloadableStores::new(options, move |options| {
+        let load_trusted = move |options: &Options| {
             check_trust_store(options)?;
-            build(options, &env)
-        })?;
+            context::trust_store(options, &env)
+        };
+        let stores = ReloadableStores::new(options, load_trusted, build)?;
         Self::with_context(options, ContextSource::Reloading(stores))
     }
 
@@ -199,9 +205,8 @@ impl ContextSource {
     }
 }
 
-fn build(options: &Options, env: &Environment) -> Result<SslContext, Invalid> {
-    let trusted = context::trust_store(options, env)?;
-    let mut context = context::builder(Side::Client, options, trusted)?;
+fn build(options: &Options, stores: Stores) -> Result<SslContext, Invalid> {
+    let mut context = context::builder(Side::Client, options, stores)?;
     context.set_verify(SslVerifyMode::PEER);
     Ok(context.build())
 }

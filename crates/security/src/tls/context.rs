@@ -11,7 +11,7 @@ use openssl::x509::X509;
 use openssl::x509::verify::X509VerifyFlags;
 
 use super::reason;
-use super::stores::{self, Identity};
+use super::stores::{self, Identity, Stores};
 use crate::classes;
 use crate::environment::Environment;
 use crate::error::Invalid;
@@ -33,11 +33,11 @@ pub(super) enum Side {
 }
 
 /// Builds an OpenSSL context with the configured protocol versions, cipher suites and key store.
-/// It trusts the system's roots if `trusted` is `None`.
+/// It trusts the system's roots if there is no trust store.
 pub(super) fn builder(
     side: Side,
     options: &Options,
-    trusted: Option<Vec<X509>>,
+    stores: Stores,
 ) -> Result<SslContextBuilder, Invalid> {
     classes::reject_custom(
         options,
@@ -55,8 +55,8 @@ pub(super) fn builder(
     context.set_security_level(1);
     set_protocols(&mut context, side, options)?;
 
-    set_trust(&mut context, trusted).map_err(rejected("ssl.truststore.location"))?;
-    if let Some(identity) = stores::identity(options)? {
+    set_trust(&mut context, stores.trusted).map_err(rejected("ssl.truststore.location"))?;
+    if let Some(identity) = stores.identity {
         set_identity(&mut context, &identity).map_err(rejected(identity.origin))?;
     }
     Ok(context)

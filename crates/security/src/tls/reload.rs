@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use openssl::asn1::Asn1Time;
 use openssl::ssl::SslContext;
+use openssl::x509::X509;
 
+use super::stores::{self, Stores};
 use crate::error::Invalid;
 use crate::options::Options;
 
@@ -38,12 +40,19 @@ impl ReloadableStores {
     /// Builds a TLS context by calling `build`, and rebuilds it whenever a store changes.
     pub(super) fn new(
         options: &Options,
-        build: impl Fn(&Options) -> Result<SslContext, Invalid> + Send + 'static,
+        load_trusted: impl Fn(&Options) -> Result<Option<Vec<X509>>, Invalid> + Send + 'static,
+        build: impl Fn(&Options, Stores) -> Result<SslContext, Invalid> + Send + 'static,
     ) -> Result<Self, Invalid> {
         // Taken first, so that a change during the load causes another load.
         let attempted = Inputs::new(options, Overrides::default());
+        let stores = Stores {
+            trusted: load_trusted(options)?,
+            identity: stores::identity(options)?,
+        };
         let reloader = Reloader {
-            context: build(options)?,
+            context: build(options, stores.clone())?,
+            stores,
+            load_trusted: Box::new(load_trusted),
             build: Box::new(build),
             options: options.clone(),
             attempted,
@@ -66,11 +75,14 @@ impl ReloadableStores {
     pub fn load(&self) -> Result<(), String> {
         let mut reloader = lock(&self.reloader);
         let inputs = self.inputs(&reloader);
-        let loaded = reloader.load(inputs);
-        loaded.map_err(|Invalid { key, message }| format!("{key}: {message}"))
+        match reloader.load(inputs).first() {
+            Some(Invalid { key, message }) => Err(format!("{key}: {message}")),
+            None => Ok(()),
+        }
     }
 
-    /// Reloads the stores if they have changed. A failure is logged, and keeps the previous stores.
+    /// Reloads the stores if they have changed. A store that fails to load is logged, and keeps its
+    /// previous contents.
     pub fn refresh(&self) {
         self.current();
     }
@@ -98,10 +110,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-type Build = dyn Fn(&Options) -> Result<SslContext, Invalid> + Send;
+type LoadTrusted = dyn Fn(&Options) -> Result<Option<Vec<X509>>, Invalid> + Send;
+type Build = dyn Fn(&Options, Stores) -> Result<SslContext, Invalid> + Send;
 
 struct Reloader {
     context: SslContext,
+    /// The stores from which `context` was built.
+    stores: Stores,
+    load_trusted: Box<LoadTrusted>,
     build: Box<Build>,
     /// The settings from the node's file.
     options: Options,
@@ -116,31 +132,49 @@ impl Reloader {
             return;
         }
         let files = inputs.paths.join(", ");
-        match self.load(inputs) {
-            Ok(()) => tracing::info!(files, "reloaded TLS certificates"),
-            Err(Invalid { key, message }) => tracing::warn!(
+        let failures = self.load(inputs);
+        if failures.is_empty() {
+            tracing::info!(files, "reloaded TLS certificates");
+        }
+        for Invalid { key, message } in failures {
+            tracing::warn!(
                 files,
                 key,
                 reason = message,
-                "failed to reload TLS certificates; keeping the previous ones"
-            ),
+                "failed to reload TLS certificates; keeping the previous version of this store"
+            );
         }
     }
 
-    fn load(&mut self, inputs: Inputs) -> Result<(), Invalid> {
+    /// Loads each store on its own, so that a broken key store cannot delay the removal of a CA,
+    /// nor a broken trust store a renewal. Returns the failures.
+    fn load(&mut self, inputs: Inputs) -> Vec<Invalid> {
         let overrides = inputs.overrides.iter();
         let overrides = overrides.map(|(key, value)| (key.as_str(), value.as_str()));
         let options = self.options.with_prefix("").chain(overrides).collect();
         self.attempted = inputs;
-        self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
-        let context = (self.build)(&options)?;
+        let trust_store = (self.load_trusted)(&options).and_then(|trusted| {
+            let identity = self.stores.identity.clone();
+            self.install(&options, Stores { identity, trusted })
+        });
+        let key_store = stores::identity(&options).and_then(|identity| {
+            let trusted = self.stores.trusted.clone();
+            self.install(&options, Stores { identity, trusted })
+        });
+        let failures = Vec::from_iter(trust_store.err().into_iter().chain(key_store.err()));
+        self.retry_at = (!failures.is_empty()).then(|| Instant::now() + RETRY_INTERVAL);
+        failures
+    }
+
+    fn install(&mut self, options: &Options, stores: Stores) -> Result<(), Invalid> {
+        let context = (self.build)(options, stores.clone())?;
         if has_valid_certificate(&self.context) && !has_valid_certificate(&context) {
             return Err(Invalid::new(
                 KEY_STORE,
                 "the certificate is missing, expired or not valid yet",
             ));
         }
-        (self.context, self.retry_at) = (context, None);
+        (self.context, self.stores) = (context, stores);
         Ok(())
     }
 }

@@ -10,6 +10,7 @@ use openssl::ssl::{
 use openssl::x509::X509VerifyResult;
 
 use super::context::{self, Side, rejected};
+use super::stores::Stores;
 use super::{ReloadableStores, diagnosis, reason};
 use crate::SecurityError;
 use crate::environment::Environment;
@@ -41,7 +42,11 @@ impl TlsServer {
             _ => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
         };
         let env = env.clone();
-        let stores = ReloadableStores::new(options, move |options| build(options, &env, verify))?;
+        let stores = ReloadableStores::new(
+            options,
+            move |options| context::trust_store(options, &env),
+            move |options, stores| build(options, stores, verify),
+        )?;
         Ok(Self { stores, rules })
     }
 
@@ -93,19 +98,19 @@ impl TlsServer {
 
 fn build(
     options: &Options,
-    env: &Environment,
+    mut stores: Stores,
     verify: SslVerifyMode,
 ) -> Result<SslContext, Invalid> {
     const TRUST_STORE: &str = "ssl.truststore.location";
     // A listener never uses the system's roots: anyone can get a certificate from a public CA.
-    let trusted = context::trust_store(options, env)?.unwrap_or_default();
+    let trusted = stores.trusted.get_or_insert_default().clone();
     if verify != SslVerifyMode::NONE && trusted.is_empty() {
         return Err(Invalid::new(
             TRUST_STORE,
             "ssl.client.auth requires a trust store with the clients' CA",
         ));
     }
-    let mut context = context::builder(Side::Server, options, Some(trusted.clone()))?;
+    let mut context = context::builder(Side::Server, options, stores)?;
     context.set_verify(verify);
     set_dh_group(&mut context).map_err(rejected("ssl.cipher.suites"))?;
     // A client with several certificates selects one by these names.

@@ -46,12 +46,20 @@ const KEYSTORE: Keys = Keys {
 };
 
 /// A private key and its certificate chain.
+#[derive(Clone)]
 pub(super) struct Identity {
     pub(super) key: PKey<Private>,
     pub(super) leaf: X509,
     pub(super) issuers: Vec<X509>,
     /// The property that supplied the key.
     pub(super) origin: &'static str,
+}
+
+/// The contents of a key store and a trust store.
+#[derive(Clone)]
+pub(super) struct Stores {
+    pub(super) identity: Option<Identity>,
+    pub(super) trusted: Option<Vec<X509>>,
 }
 
 /// Loads the trust store, if one is configured.

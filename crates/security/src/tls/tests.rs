@@ -9,7 +9,7 @@ use openssl::hash::MessageDigest;
 use openssl::pkcs12::Pkcs12;
 use openssl::pkey::{PKey, Private};
 use openssl::rsa::Rsa;
-use openssl::ssl::SslStream;
+use openssl::ssl::{SslContext, SslMethod, SslStream};
 use openssl::stack::Stack;
 use openssl::x509::extension::{BasicConstraints, ExtendedKeyUsage, SubjectAlternativeName};
 use openssl::x509::{X509, X509Name};
@@ -342,7 +342,6 @@ fn unsupported_wildcard_is_named_instead_of_suggesting_to_skip_the_check() {
 
 #[test]
 fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
-    const DHE: &str = "TLS_DHE_RSA_WITH_AES_128_GCM_SHA256";
     const WITH_UNSUPPORTED: &str = "TLS_ECDH_RSA_WITH_AES_256_GCM_SHA384,\
         TLS_EMPTY_RENEGOTIATION_INFO_SCSV,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     let mut template = leaf();
@@ -353,21 +352,45 @@ fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
     for (on_listener, on_client, expected) in [
         (("ssl.protocol", "TLSv1.2"), default, "TLSv1.3"),
         (default, ("ssl.protocol", "TLSv1.2"), "TLSv1.2"),
-        (("ssl.cipher.suites", DHE), ("ssl.cipher.suites", DHE), DHE),
         (
             default,
             ("ssl.cipher.suites", WITH_UNSUPPORTED),
             "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
         ),
     ] {
-        // Some systems build OpenSSL without DHE. The vendored one has it.
-        if cipher_suite_warning(on_listener.0, on_listener.1).is_some() {
-            continue;
-        }
         let stream = connect(&client(with(on_client)), HOST, &listener(with(on_listener))).unwrap();
         let suite = stream.ssl().current_cipher().unwrap().standard_name();
         let negotiated = [stream.ssl().version_str(), suite.unwrap()];
         assert!(negotiated.contains(&expected), "{negotiated:?}");
+    }
+}
+
+#[test]
+fn dhe_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
+    const DHE: &str = "TLS_DHE_RSA_WITH_AES_128_GCM_SHA256";
+    let mut template = leaf();
+    template.is_rsa = true;
+    let node = template.issue("node", None);
+    let suites = || settings([("ssl.cipher.suites", DHE)]);
+    let with_dhe = || [presenting(&node), trusting(&[&node]), suites()];
+    // Some systems remove DHE from their OpenSSL. The vendored one has it.
+    let mut probe = SslContext::builder(SslMethod::tls()).unwrap();
+    let has_dhe = probe.set_cipher_list("kDHE").is_ok();
+    let warning = cipher_suite_warning("ssl.cipher.suites", DHE);
+    if has_dhe {
+        assert_eq!(warning, None);
+        let stream = connect(&client(with_dhe()), HOST, &listener(with_dhe())).unwrap();
+        let suite = stream.ssl().current_cipher().unwrap().standard_name();
+        assert_eq!(suite, Some(DHE));
+    } else {
+        assert!(warning.unwrap().ends_with(DHE));
+        let (options, env) = (options(with_dhe()), Environment::for_test(&[]));
+        for error in [
+            TlsClient::new(&options, &env).unwrap_err(),
+            TlsServer::new(&options, &env, "none", None).unwrap_err(),
+        ] {
+            assert_eq!(error.message, "none of these cipher suites is supported");
+        }
     }
 }
 
@@ -405,4 +428,30 @@ fn outgoing_connections_use_overrides_and_never_fall_back_to_the_system_roots() 
     stores.set_overrides(settings([("ssl.truststore.certificates", "")]));
     assert!(stores.load().unwrap_err().contains("must not be empty"));
     assert_eq!([accepts(&old), accepts(&new)], [false, true]);
+}
+
+#[test]
+fn store_that_fails_to_load_does_not_block_changes_to_the_other() {
+    let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
+    let server = listener([presenting(&old), trusting(&[&old])]);
+    let set = |parts: [Settings; 2]| {
+        let overrides = parts.into_iter().flatten().collect();
+        server.stores().set_overrides(overrides)
+    };
+    let connects = |own, trusted| {
+        let client = client([presenting(own), trusting(&[trusted])]);
+        connect(&client, HOST, &server).is_ok()
+    };
+    let expired = leaf().expired().issue("expired", None);
+    let corrupt = settings([("ssl.keystore.key", "corrupt")]);
+    for (key_store, admitted, revoked) in
+        [(presenting(&expired), &new, &old), (corrupt, &old, &new)]
+    {
+        set([key_store, trusting(&[admitted])]);
+        assert!(connects(admitted, &old) && !connects(revoked, &old));
+        assert!(server.stores().load().unwrap_err().contains("ssl.keystore"));
+    }
+    let corrupt = settings([("ssl.truststore.certificates", "corrupt")]);
+    set([presenting(&new), corrupt]);
+    assert!(connects(&old, &new) && !connects(&new, &new));
 }
