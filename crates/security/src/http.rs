@@ -188,31 +188,53 @@ impl Endpoint {
     }
 
     fn failure(&self, error: ureq::Error) -> SecurityError {
-        let authority = &self.url.authority;
-        match error {
+        let route = self.route();
+        let cause = match error {
             ureq::Error::Http(error) => {
-                SecurityError::Login(format!("invalid request for {authority}: {error}"))
+                return SecurityError::Login(format!("invalid request for {route}: {error}"));
             }
             ureq::Error::Other(error) if error.is::<SecurityError>() => {
-                SecurityError::Login(format!(
-                    "{authority}: {error} (for a token endpoint, set the ssl.* options in \
+                return SecurityError::Login(format!(
+                    "{route}: {error} (for a token endpoint, set the ssl.* options in \
                      sasl.jaas.config)"
-                ))
+                ));
             }
-            ureq::Error::Timeout(_) => self.unavailable("timed out"),
-            ureq::Error::Io(error) => self.unavailable(&error.to_string()),
-            error => self.unavailable(&error.to_string()),
+            ureq::Error::ConnectProxyFailed(reason) if reason.contains("407") => {
+                return self.unavailable(
+                    "the proxy requires authentication (HTTP 407); check the user and password in \
+                     HTTPS_PROXY=http://user:password@host:port",
+                );
+            }
+            ureq::Error::ConnectProxyFailed(reason) => reason,
+            ureq::Error::Timeout(_) => "timed out".to_owned(),
+            ureq::Error::Io(error) => error.to_string(),
+            error => error.to_string(),
+        };
+        if self.proxy.is_none() {
+            return self.unavailable(&cause);
         }
+        self.unavailable(&format!(
+            "{cause}; check that the proxy is reachable and allows CONNECT to port {}, or bypass \
+             it with NO_PROXY or -Dhttp.nonProxyHosts",
+            self.url.port
+        ))
     }
 
     fn unavailable(&self, cause: &str) -> SecurityError {
-        let route = self.proxy.as_ref().map_or_else(String::new, |proxy| {
-            format!(" through the proxy {}:{}", proxy.host(), proxy.port())
-        });
-        SecurityError::Unavailable(format!(
-            "failed to fetch credentials from {}{route}: {cause}",
-            self.url.authority
-        ))
+        let route = self.route();
+        SecurityError::Unavailable(format!("failed to fetch credentials from {route}: {cause}"))
+    }
+
+    /// Names the endpoint and its proxy, without the proxy's credentials.
+    fn route(&self) -> String {
+        let authority = &self.url.authority;
+        match &self.proxy {
+            Some(proxy) => {
+                let (host, port) = (proxy.host(), proxy.port());
+                format!("{authority} through the proxy {host}:{port}")
+            }
+            None => authority.to_string(),
+        }
     }
 }
 

@@ -186,6 +186,28 @@ fn https_is_tunnelled_through_the_proxy_and_verified() {
         !error.is_retriable() && error.to_string().contains("not valid for"),
         "{error}"
     );
+    assert!(error.to_string().contains(&proxy), "{error}");
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn proxy_errors_name_the_proxy_and_a_next_step() {
+    for (response, next_step) in [
+        ("HTTP/1.1 407 X\r\n\r\n", "check the user and password"),
+        ("HTTP/1.1 403 X\r\n\r\n", "allows CONNECT to port 443"),
+        ("", "check that the proxy is reachable"),
+    ] {
+        let proxy = listen(move |mut stream| {
+            read_request(&stream)?;
+            stream.write_all(response.as_bytes())
+        });
+        let variables = [("HTTPS_PROXY", &*format!("http://u:s3cret@{proxy}"))];
+        let error = post("https://idp.test/token", &Options::default(), &variables).unwrap_err();
+        let error = error.to_string();
+        assert!(error.contains(&format!("the proxy {proxy}: ")), "{error}");
+        assert!(error.contains(next_step), "{error}");
+        assert!(!error.contains("s3cret"), "{error}");
+    }
 }
 
 #[test]
