@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
+mod check;
 mod degraded;
 mod reassignments;
 
@@ -69,7 +70,10 @@ impl Fixture {
         for &(key, value) in properties {
             builder = builder.property(key, value);
         }
-        let cluster = builder.start().await.unwrap();
+        Self::on(builder.start().await.unwrap(), assignment).await
+    }
+
+    async fn on(cluster: EmbeddedCluster, assignment: &[&[i32]]) -> Self {
         let config = config(&cluster.bootstrap_servers());
         let admin = Admin::connect(config.clone()).await.unwrap();
         let fixture = Self {

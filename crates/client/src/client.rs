@@ -138,8 +138,8 @@ impl Client {
     /// Sets the servers that are tried first. The cached node list may have come from another
     /// server, so it is refreshed before its next use.
     #[cfg(feature = "leadership")]
-    pub(crate) fn prefer(&self, servers: impl Iterator<Item = ServerAddress>) {
-        self.known().preferred = servers.collect();
+    pub(crate) fn prefer(&self, servers: Vec<ServerAddress>) {
+        self.known().preferred = servers.into_iter().collect();
         self.invalidate_cluster();
     }
 

@@ -191,6 +191,17 @@ impl View {
         }
     }
 
+    /// Iterates over the names of the described and the hidden topics, with repetitions.
+    pub fn topic_names(&self) -> impl Iterator<Item = &SmallString> {
+        let hidden = self.brokers.values().flat_map(|broker| &broker.hidden);
+        let described = self
+            .cluster
+            .topics
+            .keys()
+            .chain(self.cluster.topic_errors.keys());
+        described.chain(hidden.map(|(name, _)| name))
+    }
+
     /// Removes the topics for which `keep` returns false, including hidden ones.
     pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
         self.cluster.topics.retain(|name, _| keep(name));

@@ -73,8 +73,8 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
         let result = Interrupt::new().race(poll(args, &target, out)).await;
         result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
     })?;
-    if !report.quorum_checked {
-        out.warn("the brokers do not support DescribeQuorum, so the controllers were not checked");
+    for warning in &report.warnings {
+        out.warn(warning);
     }
     unverified::warn(&report.unverified, out);
     show(&report.render(args.output, out.look()), out)?;
@@ -122,16 +122,17 @@ fn assess(args: &CheckArgs, mut view: View) -> Result<Report, Problem> {
     // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
     let stop: BTreeSet<_> = args.stop.iter().copied().collect();
     view.require_nodes(&stop).map_err(plan_problem)?;
+    let names: BTreeSet<_> = view.topic_names().cloned().collect();
+    let is_unmatched = |pattern: &&TopicArg| !names.iter().any(|name| pattern.matches(name));
+    let unmatched = args.exclude_topic.iter().filter(is_unmatched);
+    let warnings = unmatched.map(|pattern| format!("--exclude-topic {pattern} matches no topic"));
     view.retain_topics(|name| !args.exclude_topic.iter().any(|topic| topic.matches(name)));
     let assessment = if stop.is_empty() {
         view.check_health()
     } else {
         view.check_stop(&stop)
     };
-    Ok(Report::new(
-        &view,
-        assessment,
-        &args.stop,
-        args.evidence.strict,
-    ))
+    let mut report = Report::new(&view, assessment, &args.stop, args.evidence.strict);
+    report.warnings.extend(warnings);
+    Ok(report)
 }

@@ -68,7 +68,7 @@ pub(super) fn require_complete(cluster: &Cluster) -> Result<(), LeadershipError>
     }
 }
 
-pub(super) fn cluster_from(metadata: ClusterMetadata) -> Cluster {
+fn cluster_from(metadata: ClusterMetadata) -> Cluster {
     let mut cluster = Cluster::new(metadata.cluster.cluster_id.as_deref().unwrap_or_default());
     for broker in metadata.cluster.brokers {
         let address = match broker.address() {

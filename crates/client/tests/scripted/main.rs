@@ -20,3 +20,5 @@ mod retries;
 mod sasl;
 mod support;
 mod trouble;
+#[cfg(feature = "leadership")]
+mod view;

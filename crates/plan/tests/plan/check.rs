@@ -52,3 +52,36 @@ fn only_new_problems_are_regressions() {
         "a completed reassignment"
     );
 }
+
+#[test]
+fn stopping_an_out_of_sync_replica_changes_nothing() {
+    let mut cluster = cluster(2, &[&[1, 2]]);
+    cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
+    assert_eq!(check_stop(&cluster, None, &ids(&[2])), Ok(vec![]));
+    // An offline partition may have to be recovered from it.
+    cluster.partition_mut("t", 0).unwrap().leader = None;
+    let findings = check_stop(&cluster, None, &ids(&[2])).map(kinds);
+    assert_eq!(findings, Ok(vec![Offline]));
+}
+
+#[test]
+fn min_isr_is_that_of_the_broker_that_would_lead() {
+    let mut cluster = cluster(3, &[&[1, 2, 3]]);
+    let topic = cluster.topics.get_mut("t").unwrap();
+    topic.min_isr = 3;
+    topic.min_isr_by_broker = [(BrokerId(1), 1), (BrokerId(3), 1)].into();
+    let stop = |nodes: &[i32]| kinds(check_stop(&cluster, None, &ids(nodes)).unwrap());
+    assert_eq!(stop(&[3]), []);
+    assert_eq!(stop(&[1]), [UnderMinIsr]);
+    assert_eq!(stop(&[1, 2]), []);
+}
+
+#[test]
+fn old_brokers_do_not_cap_the_min_isr() {
+    let mut cluster = cluster(1, &[&[1]]);
+    cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    assert_eq!(check_health(&cluster, None), []);
+    cluster.uncapped_min_isr = ids(&[1]);
+    assert_eq!(kinds(check_health(&cluster, None)), [UnderMinIsr]);
+}

@@ -7,6 +7,8 @@ mod check;
 mod drain;
 mod format;
 mod guard;
+mod merge;
+mod verdict;
 
 use std::collections::BTreeSet;
 

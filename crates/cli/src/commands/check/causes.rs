@@ -50,7 +50,7 @@ fn describe(cause: &Cause, view: &View) -> (&'static str, Option<BrokerId>, Stri
         Cause::VoterLagging(id) => (
             "voter_lagging",
             Some(id),
-            format!("controller {id} is down or lagging"),
+            format!("controller {id} is down or lags behind the quorum leader"),
             format!("start controller {id}, or check its disk and network"),
         ),
         Cause::BrokerDown(id) => (

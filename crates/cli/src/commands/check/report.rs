@@ -21,13 +21,15 @@ pub(super) struct Report {
     pub(super) ok: bool,
     stop: Vec<i32>,
     partitions_checked: usize,
-    pub(super) quorum_checked: bool,
+    quorum_checked: bool,
     problems: Vec<ProblemRow>,
     verdict: &'static str,
     #[serde(serialize_with = "as_strings")]
     pub(super) unverified: Vec<Unverified>,
     causes: Vec<Diagnosis>,
     brokers: Vec<BrokerRow>,
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -66,16 +68,20 @@ impl Report {
         let causes = kinds.iter();
         let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, view, !stop.is_empty()));
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
+        let quorum_checked = view.controllers != Controllers::Unknown;
+        let warning =
+            "the brokers do not support DescribeQuorum, so the controllers were not checked";
         Self {
             ok: verdict == Verdict::Safe || verdict == Verdict::Unverified && !strict,
             stop: stop.iter().map(|id| id.0).collect(),
             partitions_checked: view.cluster.partitions().count(),
-            quorum_checked: view.controllers != Controllers::Unknown,
+            quorum_checked,
             problems: assessment.problems.into_iter().map(row).collect(),
             verdict: verdict.name(),
             unverified: assessment.unverified,
             causes: causes.collect(),
             brokers: broker_rows(view),
+            warnings: Vec::from_iter((!quorum_checked).then(|| warning.to_owned())),
         }
     }
 
@@ -132,12 +138,12 @@ impl Report {
             more => prose(&format!("and {more} more; --output plain lists all")),
         };
         let mut text = closing(&cause.summary, Style::Bad, look);
-        let details = nodes.iter().take(MAX_ROWS).map(|row| &row.detail);
-        text.extend(
-            details
-                .filter(|&it| *it != cause.summary)
-                .map(|it| prose(it)),
-        );
+        for row in nodes.iter().take(MAX_ROWS) {
+            // The heading already has the start of some details.
+            let rest = row.detail.strip_prefix(&cause.summary);
+            let detail = rest.map_or(Some(&*row.detail), |rest| rest.strip_prefix(": "));
+            text.extend(detail.map(prose));
+        }
         text += &omitted(&nodes);
         if !partitions.is_empty() {
             let heading = if self.stop.is_empty() {

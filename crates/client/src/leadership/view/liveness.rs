@@ -8,7 +8,7 @@ use klamm_plan::{BrokerState, BrokerStatus, Cluster};
 use klamm_protocol::BrokerId;
 
 use super::brokers::Brokers;
-use super::quorum::{describe, fetch_age};
+use super::quorum::{describe, fetch_age, find_replica};
 use crate::leadership::{Poller, observe};
 use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
@@ -23,8 +23,7 @@ pub async fn probe_brokers(
     let unlisted = BrokerState::new(BrokerStatus::Silent, "it is not a live broker");
     let mut states: BTreeMap<_, _> = brokers.iter().map(|&id| (id, unlisted.clone())).collect();
     let brokers = Brokers::of(admin, cluster, |id| brokers.contains(&id));
-    let responses = brokers
-        .spawn(|_, broker| async move { observe(&broker, &TopicSelection::Named(vec![])).await });
+    let responses = brokers.spawn(|_, broker| async move { list_brokers(&broker).await });
     let mut failures = BTreeMap::new();
     for (id, response) in responses.join_all().await {
         match Failure::check(response, &cluster.id) {
@@ -34,6 +33,10 @@ pub async fn probe_brokers(
     }
     states.extend(diagnose(&brokers, failures).await);
     states
+}
+
+async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
+    observe(admin, &TopicSelection::Named(Vec::new())).await
 }
 
 /// A broker's failure to respond.
@@ -109,7 +112,7 @@ pub(super) async fn diagnose(
 }
 
 /// Watches the quorum until each failed broker has fetched the metadata log again, which shows it
-/// to be alive, or has not done so for `timeout`. `earlier` is a recent state of the quorum.
+/// to be alive, has not done so for `timeout`, or is fenced. `earlier` is a recent state of the quorum.
 pub(super) async fn classify(
     forwarder: &Admin,
     timeout: Duration,
@@ -131,11 +134,15 @@ pub(super) async fn classify(
             Some((epoch, since)) if epoch == quorum.leader_epoch => since,
             _ => start.insert((quorum.leader_epoch, quorum.time_ms())).1,
         };
+        let listed = list_brokers(forwarder).await;
         for (id, failure) in std::mem::take(&mut failures) {
-            let replicas = quorum.replicas().filter(|replica| replica.id == id);
-            let latest = replicas.max_by_key(|replica| replica.last_fetch_ms);
-            let is_alive = latest.is_some_and(|replica| replica.last_fetch_ms > since);
-            if is_alive || latest.and_then(|replica| fetch_age(&quorum, replica)) >= Some(timeout) {
+            let replica = find_replica(&quorum, id);
+            let is_fenced = listed
+                .as_ref()
+                .is_ok_and(|it| !it.brokers.contains_key(&id));
+            let is_alive = !is_fenced && replica.is_some_and(|it| it.last_fetch_ms > since);
+            let is_overdue = replica.and_then(|it| fetch_age(&quorum, it)) >= Some(timeout);
+            if is_alive || is_fenced || is_overdue {
                 states.insert(id, failure.into_state(Some(is_alive)));
             } else {
                 failures.insert(id, failure);

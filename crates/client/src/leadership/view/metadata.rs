@@ -9,11 +9,11 @@ use tokio::time::sleep_until;
 
 use super::brokers::{Brokers, addresses, evidence_timeout};
 use super::liveness::{Failure, classify};
-use super::quorum::{describe, is_lagging};
+use super::quorum::{describe, fetch_age, find_replica, is_lagging};
 use crate::client::Route;
-use crate::leadership::observe::{cluster_from, observe};
+use crate::leadership::observe::observe;
 use crate::retry::Deadline;
-use crate::{Admin, ClientError, QuorumDescription, TopicSelection, admin};
+use crate::{Admin, ClientError, QuorumDescription, ServerAddress, TopicSelection, admin};
 
 /// How long [`observe_merged`] waits for a broker. Its result is only displayed.
 const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Like [`observe`], but merges the metadata of all brokers, so that a stale one cannot distort the
-/// result. It needs no permission. The second value names the brokers that did not respond.
+/// result. It needs no permission. The second value says what is missing from the result.
 ///
 /// Afterwards, `admin` prefers the brokers with current metadata.
 pub async fn observe_merged(
@@ -42,13 +42,21 @@ pub async fn observe_merged(
         }
     }
     let failures = round.failures.into_iter();
-    let unverified = failures
+    let mut unverified: Vec<_> = failures
         .filter(|(id, _)| cluster.brokers.contains_key(id))
         .map(|(id, failure)| {
             let subject = format!("that broker {id} has the same metadata");
             Unverified::new(Some(id), subject, failure.reason)
         })
         .collect();
+    let unlisted = cluster
+        .partitions()
+        .filter(|(_, _, it)| it.has_unlisted_leader());
+    if let count @ 1.. = unlisted.count() {
+        let subject = format!("the leaders of {count} of the partitions shown as leaderless");
+        let reason = "they lack the listener to which this client is connected";
+        unverified.push(Unverified::new(None, subject, reason));
+    }
     Ok((cluster, unverified))
 }
 
@@ -93,6 +101,7 @@ impl<'a> MetadataReader<'a> {
             }
             let states = classify(&forwarder, timeout, self.description(), failures).await;
             self.faults.extend(states);
+            self.record_cut_off(&behind, timeout);
             sleep_until(deadline.within(pause)).await;
             pause = (2 * pause).min(MAX_PAUSE);
 
@@ -132,6 +141,18 @@ impl<'a> MetadataReader<'a> {
 
     fn is_faulty(&self, id: BrokerId) -> bool {
         (self.faults.get(&id)).is_some_and(|broker| !broker.status.is_usable())
+    }
+
+    /// Avoids waiting for the brokers that have not fetched the metadata log for `timeout` already.
+    fn record_cut_off(&mut self, behind: &BTreeSet<BrokerId>, timeout: Duration) {
+        for &id in behind {
+            let age = (self.description()).and_then(|it| fetch_age(it, find_replica(it, id)?));
+            if let Some(age) = age.filter(|&age| age >= timeout && !self.is_faulty(id)) {
+                let age = klamm_net::seconds(age);
+                let reason = format!("it has not fetched the metadata log for {age}");
+                (self.faults).insert(id, BrokerState::new(BrokerStatus::Stale, reason));
+            }
+        }
     }
 
     fn record_stale(
@@ -188,6 +209,8 @@ fn lagging(
 
 /// One Metadata response from each broker.
 struct Round {
+    /// The server that listed the brokers.
+    origin: ServerAddress,
     /// At least one snapshot.
     snapshots: Snapshots,
     responded: BTreeSet<BrokerId>,
@@ -203,19 +226,19 @@ impl Round {
         is_asked: impl Fn(BrokerId) -> bool,
     ) -> Result<Self, ClientError> {
         let deadline = admin.deadline(None);
-        let (cluster_id, mut listed) = match admin.client.discover(&deadline).await {
-            Ok(found) => (found.id.clone(), found.nodes.clone()),
+        let origin = match admin.client.discover(&deadline).await {
+            Ok(origin) => origin,
             Err(error) if deadline.is_over() || !error.is_retriable() => return Err(error),
-            // This call retries until the deadline.
             Err(_) => {
+                // Unlike discovery, this retries until the deadline.
                 let none = TopicSelection::Named(Vec::new());
-                let found = admin::metadata_from(&admin.client, Route::Discovery, &none, deadline);
-                let found = found.await?;
-                let id = found.cluster.cluster_id.clone();
-                (id, addresses(&cluster_from(found)).collect())
+                admin::metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
+                admin.client.discover(&deadline).await?
             }
         };
+        let (cluster_id, mut listed) = (origin.id.clone(), origin.nodes.clone());
         let mut round = Self {
+            origin: origin.server.clone(),
             snapshots: Snapshots::default(),
             responded: BTreeSet::new(),
             failures: BTreeMap::new(),
@@ -248,6 +271,7 @@ impl Round {
         }
         if round.responded.is_empty() {
             // The bootstrap address may be the only one that this client can reach.
+            admin.client.prefer(vec![round.origin.clone()]);
             round.snapshots.add(None, observe(admin, topics).await?);
         }
         Ok(round)
@@ -266,7 +290,12 @@ impl Round {
             current.remove(&difference.broker());
         }
         let preferred = addresses(&cluster).filter(|(id, _)| current.contains(id));
-        admin.client.prefer(preferred.map(|(_, address)| address));
+        let mut preferred: Vec<_> = preferred.map(|(_, address)| address).collect();
+        if preferred.is_empty() {
+            // Another open connection may lead to the wrong cluster.
+            preferred.push(self.origin.clone());
+        }
+        admin.client.prefer(preferred);
         (cluster, differences)
     }
 }

@@ -83,11 +83,16 @@ pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, 
 /// Whether a node has stopped following the metadata log, or has not fetched it up to `committed`.
 /// The converse proves nothing, because a hung broker fetches records without applying them.
 pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Option<i64>) -> bool {
-    // A node appears twice after its metadata directory was replaced. A broker that is missing has
-    // not fetched from this leader yet, or runs in ZooKeeper mode during a migration.
+    // A broker that is missing has not fetched from this leader yet, or runs in ZooKeeper mode
+    // during a migration.
+    find_replica(quorum, id)
+        .is_some_and(|it| it.log_end_offset < committed || !quorum.is_caught_up(it))
+}
+
+/// Returns a node's latest replica. It has two after its metadata directory was replaced.
+pub(super) fn find_replica(quorum: &QuorumDescription, id: BrokerId) -> Option<&QuorumReplica> {
     let replicas = quorum.replicas().filter(|replica| replica.id == id);
-    let latest = replicas.max_by_key(|replica| replica.last_fetch_ms);
-    latest.is_some_and(|it| it.log_end_offset < committed || !quorum.is_caught_up(it))
+    replicas.max_by_key(|replica| replica.last_fetch_ms)
 }
 
 /// Returns the time since the replica last fetched from the current leader, if it ever did.

@@ -1,0 +1,207 @@
+//! `klamm check` on clusters whose metadata does not show the failure.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use klamm_client::{Acks, ElectionScope, ElectionType, ProducerOptions};
+use klamm_protocol::messages::metadata::MetadataResponseBroker;
+
+use super::*;
+
+/// Starts a cluster whose controllers fence no broker, so that only `check` can notice a failure.
+async fn unfenced(controllers: u16) -> Fixture {
+    let builder = EmbeddedCluster::builder()
+        .controllers(controllers)
+        .property("min.insync.replicas", "2")
+        .property("replica.lag.time.max.ms", "600000")
+        .property("broker.session.timeout.ms", "600000")
+        .property("klamm.broker.connection.loss.grace.ms", "0")
+        .property("klamm.broker.silence.timeout.ms", "0")
+        .property("klamm.broker.stall.timeout.ms", "0");
+    Fixture::on(builder.start().await.unwrap(), &[&[1, 2, 3]]).await
+}
+
+/// Appends a record on the leader of `t-0`, without waiting for the followers.
+async fn append(producer: &Producer) {
+    let delivery = producer.send(ProducerRecord::new("t").value("x")).await;
+    delivery.unwrap().await.unwrap();
+}
+
+async fn producer(f: &Fixture) -> Producer {
+    let options = ProducerOptions {
+        acks: Acks::Leader,
+        idempotence: false,
+        ..Default::default()
+    };
+    Producer::connect(f.config.clone(), options).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hung_disk_fails_the_check() {
+    let mut f = unfenced(1).await;
+    f.cluster.stall_disk(BrokerId(3)).unwrap();
+    append(&producer(&f).await).await;
+    let (health, _) = tokio::join!(
+        f.expect("check", 1, ""),
+        f.expect("check --stop 2", 1, "broker 3 is hung"),
+    );
+    expect![[r#"
+        broker 3 is hung
+          its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
+          next step: run 'klamm drain 3 --plan drain-3.json', then check its disks and restart it
+
+        BROKER  STATE       LEADS  OUT OF SYNC  LAG
+             1  responding      1            0    0
+             2  responding      0            0    0
+             3  hung            0            0    1
+
+        not healthy: 1 problem
+    "#]]
+    .assert_eq(&health);
+    f.cluster.resume_disk(BrokerId(3)).unwrap();
+    f.expect("check --wait 2m", 0, "healthy").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stale_bootstrap_broker_is_not_trusted() {
+    let mut f = unfenced(1).await;
+    let servers = f.cluster.bootstrap_servers();
+    let servers: Vec<_> = servers.split(',').collect();
+    f.cluster
+        .part(BrokerId(3), EmbeddedCluster::CONTROLLER)
+        .unwrap();
+    let late = NewTopic {
+        placement: Placement::Assigned(vec![ids(&[2])]),
+        ..NewTopic::new("late", 1, 1)
+    };
+    // The client must not forward this through broker 3, which a view rules out.
+    eventually("broker 3 to fall behind", async || {
+        let cluster = read_cluster(&f.admin).await.unwrap();
+        cluster.partition("t", 0).unwrap().isr == ids(&[1, 2])
+    })
+    .await;
+    let created = f.admin.create_topics(&[late], Default::default()).await;
+    assert!(created.unwrap()["late"].is_ok());
+    let server = format!("--bootstrap-server {}", servers[2]);
+    let check = klamm(&format!("check --stop 2 --output plain {server}")).await;
+    assert_eq!(check.code, Some(1), "{check}");
+    for problem in ["kind=offline topic=late", "kind=broker_stale"] {
+        assert!(check.stdout.contains(problem), "{check}");
+    }
+    eventually("the new topic", async || {
+        let leaders = klamm(&format!("leaders --partitions --output plain {server}")).await;
+        leaders
+            .stdout
+            .contains("topic=late")
+            .then_some(())
+            .ok_or(leaders.stdout)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_have_just_failed_do_not_count() {
+    let mut f = unfenced(3).await;
+    let active = f.cluster.active_controller().await;
+    let standbys = f.cluster.controllers().map(|(id, _)| id);
+    let standbys: Vec<_> = standbys.filter(|&id| Some(id) != active).collect();
+    f.cluster.kill_broker(BrokerId(3)).await.unwrap();
+    f.cluster.kill_controller_node(standbys[0]).await.unwrap();
+    let command = format!("check --stop 2,{} --output plain", standbys[1]);
+    let report = f.expect(&command, 1, "kind=no_quorum").await;
+    assert!(report.contains("kind=broker_silent"), "{report}");
+
+    f.cluster.kill_controller_node(standbys[1]).await.unwrap();
+    let report = f
+        .expect("check --timeout 6s --output plain", 1, "kind=no_quorum")
+        .await;
+    assert!(report.contains("kind=broker_silent"), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn excluded_topic_does_not_block_a_stop() {
+    let f = Fixture::new(&[&[1, 2, 3]]).await;
+    f.create("scratch", &[&[2]]).await;
+    f.expect("check --stop 2 --exclude-topic x", 1, "x matches no topic")
+        .await;
+    let command = "check --stop 2 --exclude-topic scr* --strict --output json";
+    f.expect(command, 0, r#""verdict":"safe","unverified":[]"#)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn busy_cluster_is_healthy() {
+    let f = Fixture::new(&[&[1, 2, 3]]).await;
+    let (producer, is_done) = (producer(&f).await, AtomicBool::new(false));
+    let load = async {
+        for round in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            f.reassign(0, [&[2, 3, 1], &[1, 2, 3]][round % 2]).await;
+            let election = (f.admin).elect_leaders(
+                ElectionType::Preferred,
+                ElectionScope::All,
+                Default::default(),
+            );
+            election.partitions().await.unwrap();
+            append(&producer).await;
+            if round < 20 {
+                f.create(&format!("new-{round}"), &[&[3, 1, 2]]).await;
+            }
+        }
+    };
+    let checks = async {
+        for _ in 0..3 {
+            f.expect("check --stop 1", 0, "safe to stop 1").await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(load, checks);
+}
+
+#[tokio::test]
+async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
+    let apis = [
+        (MetadataRequest::KEY, MetadataRequest::STABLE),
+        (
+            ListPartitionReassignmentsRequest::KEY,
+            ListPartitionReassignmentsRequest::STABLE,
+        ),
+    ];
+    // The advertised address leads to another cluster.
+    let (bootstrap, other) = (FakeServer::offering(&apis), FakeServer::offering(&apis));
+    other.on(|_, _: MetadataRequest| {
+        Reply::Answer(MetadataResponse {
+            cluster_id: Some("other".into()),
+            ..Default::default()
+        })
+    });
+    let advertised = other.listen().await;
+    bootstrap.on(|_, _: ListPartitionReassignmentsRequest| Reply::Answer(Default::default()));
+    bootstrap.on(move |_, _: MetadataRequest| {
+        let broker = MetadataResponseBroker {
+            node_id: 1,
+            host: advertised.host().into(),
+            port: advertised.port().into(),
+            ..Default::default()
+        };
+        Reply::Answer(MetadataResponse {
+            cluster_id: Some("c".into()),
+            brokers: vec![broker],
+            ..Default::default()
+        })
+    });
+    let server = format!("--bootstrap-server {}", bootstrap.listen().await);
+    expect![[r#"
+        unverified: no problem found with stopping 1 in 0 partitions, 1 item not verified
+        --- stderr
+        warning: the brokers do not support DescribeQuorum, so the controllers were not checked
+        warning: not verified: that broker 1 serves requests: its address leads to another cluster, other
+        --- exit 0
+    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string());
+    let strict = klamm(&format!("check --strict --output json {server}")).await;
+    assert_eq!(strict.code, Some(1), "{strict}");
+    assert!(
+        strict.stdout.contains(r#""verdict":"unverified""#),
+        "{strict}"
+    );
+    let quorum = klamm(&format!("quorum status {server}")).await;
+    assert!(quorum.stderr.contains("ZooKeeper mode"), "{quorum}");
+}

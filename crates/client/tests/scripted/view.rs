@@ -1,0 +1,454 @@
+//! The verified view of three brokers and a topic `t` with replicas 1 and 2.
+
+use std::time::Duration;
+
+use klamm_client::leadership::plan::BrokerStatus::{Hung, Responding, Silent, Stale, Unreachable};
+use klamm_client::leadership::plan::{BrokerStatus, Controllers, Verdict, View};
+use klamm_client::leadership::{
+    ViewOptions, observe_merged, probe_brokers, read_cluster, read_quorum, read_view,
+};
+use klamm_client::{Admin, ApiKey, BrokerId, ErrorCode, TopicSelection, VersionRange};
+use klamm_net::testing::Reply;
+use klamm_protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
+    DescribeConfigsResult,
+};
+use klamm_protocol::messages::describe_log_dirs::{
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use klamm_protocol::messages::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, ReplicaState, ResponsePartitionData,
+    ResponseTopicData,
+};
+use klamm_protocol::messages::list_offsets::{
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use klamm_protocol::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponseTopic,
+};
+use tokio::time::Instant;
+
+use crate::support::{Cluster, SECOND, broker, ids, modern, modern_but};
+
+fn healthy(offers: &[(ApiKey, VersionRange)], partitions: usize) -> Cluster {
+    let cluster = Cluster::offering(3, offers);
+    cluster.add_topic("t", vec![1; partitions]);
+    set_quorum(&cluster, &[]);
+    for id in 1..=3 {
+        let server = cluster.broker(id);
+        server.on(|_, _: ListPartitionReassignmentsRequest| Reply::Answer(Default::default()));
+        set_end_offset(&cluster, id, || 10);
+        set_logs(&cluster, id, &["t"]);
+        set_min_isr(&cluster, id, Ok("1"));
+    }
+    cluster
+}
+
+fn zookeeper_mode() -> Vec<(ApiKey, VersionRange)> {
+    modern_but(ApiKey::DESCRIBE_QUORUM, VersionRange::new(1, 0))
+}
+
+/// Controllers 7 to 9 and the brokers follow the metadata log, except for `stopped`.
+fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
+    let start = Instant::now();
+    let state = move |replica_id| {
+        let is_running = !stopped.contains(&replica_id);
+        let time = 1_000 + i64::from(is_running) * (1 + start.elapsed().as_millis() as i64);
+        ReplicaState {
+            replica_id,
+            log_end_offset: 5,
+            last_fetch_timestamp: time,
+            last_caught_up_timestamp: time,
+            ..Default::default()
+        }
+    };
+    for server in &cluster.brokers {
+        server.on(move |_, _: DescribeQuorumRequest| {
+            let log = ResponsePartitionData {
+                leader_id: 7,
+                high_watermark: 5,
+                current_voters: (7..=9).map(state).collect(),
+                observers: (1..=3).map(state).collect(),
+                ..Default::default()
+            };
+            let topic = ResponseTopicData {
+                partitions: vec![log],
+                ..Default::default()
+            };
+            Reply::Answer(DescribeQuorumResponse {
+                topics: vec![topic],
+                ..Default::default()
+            })
+        });
+    }
+}
+
+fn set_end_offset(cluster: &Cluster, id: usize, mut end: impl FnMut() -> i64 + Send + 'static) {
+    cluster
+        .broker(id)
+        .on(move |_, request: ListOffsetsRequest| {
+            let offset = end();
+            let topics = request.topics.into_iter().map(|topic| {
+                let partitions = topic
+                    .partitions
+                    .iter()
+                    .map(|it| ListOffsetsPartitionResponse {
+                        partition_index: it.partition_index,
+                        offset,
+                        ..Default::default()
+                    });
+                ListOffsetsTopicResponse {
+                    partitions: partitions.collect(),
+                    name: topic.name,
+                    ..Default::default()
+                }
+            });
+            Reply::Answer(ListOffsetsResponse {
+                topics: topics.collect(),
+                ..Default::default()
+            })
+        });
+}
+
+/// The broker has partition 0 of each of these topics.
+fn set_logs(cluster: &Cluster, id: usize, topics: &'static [&'static str]) {
+    cluster.broker(id).on(move |_, _: DescribeLogDirsRequest| {
+        let topics = topics.iter().map(|&name| DescribeLogDirsTopic {
+            name: name.into(),
+            partitions: vec![DescribeLogDirsPartition::default()],
+            ..Default::default()
+        });
+        let dir = DescribeLogDirsResult {
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        Reply::Answer(DescribeLogDirsResponse {
+            results: vec![dir],
+            ..Default::default()
+        })
+    });
+}
+
+fn set_min_isr(cluster: &Cluster, id: usize, value: Result<&'static str, ErrorCode>) {
+    cluster
+        .broker(id)
+        .on(move |_, request: DescribeConfigsRequest| {
+            let results = request
+                .resources
+                .into_iter()
+                .map(|it| DescribeConfigsResult {
+                    error_code: value.err().map_or(0, |code| code.0),
+                    resource_type: it.resource_type,
+                    resource_name: it.resource_name,
+                    configs: vec![DescribeConfigsResourceResult {
+                        name: "min.insync.replicas".into(),
+                        value: value.ok().map(Into::into),
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                });
+            Reply::Answer(DescribeConfigsResponse {
+                results: results.collect(),
+                ..Default::default()
+            })
+        });
+}
+
+/// The broker keeps its current metadata for `duration`.
+fn freeze_metadata(cluster: &Cluster, id: usize, duration: Duration) {
+    let (old, until, shared) = (
+        cluster.metadata().clone(),
+        Instant::now() + duration,
+        cluster.clone(),
+    );
+    cluster.broker(id).on(move |_, _: MetadataRequest| {
+        let is_frozen = Instant::now() < until;
+        Reply::Answer(if is_frozen {
+            old.clone()
+        } else {
+            shared.metadata().clone()
+        })
+    });
+}
+
+fn elect_second_replica(cluster: &Cluster) {
+    let mut metadata = cluster.metadata();
+    let partition = &mut metadata.topics[0].partitions[0];
+    partition.leader_id = 2;
+    partition.leader_epoch += 2;
+}
+
+async fn health_view(admin: &Admin) -> View {
+    let mut options = ViewOptions::default();
+    options.health = true;
+    read_view(admin, options).await.unwrap()
+}
+
+async fn view(cluster: &Cluster) -> View {
+    health_view(&cluster.admin().await).await
+}
+
+fn statuses(view: &View) -> Vec<BrokerStatus> {
+    view.brokers.values().map(|broker| broker.status).collect()
+}
+
+fn stop(view: &View, id: i32) -> Verdict {
+    view.check_stop(&[BrokerId(id)].into()).verdict()
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_do_not_grow_with_partitions() {
+    let mut counts = Vec::new();
+    for partitions in [1, 2_000] {
+        let (cluster, start) = (healthy(&modern(), partitions), Instant::now());
+        assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+        assert!(start.elapsed() < SECOND);
+        counts.push(
+            cluster
+                .brokers
+                .iter()
+                .map(|it| it.requests().len())
+                .sum::<usize>(),
+        );
+    }
+    assert_eq!(counts[0], counts[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_bootstrap_broker_is_overruled() {
+    for offers in [modern(), zookeeper_mode()] {
+        let cluster = healthy(&offers, 1);
+        freeze_metadata(&cluster, 1, 3_600 * SECOND);
+        elect_second_replica(&cluster);
+        let view = view(&cluster).await;
+        assert_eq!(statuses(&view), [Stale, Responding, Responding]);
+        assert_eq!(stop(&view, 2), Verdict::Unsafe);
+
+        let admin = cluster.admin().await;
+        let (shown, _) = observe_merged(&admin, &TopicSelection::All).await.unwrap();
+        let planned = read_cluster(&admin).await.unwrap();
+        for cluster in [&view.cluster, &shown, &planned] {
+            assert_eq!(cluster.partition("t", 0).unwrap().leader, Some(BrokerId(2)));
+        }
+        assert_eq!(planned.partition("t", 0).unwrap().isr, ids(&[2]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn transient_disagreement_is_read_again() {
+    let cluster = healthy(&modern(), 1);
+    freeze_metadata(&cluster, 1, 3 * SECOND);
+    elect_second_replica(&cluster);
+    cluster.add_topic("new", [1]);
+    assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_is_always_one_election_behind_is_not_stale() {
+    let cluster = healthy(&modern(), 1);
+    for id in 1..=3 {
+        let shared = cluster.clone();
+        cluster.broker(id).on(move |_, _: MetadataRequest| {
+            elect_second_replica(&shared);
+            Reply::Answer(shared.metadata().clone())
+        });
+    }
+    assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_was_just_cut_off_from_the_controller_is_stale() {
+    let cluster = healthy(&modern(), 1);
+    set_quorum(&cluster, &[2]);
+    assert_eq!(
+        statuses(&view(&cluster).await),
+        [Responding, Stale, Responding]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_to_respond_is_judged_by_the_quorum() {
+    let refuse: fn(&Cluster) = |it| it.network.remove(&broker(2));
+    let filter: fn(&Cluster) = |it| it.network.swallow(&broker(2));
+    let hang: fn(&Cluster) = |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Silence);
+    for (offers, stopped, fault, status, verdict) in [
+        (modern(), &[2][..], refuse, Silent, Verdict::Unsafe),
+        (modern(), &[2], filter, Silent, Verdict::Unsafe),
+        (modern(), &[], refuse, Unreachable, Verdict::Unverified),
+        (modern(), &[], filter, Unreachable, Verdict::Unverified),
+        (modern(), &[], hang, Hung, Verdict::Unsafe),
+        (zookeeper_mode(), &[], refuse, Silent, Verdict::Unsafe),
+        (zookeeper_mode(), &[], hang, Silent, Verdict::Unsafe),
+        (
+            zookeeper_mode(),
+            &[],
+            filter,
+            Unreachable,
+            Verdict::Unverified,
+        ),
+    ] {
+        let cluster = healthy(&offers, 1);
+        set_quorum(&cluster, stopped);
+        fault(&cluster);
+        let admin = cluster.admin().await;
+        let view = health_view(&admin).await;
+        assert_eq!(statuses(&view), [Responding, status, Responding]);
+        assert_eq!(stop(&view, 1), verdict);
+        let probed = probe_brokers(&admin, &view.cluster, &[BrokerId(2)].into()).await;
+        assert_eq!(probed[&BrokerId(2)].status, status);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn frozen_bootstrap_broker_does_not_use_up_the_timeout() {
+    let cluster = healthy(&modern(), 1);
+    let admin = cluster.admin_with(|config| config.default_api_timeout = 30 * SECOND);
+    let admin = admin.await;
+    health_view(&admin).await;
+    cluster.broker(1).on(|_, _: MetadataRequest| Reply::Silence);
+    set_quorum(&cluster, &[1]);
+    let start = Instant::now();
+    assert_eq!(
+        statuses(&health_view(&admin).await),
+        [Silent, Responding, Responding]
+    );
+    assert!(start.elapsed() < 8 * SECOND, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn advertised_addresses_of_another_cluster_are_not_used() {
+    let (cluster, other) = (healthy(&modern(), 1), healthy(&modern(), 1));
+    other.metadata().cluster_id = Some("other".into());
+    // Only the bootstrap address leads to the right cluster.
+    for (id, advertised) in (4..).zip(&mut cluster.metadata().brokers) {
+        advertised.host = broker(id).host().into();
+        cluster.network.add(&broker(id), other.broker(1));
+    }
+    let admin = cluster.admin().await;
+    for _ in 0..10 {
+        let view = health_view(&admin).await;
+        assert_eq!(view.cluster.id, "cluster");
+        assert_eq!(view.check_health().verdict(), Verdict::Unverified);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_is_hung_only_if_it_does_not_advance() {
+    let cluster = healthy(&modern(), 1);
+    set_end_offset(&cluster, 1, || 1_000);
+    let hung = view(&cluster).await;
+    assert_eq!(statuses(&hung), [Responding, Hung, Responding]);
+    assert_eq!(hung.brokers[&BrokerId(2)].lag, Some(990));
+
+    let start = Instant::now();
+    set_end_offset(&cluster, 2, move || start.elapsed().as_secs() as i64 / 3);
+    assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn truncated_leader_does_not_make_its_follower_hung() {
+    let cluster = healthy(&modern(), 1);
+    let mut ends = [20].into_iter();
+    set_end_offset(&cluster, 1, move || ends.next().unwrap_or(10));
+    assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_unauthorized_topics_are_hidden() {
+    let cluster = healthy(&modern(), 1);
+    set_logs(&cluster, 3, &["deleted", "secret"]);
+    for server in &cluster.brokers {
+        let all = cluster.metadata().clone();
+        server.on(move |_, request: MetadataRequest| {
+            let Some(named) = request.topics else {
+                return Reply::Answer(all.clone());
+            };
+            let topics = named.into_iter().map(|topic| MetadataResponseTopic {
+                error_code: match topic.name.as_deref() {
+                    Some("secret") => ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+                    _ => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+                },
+                name: topic.name,
+                ..Default::default()
+            });
+            Reply::Answer(MetadataResponse {
+                topics: topics.collect(),
+                ..all.clone()
+            })
+        });
+    }
+    let view = view(&cluster).await;
+    assert_eq!(
+        view.brokers[&BrokerId(3)].hidden,
+        [("secret".into(), 0)].into()
+    );
+    assert_eq!(
+        [stop(&view, 3), stop(&view, 1)],
+        [Verdict::Unsafe, Verdict::Safe]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn empty_log_directory_list_is_not_evidence() {
+    let cluster = healthy(&modern(), 1);
+    let denied = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
+    cluster.broker(1).on(denied);
+    assert_eq!(stop(&view(&cluster).await, 1), Verdict::Unverified);
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_isr_follows_each_brokers_configuration_and_version() {
+    let cluster = healthy(&modern(), 1);
+    set_min_isr(&cluster, 2, Ok("2"));
+    let mixed = view(&cluster).await;
+    assert_eq!(
+        [stop(&mixed, 1), stop(&mixed, 2)],
+        [Verdict::Unsafe, Verdict::Safe]
+    );
+
+    for (produce_version, verdict) in [(9, Verdict::Unsafe), (10, Verdict::Safe)] {
+        let versions = VersionRange::new(3, produce_version);
+        let cluster = healthy(&modern_but(ApiKey::PRODUCE, versions), 1);
+        set_min_isr(&cluster, 1, Ok("3"));
+        assert_eq!(view(&cluster).await.check_health().verdict(), verdict);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_min_isr_names_the_permission() {
+    let cluster = healthy(&modern(), 1);
+    set_min_isr(&cluster, 1, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+    let problems = view(&cluster).await.check_health().problems;
+    assert!(
+        problems[0].1.detail.contains("DESCRIBE_CONFIGS"),
+        "{problems:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn voter_that_has_just_stopped_does_not_count() {
+    let cluster = healthy(&modern(), 1);
+    set_quorum(&cluster, &[9]);
+    let view = view(&cluster).await;
+    assert_eq!(
+        [stop(&view, 8), stop(&view, 9)],
+        [Verdict::Unsafe, Verdict::Safe]
+    );
+    set_quorum(&cluster, &[9]);
+    let quorum = read_quorum(&cluster.admin().await).await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(quorum.caught_up), ids(&[7, 8]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_quorum_leaves_the_rest_of_the_view() {
+    let cluster = healthy(&modern(), 1);
+    for server in &cluster.brokers {
+        server.on(|_, _: DescribeQuorumRequest| Reply::Silence);
+    }
+    let view = view(&cluster).await;
+    assert!(matches!(view.controllers, Controllers::Unavailable(_)));
+    assert_eq!(statuses(&view), [Responding; 3]);
+    assert_eq!(view.cluster.partitions().count(), 1);
+}

@@ -1,0 +1,70 @@
+use klamm_plan::{BrokerId, Cluster, Difference, Partition, Snapshots};
+use klamm_protocol::LeaderEpoch;
+
+use crate::{cluster, ids};
+
+/// Three brokers, and a partition on all of them.
+fn snapshot(epoch: i32, leader: i32, isr: &[i32]) -> Cluster {
+    let mut cluster = cluster(3, &[&[1, 2, 3]]);
+    let partition = cluster.partition_mut("t", 0).unwrap();
+    partition.leader_epoch = Some(LeaderEpoch(epoch));
+    (partition.leader, partition.isr) = (Some(BrokerId(leader)), ids(isr));
+    cluster
+}
+
+/// Merges the snapshots of brokers 1, 2 and so on. Returns the brokers that differ too.
+fn merge(reported: &[&Cluster], lagging: &[i32]) -> (Cluster, Vec<BrokerId>) {
+    let mut snapshots = Snapshots::default();
+    for (id, &cluster) in (1..).zip(reported) {
+        snapshots.add(Some(BrokerId(id)), cluster.clone());
+    }
+    let (merged, differences) = snapshots.merge(&ids(lagging)).unwrap();
+    let mut brokers: Vec<_> = differences.iter().map(Difference::broker).collect();
+    brokers.dedup();
+    (merged, brokers)
+}
+
+fn partition(cluster: &Cluster) -> &Partition {
+    cluster.partition("t", 0).unwrap()
+}
+
+#[test]
+fn higher_epoch_beats_the_majority() {
+    let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(2, 3, &[3]));
+    assert_eq!(merge(&[&old, &old, &new], &[]), (new, ids(&[1, 2])));
+}
+
+#[test]
+fn leader_removes_a_replica_from_the_isr_that_the_majority_reports() {
+    let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(1, 1, &[1, 2]));
+    assert_eq!(merge(&[&new, &old, &old], &[]), (new, ids(&[2, 3])));
+}
+
+#[test]
+fn stale_leader_does_not_restore_a_removed_replica() {
+    let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(1, 1, &[1, 2]));
+    assert_eq!(merge(&[&old, &new, &new], &[]), (new, ids(&[1])));
+}
+
+#[test]
+fn quorum_lag_disqualifies_a_majority() {
+    let old = snapshot(1, 1, &[1, 2, 3]);
+    let mut new = old.clone();
+    new.partition_mut("t", 0).unwrap().replicas = ids(&[2, 3, 1]);
+    assert_eq!(merge(&[&old, &old, &new], &[1, 2]), (new, ids(&[1, 2])));
+}
+
+#[test]
+fn broker_without_metadata_does_not_empty_the_cluster() {
+    let (empty, full) = (Cluster::new("test"), snapshot(1, 1, &[1, 2, 3]));
+    assert_eq!(merge(&[&empty, &empty, &full], &[]), (full, ids(&[1, 2])));
+}
+
+#[test]
+fn epochs_of_a_deleted_topic_do_not_apply_to_its_successor() {
+    let (mut deleted, created) = (snapshot(9, 3, &[3]), snapshot(0, 1, &[1, 2, 3]));
+    deleted.topics.get_mut("t").unwrap().id = "AAAAAAAAAAAAAAAAAAAACA".parse().ok();
+    let (merged, differing) = merge(&[&created, &created, &deleted], &[]);
+    assert_eq!(partition(&merged), partition(&created));
+    assert_eq!(differing, [BrokerId(3)]);
+}

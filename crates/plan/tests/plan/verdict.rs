@@ -1,0 +1,128 @@
+use klamm_plan::BrokerStatus::{Hung, Silent, Stale, Unreachable};
+use klamm_plan::{
+    Assessment, BrokerId, BrokerState, BrokerStatus, Cause, Controllers, LogDir, Quorum,
+    Reassignment, Unverified, Verdict, View,
+};
+use klamm_protocol::ErrorCode;
+
+use crate::{cluster, ids};
+
+/// Four brokers. Broker 4 shares no partition with the others.
+fn view() -> View {
+    View::new(cluster(4, &[&[1, 2, 3], &[2, 3, 1]]))
+}
+
+fn broker(view: &mut View, id: i32) -> &mut BrokerState {
+    view.brokers.get_mut(&BrokerId(id)).unwrap()
+}
+
+fn with_status(id: i32, status: BrokerStatus) -> View {
+    let mut view = view();
+    broker(&mut view, id).status = status;
+    view
+}
+
+fn causes(assessment: Assessment) -> Vec<Cause> {
+    let problems = assessment.problems.into_iter();
+    problems.map(|(cause, _)| cause).collect()
+}
+
+fn stop(view: &View, id: i32) -> Verdict {
+    view.check_stop(&ids(&[id])).verdict()
+}
+
+#[test]
+fn faulty_broker_fails_only_the_stops_that_count_on_it() {
+    for status in [Stale, Hung, Silent] {
+        let view = with_status(3, status);
+        let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
+        assert_eq!(causes(view.check_health()), cause);
+        assert_eq!(causes(view.check_stop(&ids(&[1]))), cause);
+        assert_eq!([stop(&view, 3), stop(&view, 4)], [Verdict::Safe; 2]);
+        let usable = view.usable_cluster();
+        assert_eq!(
+            usable.partition("t", 0).unwrap().isr,
+            ids::<Vec<_>>(&[1, 2])
+        );
+    }
+}
+
+#[test]
+fn missing_evidence_affects_only_the_verdicts_that_need_it() {
+    let mut view = with_status(3, Unreachable);
+    let item = Unverified::new(Some(BrokerId(3)), "broker 3", "firewall");
+    view.unverified.push(item);
+    assert_eq!(view.check_health().verdict(), Verdict::Unverified);
+    assert_eq!([stop(&view, 1), stop(&view, 3)], [Verdict::Unverified; 2]);
+    assert_eq!(stop(&view, 4), Verdict::Safe);
+}
+
+#[test]
+fn metadata_from_stale_brokers_alone_approves_nothing() {
+    let mut view = with_status(3, Stale);
+    for id in [1, 2, 4] {
+        broker(&mut view, id).status = Unreachable;
+    }
+    assert_eq!(stop(&view, 4), Verdict::Unsafe);
+}
+
+#[test]
+fn hidden_partition_blocks_its_broker_unless_it_is_excluded() {
+    let mut view = view();
+    broker(&mut view, 4).hidden.insert(("secret".into(), 0));
+    assert_eq!(causes(view.check_health()), [Cause::Unreadable]);
+    assert_eq!(stop(&view, 4), Verdict::Unsafe);
+    assert_eq!(stop(&view, 1), Verdict::Safe);
+    view.retain_topics(|name| name != "secret");
+    assert_eq!(stop(&view, 4), Verdict::Safe);
+}
+
+#[test]
+fn no_broker_can_stop_without_a_controller_majority() {
+    let mut quorum = Quorum::default();
+    (quorum.voters, quorum.caught_up) = (ids(&[7, 8, 9]), ids(&[7]));
+    let unavailable = Controllers::Unavailable("timeout".into());
+    for controllers in [Controllers::Quorum(quorum), unavailable] {
+        let mut view = view();
+        view.controllers = controllers;
+        assert_eq!(causes(view.check_stop(&ids(&[1]))), [Cause::NoQuorum]);
+        assert_eq!(view.require_nodes(&ids(&[8])), Ok(()));
+    }
+}
+
+#[test]
+fn replica_in_a_failed_directory_is_not_in_sync() {
+    let mut view = view();
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    let (mut good, mut failed) = (LogDir::default(), LogDir::default());
+    good.replicas.insert(("t".into(), 1), 0);
+    failed.error = Some(ErrorCode::KAFKA_STORAGE_ERROR);
+    broker(&mut view, 3).log_dirs = Some(vec![good, failed]);
+    view.mark_failed_replicas();
+    let cause = Cause::LogDirFailed(BrokerId(3));
+    assert_eq!(causes(view.check_health()), [cause.clone(), cause.clone()]);
+    assert_eq!(causes(view.check_stop(&ids(&[1]))), [cause]);
+}
+
+#[test]
+fn missing_replicas_are_attributed_to_their_cause() {
+    let mut view = View::new(cluster(3, &[&[1, 2], &[1, 3], &[1, 4], &[1], &[2]]));
+    for index in 0..3 {
+        view.cluster.partition_mut("t", index).unwrap().isr = ids(&[1]);
+    }
+    let mut reassignment = Reassignment::default();
+    reassignment.adding = ids(&[3]);
+    view.reassignments.insert(("t".into(), 1), reassignment);
+    let unlisted = view.cluster.partition_mut("t", 4).unwrap();
+    (unlisted.leader, unlisted.error) = (None, Some(ErrorCode::LISTENER_NOT_FOUND));
+    let expected = [
+        Cause::MissingListener,
+        Cause::BrokerDown(BrokerId(4)),
+        Cause::ReplicasLagging(BrokerId(2)),
+        Cause::Reassignment,
+        Cause::BrokerDown(BrokerId(4)),
+    ];
+    assert_eq!(causes(view.check_health()), expected);
+    let after_stop = causes(view.check_stop(&ids(&[1])));
+    assert_eq!(after_stop.last(), Some(&Cause::TooFewReplicas));
+}
