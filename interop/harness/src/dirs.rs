@@ -12,6 +12,14 @@ impl Spec {
         self
     }
 
+    /// Moves the brokers' metadata logs out of their log directories, so that a broker with a
+    /// stalled disk still fetches metadata.
+    #[must_use]
+    pub fn separate_metadata_dir(mut self) -> Self {
+        self.separate_metadata_dir = true;
+        self
+    }
+
     /// Kafka's `log.dirs` for a node whose files are in `dir`.
     pub(crate) fn log_dirs(&self, id: u32, dir: &Path) -> String {
         let dirs = self.data_dirs(id, dir).into_iter();

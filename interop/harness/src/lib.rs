@@ -44,6 +44,7 @@ mod stall;
 mod topics;
 mod up;
 mod wire;
+mod zookeeper;
 
 use std::time::Duration;
 

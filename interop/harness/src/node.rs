@@ -114,7 +114,9 @@ impl Node {
             return self.start();
         }
         let mut command = self.command();
-        command.args(["--format", cluster_id]).args(args);
+        if self.launch.release != Release::ZooKeeper {
+            command.args(["--format", cluster_id]).args(args);
+        }
         self.spawn(command);
     }
 
@@ -202,7 +204,11 @@ impl Node {
     /// Returns the command line without its last argument, the properties file.
     fn command(&self) -> Command {
         let Program::Klamm(binary) = &self.program else {
-            return self.jvm();
+            let mut command = self.jvm();
+            if (self.launch.release, self.role) == (Release::ZooKeeper, Role::Controller) {
+                command.arg("--zookeeper");
+            }
+            return command;
         };
         let mut command = Process::command(binary);
         command.arg(match self.role {

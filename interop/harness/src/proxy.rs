@@ -1,9 +1,15 @@
+mod frames;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
+
+use klamm_protocol::ApiKey;
+
+use frames::FrameScanner;
 
 /// A TCP proxy on 127.0.0.1 whose connections a test can close or stall.
 ///
@@ -28,6 +34,8 @@ struct Connections {
     state: State,
     /// The total number of connections so far.
     count: usize,
+    /// The total number of requests so far.
+    requests: usize,
     open: BTreeMap<usize, [TcpStream; 2]>,
 }
 
@@ -36,6 +44,7 @@ enum State {
     #[default]
     Open,
     Stalled,
+    StalledApi(ApiKey),
     Closed,
 }
 
@@ -69,7 +78,8 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    /// Returns the port of 127.0.0.1 on which the proxy listens.
+    pub fn port(&self) -> u16 {
         self.port
     }
 
@@ -77,6 +87,11 @@ impl Proxy {
     pub fn connections(&self) -> (usize, usize) {
         let connections = self.shared.connections();
         (connections.open.len(), connections.count)
+    }
+
+    /// Returns the total number of plaintext Kafka requests so far.
+    pub fn requests(&self) -> usize {
+        self.shared.connections().requests
     }
 
     /// Closes all current connections. New connections are still accepted.
@@ -95,6 +110,11 @@ impl Proxy {
     /// accepted.
     pub fn stall(&self) {
         self.set(State::Stalled);
+    }
+
+    /// Stalls each connection at its next request of this API. Other connections are unaffected.
+    pub fn stall_api(&self, api: ApiKey) {
+        self.set(State::StalledApi(api));
     }
 
     /// Resumes forwarding, including the data that was stalled.
@@ -131,8 +151,12 @@ impl Shared {
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
         let ways = [
-            (client.try_clone()?, server.try_clone()?),
-            (server.try_clone()?, client.try_clone()?),
+            (
+                client.try_clone()?,
+                server.try_clone()?,
+                Some(FrameScanner::default()),
+            ),
+            (server.try_clone()?, client.try_clone()?, None),
         ];
         let number = {
             let mut connections = self.connections();
@@ -145,10 +169,10 @@ impl Shared {
             connections.open.insert(number, [client, server]);
             number
         };
-        for (from, to) in ways {
+        for (from, to, scanner) in ways {
             let shared = Arc::clone(self);
             thread::spawn(move || {
-                let _ = shared.forward_data(number, &from, &to);
+                let _ = shared.forward_data(number, &from, &to, scanner);
                 // Kafka does not use half-closed connections.
                 shut_down(&[from, to]);
                 shared.connections().open.remove(&number);
@@ -164,11 +188,15 @@ impl Shared {
         number: usize,
         mut from: &TcpStream,
         mut to: &TcpStream,
+        mut scanner: Option<FrameScanner>,
     ) -> io::Result<()> {
         let mut bytes = vec![0; 64 << 10];
         loop {
             let len = from.read(&mut bytes)?;
-            if !self.wait_until_open(number) || len == 0 {
+            let apis = scanner.as_mut().map(|it| it.scan(&bytes[..len]));
+            let apis = apis.unwrap_or_default();
+            self.connections().requests += apis.len();
+            if !self.wait_until_open(number, &apis) || len == 0 {
                 return Ok(());
             }
             to.write_all(&bytes[..len])?;
@@ -176,9 +204,14 @@ impl Shared {
     }
 
     /// Waits while the proxy is stalled. Returns false if this connection was closed.
-    fn wait_until_open(&self, number: usize) -> bool {
+    fn wait_until_open(&self, number: usize, apis: &[ApiKey]) -> bool {
         let waits = |connections: &mut Connections| {
-            connections.state == State::Stalled && connections.open.contains_key(&number)
+            let is_stalled = match connections.state {
+                State::Open | State::Closed => false,
+                State::Stalled => true,
+                State::StalledApi(api) => apis.contains(&api),
+            };
+            is_stalled && connections.open.contains_key(&number)
         };
         let connections = self.changed.wait_while(self.connections(), waits);
         let connections = connections.unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@ use crate::java::Release;
 
 use crate::kinds::{Program, Role};
 use crate::links::Links;
-use crate::{Cluster, Launch, Node, Nodes, stall};
+use crate::{Cluster, Launch, Node, Nodes, stall, zookeeper};
 
 /// The cluster to start.
 #[derive(Clone, Debug)]
@@ -33,6 +33,8 @@ pub struct Spec {
     pub(crate) metrics: bool,
     /// Brokers with a second log directory.
     pub(crate) second_dirs: Vec<u32>,
+    /// Whether brokers keep the metadata log outside their log directories.
+    pub(crate) separate_metadata_dir: bool,
     pub(crate) stallable_disks: bool,
     pub(crate) heap_mib: u32,
     /// Whether the JVMs have the options of Kafka's own start script.
@@ -102,6 +104,11 @@ impl Spec {
         )
     }
 
+    /// ZooKeeper as node 101, and `brokers` of Apache Kafka 3.6 with ids from 1.
+    pub fn zookeeper(brokers: u32) -> Self {
+        Self::separate(1, brokers).brokers(Release::ZooKeeper)
+    }
+
     fn of(nodes: Vec<(u32, Role)>) -> Self {
         Self {
             nodes,
@@ -118,6 +125,7 @@ impl Spec {
             sasl: false,
             metrics: false,
             second_dirs: Vec::new(),
+            separate_metadata_dir: false,
             stallable_disks: false,
             heap_mib: 256,
             script_options: false,
@@ -285,7 +293,10 @@ impl Spec {
             launch.environment = stall::environment(dir, node.id);
         }
         let dir = dir.join(format!("node-{}", node.id));
-        let properties = self.server_properties(node, all, links, &dir);
+        let mut properties = self.server_properties(node, all, links, &dir);
+        if self.release == Release::ZooKeeper {
+            properties = zookeeper::properties(&properties, node, all, &dir);
+        }
         let program = self.program(node);
         Node::new(node.id, node.role, program, &dir, &properties, launch)
     }
@@ -346,6 +357,9 @@ impl Spec {
         };
         line("node.id", &node.id.to_string());
         line("log.dirs", &self.log_dirs(node.id, dir));
+        if self.separate_metadata_dir && node.role == Role::Broker {
+            line("metadata.log.dir", &dir.join("metadata").to_string_lossy());
+        }
         for (key, value) in DEFAULTS {
             let is_of_brokers = key.starts_with("inter.broker");
             if !(is_of_brokers && node.role == Role::Controller) {

@@ -9,6 +9,8 @@ pub enum Release {
     Latest,
     /// 4.0, the oldest release whose brokers are tested.
     Oldest,
+    /// 3.6 in ZooKeeper mode; see [`Spec::zookeeper`](crate::Spec::zookeeper).
+    ZooKeeper,
 }
 
 /// Apache Kafka's jars and the compiled helper classes.
@@ -16,6 +18,7 @@ pub enum Release {
 pub struct Java {
     latest: String,
     oldest: String,
+    zookeeper: String,
 }
 
 impl Java {
@@ -49,6 +52,7 @@ impl Java {
         Self {
             latest: classpath("classpath.txt"),
             oldest: classpath("classpath-oldest.txt"),
+            zookeeper: classpath("classpath-zookeeper.txt"),
         }
     }
 
@@ -92,6 +96,7 @@ impl Java {
         let classpath = match release {
             Release::Latest => &self.latest,
             Release::Oldest => &self.oldest,
+            Release::ZooKeeper => &self.zookeeper,
         };
         let mut command = Command::new("java");
         command
