@@ -1,5 +1,7 @@
 //! The command line.
 
+use crate::toolkit::{Implementation, Options};
+
 /// What to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Args {
@@ -10,12 +12,15 @@ pub(crate) struct Args {
     pub(crate) jobs: usize,
     /// Whether to print the plan and every step.
     pub(crate) is_verbose: bool,
+    pub(crate) toolkit: Options,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scenario {
     Faults,
     Lifecycle,
+    Stop,
+    Recover,
 }
 
 impl Args {
@@ -23,6 +28,7 @@ impl Args {
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
         let mut scenario = Scenario::Faults;
+        let mut toolkit = Options::default();
         while let Some(flag) = args.next() {
             let value = args.next().ok_or(format!("{flag} needs a value"))?;
             let number = value.parse::<u64>();
@@ -30,7 +36,17 @@ impl Args {
             match (flag.as_str(), value.as_str()) {
                 ("--scenario", "faults") => scenario = Scenario::Faults,
                 ("--scenario", "lifecycle") => scenario = Scenario::Lifecycle,
-                ("--scenario", _) => return Err(format!("{flag} must be faults or lifecycle")),
+                ("--scenario", "stop") => scenario = Scenario::Stop,
+                ("--scenario", "recover") => scenario = Scenario::Recover,
+                ("--scenario", _) => {
+                    return Err(format!("{flag} must be faults, lifecycle, stop or recover"));
+                }
+                ("--nodes", "klamm") => toolkit.nodes = Implementation::Klamm,
+                ("--nodes", "apache") => toolkit.nodes = Implementation::Apache,
+                ("--nodes", "zookeeper") => toolkit.nodes = Implementation::ZooKeeper,
+                ("--nodes", _) => return Err(format!("{flag} must be klamm, apache or zookeeper")),
+                ("--cases", _) => toolkit.cases = number?,
+                ("--tool", path) => toolkit.tool = Some(path.into()),
                 ("--seeds", _) => seeds = number?,
                 ("--first-seed", _) => first = number?,
                 ("--seed", _) => one = Some(number?),
@@ -47,14 +63,24 @@ impl Args {
             Some(seed) => (0..times).map(|_| seed).collect(),
             None => (first..first.saturating_add(seeds)).collect(),
         };
-        if seeds.is_empty() || jobs == 0 {
-            return Err("--seeds, --times and --jobs must be at least 1".to_owned());
+        if seeds.is_empty() || jobs == 0 || toolkit.cases == 0 {
+            return Err("--seeds, --times, --jobs and --cases must be at least 1".to_owned());
+        }
+        match scenario {
+            Scenario::Faults | Scenario::Lifecycle if toolkit != Options::default() => {
+                return Err("--nodes, --cases and --tool need --scenario stop or recover".into());
+            }
+            Scenario::Stop if toolkit.nodes == Implementation::ZooKeeper => {
+                return Err("--nodes zookeeper needs --scenario recover".into());
+            }
+            _ => {}
         }
         Ok(Self {
             scenario,
             is_verbose: seeds.len() == 1,
             jobs: usize::try_from(jobs).unwrap_or(usize::MAX).min(seeds.len()),
             seeds,
+            toolkit,
         })
     }
 }
@@ -75,6 +101,7 @@ mod tests {
                 seeds: seeds.to_vec(),
                 jobs,
                 is_verbose,
+                toolkit: Options::default(),
             })
         };
         assert_eq!(parsed("--seeds 3"), args(&[1, 2, 3], 2, false));
@@ -93,6 +120,9 @@ mod tests {
             "--sedes 3",
             "--seeds 0",
             "--jobs 0",
+            "--nodes apache",
+            "--scenario stop --cases 0",
+            "--scenario stop --nodes zookeeper",
         ] {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }

@@ -42,8 +42,8 @@ pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng)
 }
 
 /// Whether a replica's newest records are still in a `.log.pending` file.
-pub(crate) fn has_pending_segment(nodes: &Nodes, node: u32, partition: usize) -> bool {
-    let files = std::fs::read_dir(nodes.data_dir(node).join(format!("{TOPIC}-{partition}")));
+pub(crate) fn has_pending_segment(nodes: &Nodes, node: u32, topic: &str, partition: usize) -> bool {
+    let files = std::fs::read_dir(nodes.data_dir(node).join(format!("{topic}-{partition}")));
     files.is_ok_and(|files| {
         files
             .flatten()

@@ -1,6 +1,7 @@
-//! Runs klamm clusters under load and random faults, and checks that nothing is lost.
+//! Runs klamm clusters under load and random faults, and checks that nothing is lost and that
+//! the toolkit's answers are right.
 //!
-//! Three controllers and three brokers run as separate processes.
+//! Controllers and brokers run as separate processes.
 //! docs/development/fault-injection.md describes the options, faults and invariants.
 
 #![allow(clippy::print_stdout, reason = "it reports what it did and found")]
@@ -19,6 +20,7 @@ mod report;
 mod run;
 mod testbed;
 mod timeouts;
+mod toolkit;
 mod transactions;
 
 use std::panic::resume_unwind;
@@ -28,7 +30,7 @@ use std::thread;
 use std::time::Instant;
 
 use args::{Args, Scenario};
-use report::{Report, catch, totals};
+use report::{Report, catch, table, totals};
 use tokio::task::JoinError;
 
 /// The number of a run's violations that are printed. Its directory has all of them.
@@ -51,6 +53,7 @@ fn main() -> ExitCode {
         .filter(|report| !report.violations.is_empty())
         .map(|report| report.seed)
         .collect();
+    print!("{}", table(&reports));
     println!(
         "safety: {} passed, {} failed, {}, {:.1?}",
         reports.len() - failed.len(),
@@ -89,11 +92,13 @@ fn all(args: &Args) -> Vec<Report> {
 
 /// Runs one seed. A panic fails only that seed.
 fn run_seed(args: &Args, seed: u64) -> Report {
-    let run = match args.scenario {
-        Scenario::Faults => run::run,
-        Scenario::Lifecycle => lifecycle::run,
+    let run = || match args.scenario {
+        Scenario::Faults => run::run(seed, args.is_verbose),
+        Scenario::Lifecycle => lifecycle::run(seed, args.is_verbose),
+        Scenario::Stop => toolkit::stop::run(seed, &args.toolkit, args.is_verbose),
+        Scenario::Recover => toolkit::recover::run(seed, &args.toolkit, args.is_verbose),
     };
-    catch(|| run(seed, args.is_verbose)).unwrap_or_else(|panic| Report {
+    catch(run).unwrap_or_else(|panic| Report {
         violations: vec![panic],
         ..Report::new(seed)
     })

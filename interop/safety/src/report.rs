@@ -1,5 +1,6 @@
 //! The result of one seed, and the totals of a campaign.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -7,12 +8,16 @@ use std::time::Duration;
 
 use klamm_harness::Nodes;
 
+type Count = (&'static str, usize);
+
 /// The result of one seed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
     /// Named counts that show what the run exercised.
-    pub(crate) counts: Vec<(&'static str, usize)>,
+    pub(crate) counts: Vec<Count>,
+    /// The same counts by kind of case, if the scenario has several.
+    pub(crate) rows: BTreeMap<String, Vec<Count>>,
     /// The longest time from sending a record to its acknowledgement.
     pub(crate) longest_send: Duration,
     pub(crate) took: Duration,
@@ -27,6 +32,12 @@ impl Report {
             seed,
             ..Self::default()
         }
+    }
+
+    /// Adds the counts of one case. All cases must have the same names in the same order.
+    pub(crate) fn add_case(&mut self, kind: String, counts: &[Count]) {
+        self.counts.extend(counts);
+        self.rows.entry(kind).or_default().extend(counts);
     }
 
     /// Stops the nodes. A failed run keeps their files, with its plan and violations.
@@ -52,19 +63,48 @@ impl Display for Report {
     }
 }
 
-/// Describes the sum of each count, and the longest send.
+/// Describes the sum of each count, and the longest send if sends were timed.
 pub(crate) fn totals(reports: &[Report]) -> String {
-    let mut sums: Vec<(&str, usize)> = Vec::new();
-    for &(name, count) in reports.iter().flat_map(|report| &report.counts) {
+    let sums = sums(reports.iter().flat_map(|report| &report.counts));
+    let longest = reports.iter().map(|report| report.longest_send).max();
+    let longest = longest.filter(|longest| !longest.is_zero());
+    let mut parts = Vec::from_iter(sums.iter().map(|(name, sum)| format!("{sum} {name}")));
+    parts.extend(longest.map(|longest| format!("longest send {longest:.1?}")));
+    parts.join(", ")
+}
+
+/// Formats the sums by kind of case as a Markdown table, which is empty without cases.
+pub(crate) fn table(reports: &[Report]) -> String {
+    let mut rows: BTreeMap<&str, Vec<Count>> = BTreeMap::new();
+    for (kind, counts) in reports.iter().flat_map(|report| &report.rows) {
+        rows.entry(kind).or_default().extend(counts);
+    }
+    let total = sums(rows.values().flatten());
+    if total.is_empty() {
+        return String::new();
+    }
+    let line = |title: &str, counts: &[Count], cell: fn(&Count) -> String| {
+        let cells = Vec::from_iter(counts.iter().map(cell));
+        format!("| {title} | {} |\n", cells.join(" | "))
+    };
+    let mut text = line("kind", &total, |(name, _)| (*name).to_owned());
+    text += &line("---", &total, |_| "---:".to_owned());
+    for (kind, counts) in rows.iter().chain([(&"all", &total)]) {
+        text += &line(kind, &sums(counts), |(_, sum)| sum.to_string());
+    }
+    text
+}
+
+/// Adds up the counts of each name, in order of first appearance.
+fn sums<'a>(counts: impl IntoIterator<Item = &'a Count>) -> Vec<Count> {
+    let mut sums: Vec<Count> = Vec::new();
+    for &(name, count) in counts {
         match sums.iter_mut().find(|(other, _)| *other == name) {
             Some((_, sum)) => *sum += count,
             None => sums.push((name, count)),
         }
     }
-    let longest = reports.iter().map(|report| report.longest_send).max();
-    let mut parts = Vec::from_iter(sums.iter().map(|(name, sum)| format!("{sum} {name}")));
-    parts.push(format!("longest send {:.1?}", longest.unwrap_or_default()));
-    parts.join(", ")
+    sums
 }
 
 /// Runs `run`, and turns a panic into a violation, so that the nodes' files can be kept.

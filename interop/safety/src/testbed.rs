@@ -193,7 +193,7 @@ impl Testbed {
     fn compare_replicas(&self, partition: usize) -> Option<Fault> {
         let mut logs = Vec::new();
         for broker in BROKERS {
-            if has_pending_segment(&self.nodes, broker, partition) {
+            if has_pending_segment(&self.nodes, broker, TOPIC, partition) {
                 return Some(Fault::Other(format!(
                     "broker {broker} has an incomplete segment roll"
                 )));
