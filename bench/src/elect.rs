@@ -1,16 +1,14 @@
 //! Runs `klamm elect` and Apache Kafka's tool alternately, on one cluster and the same elections.
 
 mod cluster;
-mod process;
 mod secured;
 
 use std::num::NonZeroUsize;
 
 use klamm_harness::Spec;
 
-use crate::{Report, Result, Samples, Target, Unit};
+use crate::{Report, Result, Samples, Target, Unit, process};
 use cluster::Topic;
-pub(crate) use process::run_as_measuring_parent;
 
 /// The minimum speedup for one partition.
 const MIN_RATIO: f64 = 100.0;

@@ -11,8 +11,10 @@ mod elect;
 mod latency;
 mod partitions;
 mod plan;
+mod process;
 mod quorum;
 mod report;
+mod toolkit;
 mod topics;
 mod usage;
 
@@ -66,6 +68,8 @@ enum Benchmark {
     Plan(plan::Options),
     /// Failover with three controllers
     Quorum(quorum::Options),
+    /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
+    Toolkit(toolkit::Options),
 }
 
 /// The options of a benchmark that compares klamm's nodes with Apache Kafka's.
@@ -85,7 +89,7 @@ impl Comparison {
 }
 
 fn main() -> ExitCode {
-    if let Some(status) = elect::run_as_measuring_parent() {
+    if let Some(status) = process::run_as_measuring_parent() {
         return status;
     }
     let cli = Cli::parse();
@@ -99,6 +103,7 @@ fn main() -> ExitCode {
         Benchmark::Latency(comparison) => latency::run(comparison, &mut report),
         Benchmark::Plan(options) => plan::run(&options, &mut report),
         Benchmark::Quorum(options) => quorum::run(&options, &mut report),
+        Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
     };
     let meets_targets = report.finish();
     if let Err(error) = result {
