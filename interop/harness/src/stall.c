@@ -8,12 +8,19 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <signal.h>
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <time.h>
+#include <ucontext.h>
 #include <unistd.h>
 
 enum { POLL_MICROSECONDS = 5000, HUNG = -1 };
@@ -76,3 +83,40 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
 int fsync(int fd) { FORWARD(fsync, fd); }
 
 int fdatasync(int fd) { FORWARD(fdatasync, fd); }
+
+/* Runs in place of a trapped pwritev, and makes the equivalent call that is not trapped. */
+static void on_pwritev(int signal, siginfo_t *info, void *context) {
+    (void)signal;
+    (void)info;
+    mcontext_t *machine = &((ucontext_t *)context)->uc_mcontext;
+#if defined(__x86_64__)
+    greg_t *r = machine->gregs;
+    greg_t args[] = {r[REG_RDI], r[REG_RSI], r[REG_RDX], r[REG_R10]}, *result = &r[REG_RAX];
+#elif defined(__aarch64__)
+    unsigned long long *args = machine->regs, *result = args;
+#else
+#error "the system call registers of this architecture are unknown"
+#endif
+    int saved = errno;
+    wait_for_disk((int)args[0]);
+    long written = syscall(SYS_pwritev2, args[0], args[1], args[2], args[3], 0L, 0L);
+    *result = written < 0 ? -errno : written;
+    errno = saved;
+}
+
+/* klamm appends with a pwritev that does not go through libc, so it cannot be interposed. */
+__attribute__((constructor)) static void trap_pwritev(void) {
+    struct sock_filter filter[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_pwritev, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_TRAP),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog program = {sizeof filter / sizeof *filter, filter};
+    struct sigaction action = {.sa_sigaction = on_pwritev, .sa_flags = SA_SIGINFO};
+    if (sigaction(SIGSYS, &action, NULL) != 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
+        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) != 0) {
+        perror("failed to trap pwritev");
+        abort();
+    }
+}

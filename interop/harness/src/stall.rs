@@ -88,10 +88,15 @@ mod tests {
 
     use super::*;
 
+    const WRITE: &str = "syswrite F, 'x'";
+    /// A system call that libc's wrapper does not see, as klamm's log makes it.
+    const RAW_PWRITEV: &str = "require 'syscall.ph'; \
+        syscall SYS_pwritev(), fileno F, $v = pack('pQ', $x = 'x', 1), 1, 0, 0";
+
     /// Starts a process that writes one byte to a log file and then one to a segment.
-    fn start_writer(cluster_dir: &Path) -> Child {
+    fn start_writer(cluster_dir: &Path, write: &str) -> Child {
         Command::new("perl")
-            .args(["-e", "for (@ARGV) { open F, '>', $_; syswrite F, 'x' }"])
+            .args(["-e", &format!("for (@ARGV) {{ open F, '>', $_; {write} }}")])
             .args(["server.log", "data/segment"])
             .current_dir(cluster_dir.join("node-1"))
             .envs(environment(cluster_dir, 1))
@@ -108,7 +113,7 @@ mod tests {
         compile(dir.path());
         set_delay(dir.path(), 1, delay);
         let start = Instant::now();
-        let mut writer = start_writer(dir.path());
+        let mut writer = start_writer(dir.path(), WRITE);
         assert!(writer.wait().is_ok_and(|status| status.success()));
         assert!(start.elapsed() >= delay);
         let segment = std::fs::read(data.join("segment"));
@@ -117,12 +122,21 @@ mod tests {
 
     #[test]
     fn only_writes_to_log_directories_wait_for_the_flag() {
+        assert_stalled_only_in_log_directory(WRITE);
+    }
+
+    #[test]
+    fn raw_system_call_waits_for_the_flag() {
+        assert_stalled_only_in_log_directory(RAW_PWRITEV);
+    }
+
+    fn assert_stalled_only_in_log_directory(write: &str) {
         let dir = tempfile::tempdir().expect("the temporary directory is writable");
         let node = dir.path().join("node-1");
         std::fs::create_dir_all(node.join("data")).expect("the directory is writable");
         compile(dir.path());
         std::fs::write(flag(dir.path(), 1), "").expect("the directory is writable");
-        let mut writer = start_writer(dir.path());
+        let mut writer = start_writer(dir.path(), write);
         let size = |name| node.join(name).metadata().ok().map(|file| file.len());
         eventually_blocking("the segment", || size("data/segment"));
         assert_eq!(
