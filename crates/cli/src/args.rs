@@ -16,6 +16,7 @@ use crate::commands::leaders::LeadersArgs;
 use crate::commands::pages::{CompletionsArgs, ManArgs};
 use crate::commands::quorum::QuorumArgs;
 use crate::commands::reassignments::ReassignmentsArgs;
+use crate::commands::recover::RecoverArgs;
 use crate::commands::restore::RestoreArgs;
 use crate::commands::server::ServerArgs;
 use crate::commands::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
@@ -56,6 +57,7 @@ pub(crate) enum Command {
     Apply(ApplyArgs),
     Reassignments(ReassignmentsArgs),
     Check(CheckArgs),
+    Recover(RecoverArgs),
     Explain(ExplainArgs),
     Format(FormatArgs),
     Info(InfoArgs),

@@ -15,6 +15,7 @@ pub(crate) mod leaders;
 pub(crate) mod pages;
 pub(crate) mod quorum;
 pub(crate) mod reassignments;
+pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod server;
 pub(crate) mod storage;

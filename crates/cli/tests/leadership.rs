@@ -5,6 +5,7 @@
 mod check;
 mod degraded;
 mod reassignments;
+mod recover;
 
 use std::fs;
 use std::time::Duration;

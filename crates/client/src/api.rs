@@ -16,9 +16,11 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
 use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
+use klamm_protocol::messages::list_groups::ListGroupsRequest;
 use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_protocol::messages::offset_fetch::OffsetFetchRequest;
 use klamm_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use klamm_protocol::messages::produce::ProduceRequest;
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
@@ -70,6 +72,8 @@ pauses! {
     ListOffsetsRequest: client since 3,
     OffsetForLeaderEpochRequest: client since 2,
     DescribeLogDirsRequest: client since 1,
+    ListGroupsRequest: client since 2,
+    OffsetFetchRequest: client since 4,
 }
 
 impl ClientRequest for DescribeQuorumRequest {

@@ -31,6 +31,7 @@ mod execute;
 mod executor;
 mod file;
 mod observe;
+mod recovery;
 mod reorder;
 mod view;
 mod waves;
@@ -44,9 +45,12 @@ use thiserror::Error;
 pub use election::Election;
 pub use execute::{Outcome, WaveOptions};
 pub use executor::{ExecuteOptions, Execution, Executor};
-pub use file::{PlanFile, PlanFileError};
+pub use file::{JournalFile, PlanFile, PlanFileError};
 pub use klamm_plan as plan;
 pub use observe::{observe, observe_with_elr};
+pub use recovery::{
+    GroupsBeyondEnd, PartitionRecovery, Recovery, RecoveryOutcome, compare_replicas,
+};
 pub use view::{
     ViewOptions, confirm_quorum, observe_merged, probe_brokers, read_cluster, read_min_isr,
     read_quorum, read_view,
@@ -88,6 +92,9 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
+    /// The journal of a recovery could not be written.
+    #[error("failed to save the journal: {0}")]
+    Journal(#[source] PlanFileError),
 }
 
 impl LeadershipError {

@@ -215,6 +215,11 @@ impl Partition {
         self.error == Some(ErrorCode::LISTENER_NOT_FOUND)
     }
 
+    /// Whether the partition has no leader, not even an unlisted one.
+    pub fn is_offline(&self) -> bool {
+        self.leader.is_none() && !self.has_unlisted_leader()
+    }
+
     /// Iterates over the electable replicas in assignment order.
     pub(crate) fn in_sync(&self) -> impl Iterator<Item = BrokerId> + Clone {
         self.replicas

@@ -32,6 +32,7 @@ mod guard;
 mod merge;
 mod plan;
 mod planners;
+mod recovery;
 mod verdict;
 mod view;
 
@@ -43,9 +44,14 @@ pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
 pub use guard::Leadership;
 pub use klamm_protocol::BrokerId;
+pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use merge::{Difference, Snapshots};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer};
+pub use recovery::{
+    JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
+    RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
+};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,

@@ -5,6 +5,7 @@
 
 mod advice;
 mod args;
+mod better_replicas;
 mod failure;
 mod file;
 mod plan;

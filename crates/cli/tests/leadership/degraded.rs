@@ -24,14 +24,14 @@ impl Fixture {
         partitions.map(|p| p.leader.unwrap().0).collect()
     }
 
-    fn address(&self, broker: i32) -> String {
+    pub(super) fn address(&self, broker: i32) -> String {
         let mut brokers = self.cluster.brokers();
         let (_, address) = brokers.find(|(id, _)| id.0 == broker).unwrap();
         address.unwrap().to_string()
     }
 
     /// Allows this client everything on a resource except `operation`.
-    async fn deny(&self, resource: ResourceType, name: &str, operation: Operation) {
+    pub(super) async fn deny(&self, resource: ResourceType, name: &str, operation: Operation) {
         let acls = [
             (Operation::All, Permission::Allow),
             (operation, Permission::Deny),
@@ -50,7 +50,7 @@ impl Fixture {
             creations: creations.into(),
             ..Default::default()
         };
-        let response = klamm_testkit::call(&self.address(1).parse().unwrap(), &request).await;
+        let response = klamm_testkit::call(&self.address(2).parse().unwrap(), &request).await;
         assert!(response.results.iter().all(|result| result.error_code == 0));
         // Brokers apply metadata in order.
         self.create(&format!("after-{name}"), &[&[2]]).await;

@@ -297,7 +297,7 @@ impl<'a> Executor<'a> {
             }
         }
         if !orders.is_empty() {
-            reorder(self.admin, &orders, &mut self.requested).await?;
+            reorder(self.admin, &orders, false, &mut self.requested).await?;
         }
         // After a failed reorder, an election would choose the old preferred replica.
         elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));

@@ -1,10 +1,10 @@
-//! Durable storage of a plan.
+//! Durable storage of a plan, and of the journal of a recovery.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use klamm_plan::Plan;
+use klamm_plan::{FormatError, Plan, RecoveryJournal};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
@@ -13,9 +13,16 @@ const MAX_BYTES: u64 = 512 << 20;
 /// A plan file, locked against other processes for as long as this value exists. Its methods block.
 #[derive(Debug)]
 pub struct PlanFile {
-    path: PathBuf,
-    /// The locked file and its content, once the file exists.
-    stored: Option<(File, Plan)>,
+    file: LockedFile,
+    plan: Option<Plan>,
+}
+
+/// The journal of a [`Recovery`](super::Recovery), locked like a [`PlanFile`]. The file exists only
+/// while a replica order has to be restored.
+#[derive(Debug)]
+pub struct JournalFile {
+    file: LockedFile,
+    journal: RecoveryJournal,
 }
 
 /// Why a plan file cannot be used. The messages omit the path, which the caller should add.
@@ -36,13 +43,72 @@ pub enum PlanFileError {
 impl PlanFile {
     /// Locks and reads the file. If it does not exist, [`PlanFile::save`] will create it.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
+        let (file, plan) = LockedFile::open(path.as_ref(), Plan::from_json)?;
+        Ok(Self { file, plan })
+    }
+
+    /// Returns the stored plan, or `None` if the file does not exist.
+    pub fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref()
+    }
+
+    /// Writes `plan` to the file atomically and fsyncs it.
+    ///
+    /// If `plan` is new and replaces a stored plan, the caller must call [`Plan::supersede`] first.
+    /// Otherwise the original replica orders that the stored plan recorded are lost.
+    pub fn save(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
+        self.file.replace(&plan.to_json())?;
+        self.plan = Some(plan.clone());
+        Ok(self.file.sync_directory()?)
+    }
+}
+
+impl JournalFile {
+    /// Locks and reads the file, if it exists. A recovery creates it and its directory as needed.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
+        let (file, journal) = LockedFile::open(path.as_ref(), RecoveryJournal::from_json)?;
+        let journal = journal.unwrap_or_default();
+        Ok(Self { file, journal })
+    }
+
+    /// Returns the stored journal, which is empty if the file does not exist.
+    pub fn journal(&self) -> &RecoveryJournal {
+        &self.journal
+    }
+
+    pub(super) fn save(&mut self, journal: RecoveryJournal) -> Result<(), PlanFileError> {
+        if journal.entries == self.journal.entries {
+            return Ok(());
+        }
+        if journal.entries.is_empty() {
+            fs::remove_file(&self.file.path)?;
+            self.file.file = None;
+        } else {
+            fs::create_dir_all(self.file.directory())?;
+            self.file.replace(&journal.to_json())?;
+        }
+        self.journal = journal;
+        Ok(self.file.sync_directory()?)
+    }
+}
+
+/// A text file that is replaced atomically, and locked once it exists.
+#[derive(Debug)]
+struct LockedFile {
+    path: PathBuf,
+    file: Option<File>,
+}
+
+impl LockedFile {
+    fn open<T>(
+        path: &Path,
+        parse: impl Fn(&str) -> Result<T, FormatError>,
+    ) -> Result<(Self, Option<T>), PlanFileError> {
         // Saving must replace the target of a symbolic link, not the link.
-        let path = match fs::canonicalize(&path) {
+        let path = match fs::canonicalize(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self {
-                    path: std::path::absolute(path)?,
-                    stored: None,
-                });
+                let path = std::path::absolute(path)?;
+                return Ok((Self { path, file: None }, None));
             }
             resolved => resolved?,
         };
@@ -68,42 +134,39 @@ impl PlanFile {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let text = klamm_config::decode_text(&bytes).map_err(invalid)?;
-        let plan = Plan::from_json(&text).map_err(invalid)?;
-        Ok(Self {
-            path,
-            stored: Some((file, plan)),
-        })
+        let content = parse(&text).map_err(invalid)?;
+        let file = Some(file);
+        Ok((Self { path, file }, Some(content)))
     }
 
-    /// Returns the stored plan, or `None` if the file does not exist.
-    pub fn plan(&self) -> Option<&Plan> {
-        self.stored.as_ref().map(|(_, plan)| plan)
+    fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
     }
 
-    /// Writes `plan` to the file atomically and fsyncs it.
-    ///
-    /// If `plan` is new and replaces a stored plan, the caller must call [`Plan::supersede`] first.
-    /// Otherwise the original replica orders that the stored plan recorded are lost.
-    pub fn save(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
-        let directory = self.path.parent().unwrap_or(&self.path);
+    /// The new content is durable only after [`Self::sync_directory`].
+    fn replace(&mut self, text: &str) -> Result<(), PlanFileError> {
         let mut temporary = tempfile::Builder::new()
             .prefix(".klamm-plan-")
-            .make_in(directory, |path| File::create_new(path))?;
+            .make_in(self.directory(), |path| File::create_new(path))?;
         lock(temporary.as_file())?;
-        if let Some((old, _)) = &self.stored {
+        if let Some(old) = &self.file {
             temporary
                 .as_file()
                 .set_permissions(old.metadata()?.permissions())?;
         }
-        temporary.write_all(plan.to_json().as_bytes())?;
+        temporary.write_all(text.as_bytes())?;
         temporary.as_file().sync_all()?;
-        let persisted = match self.stored {
+        let persisted = match self.file {
             Some(_) => temporary.persist(&self.path),
             None => temporary.persist_noclobber(&self.path),
         };
-        self.stored = Some((persisted.map_err(io::Error::from)?, plan.clone()));
+        self.file = Some(persisted.map_err(io::Error::from)?);
+        Ok(())
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
         #[cfg(unix)]
-        File::open(directory)?.sync_all()?;
+        File::open(self.directory())?.sync_all()?;
         Ok(())
     }
 }

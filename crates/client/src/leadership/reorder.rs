@@ -73,16 +73,17 @@ impl Rejections {
 }
 
 /// Sets the replica orders and records the results in `outcomes`, even if the call fails or the
-/// future is dropped.
+/// future is dropped. Only with `removes_replicas` may a list be shorter than the current one.
 pub(super) async fn reorder(
     admin: &Admin,
     orders: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
+    removes_replicas: bool,
     outcomes: &mut BTreeMap<TopicPartition, Outcome>,
 ) -> Result<(), ClientError> {
     outcomes.extend(orders.keys().map(|id| (id.clone(), Outcome::Unknown)));
     // Where the controller supports it, this rejects a stale list of a different length.
     let guarded = AlterReassignmentsOptions {
-        allow_replication_factor_change: false,
+        allow_replication_factor_change: removes_replicas,
         ..Default::default()
     };
     let mut result = admin.alter_partition_reassignments(orders, guarded).await;

@@ -8,6 +8,7 @@ mod drain;
 mod format;
 mod guard;
 mod merge;
+mod recovery;
 mod verdict;
 
 use std::collections::BTreeSet;

@@ -20,6 +20,7 @@ use crate::ui::unverified;
 
 use super::advice::election_problem;
 use super::args::{ElectArgs, ElectionType};
+use super::better_replicas;
 use super::file;
 use super::plan::{count_lagging, resolve};
 use super::render;
@@ -129,6 +130,13 @@ async fn elect(
             .race(save_plan(&admin, &planned, path))
             .await
             .map_err(interrupted)??;
+    }
+    if let Some(before) = &before
+        && request.election == ElectionType::Unclean
+        && (request.dry_run || prompts)
+    {
+        let warned = better_replicas::warn(&admin, before, &planned, out);
+        interrupt.race(warned).await.map_err(interrupted)?;
     }
     if let (true, Some(before)) = (request.dry_run, &before) {
         show(&dry_run(request, &planned, before), format, out)?;

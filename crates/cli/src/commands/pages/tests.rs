@@ -32,6 +32,7 @@ fn help_texts() {
     expect_file!["../../../tests/snapshots/help-reassignments.txt"]
         .assert_eq(&help(&["reassignments"]));
     expect_file!["../../../tests/snapshots/help-check.txt"].assert_eq(&help(&["check"]));
+    expect_file!["../../../tests/snapshots/help-recover.txt"].assert_eq(&help(&["recover"]));
     expect_file!["../../../tests/snapshots/help-explain.txt"].assert_eq(&help(&["explain"]));
     expect_file!["../../../tests/snapshots/help-format.txt"].assert_eq(&help(&["format"]));
     expect_file!["../../../tests/snapshots/help-info.txt"].assert_eq(&help(&["info"]));
@@ -64,6 +65,7 @@ fn man_pages() {
         "klamm-apply",
         "klamm-reassignments",
         "klamm-check",
+        "klamm-recover",
         "klamm-explain",
         "klamm-format",
         "klamm-info",

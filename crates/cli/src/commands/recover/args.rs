@@ -1,0 +1,82 @@
+use std::path::PathBuf;
+
+use clap::Args;
+use klamm_client::BrokerId;
+
+use crate::connect::ConnectionArgs;
+use crate::engines::leadership::ExecutionArgs;
+use crate::ui::number::node_id;
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::{TopicArg, any_matches};
+use crate::ui::unverified::StrictArgs;
+
+const EPILOGUE: &str = "\
+Example:
+  klamm recover --bootstrap-server kafka-1:9092 --topic orders --dry-run
+
+Exit status:
+  0         every selected partition has a verified leader, or this was a dry run
+  1         a partition is still offline, another replica won, or nothing was confirmed
+  2         invalid arguments or an unreadable journal
+  128+N     interrupted by signal N; run the command again to finish
+
+Reference: docs/reference/klamm-recover.md";
+
+/// Bring offline partitions back from their best surviving replicas.
+///
+/// Compares the logs of the live replicas, and elects the one with the latest leader epoch and the
+/// highest end offset. This is an unclean election: records that only stopped brokers have are
+/// lost. Partitions that have a leader are never changed.
+#[derive(Debug, Args)]
+#[command(
+    after_long_help = EPILOGUE,
+    mut_arg("bootstrap_controller", |arg| arg.hide(true)),
+    mut_arg("wait", |arg| arg.long_help(None).help(
+        "First wait up to this long for the missing replicas to return. A dry run does not wait"
+    )),
+    mut_arg("yes", |arg| arg.long_help(None).help(
+        "Do not prompt for confirmation. Required without a terminal"
+    )),
+)]
+pub(crate) struct RecoverArgs {
+    /// Recover only this topic. May be repeated, and may be a pattern such as 'orders-*'.
+    #[arg(long)]
+    pub(super) topic: Vec<TopicArg>,
+
+    /// Recover only these partitions of each topic: 3, or 0,2,5-7.
+    #[arg(long, requires = "topic")]
+    pub(super) partition: Option<PartitionSet>,
+
+    /// Elect this broker, even if another replica has a better log or cannot be read.
+    #[arg(long, value_name = "BROKER", value_parser = node_id)]
+    pub(super) to: Option<BrokerId>,
+
+    /// Remove this stopped broker from the replica lists that must be reordered.
+    ///
+    /// This lowers the replication factor. It is needed only if the broker has been unregistered,
+    /// because Kafka then rejects every list that contains it. May be repeated.
+    #[arg(long, value_name = "BROKER", value_parser = node_id)]
+    pub(super) remove_replica: Vec<BrokerId>,
+
+    /// Keep the original replica orders in this file until they are restored.
+    ///
+    /// The default is klamm/recover-CLUSTER_ID.json in $XDG_STATE_HOME or ~/.local/state.
+    #[arg(long, value_name = "FILE")]
+    pub(super) journal: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(super) execution: ExecutionArgs,
+
+    #[command(flatten)]
+    pub(super) strict: StrictArgs,
+
+    #[command(flatten)]
+    pub(super) connection: ConnectionArgs,
+}
+
+impl RecoverArgs {
+    pub(super) fn selects(&self, topic: &str, partition: i32) -> bool {
+        let partitions = self.partition.as_ref();
+        any_matches(&self.topic, topic) && partitions.is_none_or(|set| set.contains(partition))
+    }
+}

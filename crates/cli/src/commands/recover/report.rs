@@ -1,0 +1,248 @@
+//! The results of a recovery, in the shape of the JSON output that
+//! `docs/reference/klamm-recover.md` specifies.
+
+use klamm_client::leadership::{GroupsBeyondEnd, PartitionRecovery, Recovery, RecoveryOutcome};
+use klamm_client::{BrokerId, ErrorCode, PartitionError};
+use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
+use serde::Serialize;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) dry_run: bool,
+    pub(super) interrupted: bool,
+    pub(super) partitions: Vec<Row>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Row {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) result: RowResult,
+    pub(super) reason: Option<&'static str>,
+    pub(super) detail: Option<String>,
+    #[serde(skip)]
+    pub(super) advice: &'static str,
+    /// The leader after the run, if it was verified.
+    pub(super) leader: Option<i32>,
+    pub(super) choice: Option<i32>,
+    pub(super) kafka_choice: Option<i32>,
+    pub(super) replicas: Vec<Replica>,
+    pub(super) removed_replicas: Vec<i32>,
+    pub(super) order_restored: bool,
+    pub(super) unrestored_order: Option<Vec<i32>>,
+    pub(super) groups_beyond_end: Vec<Group>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(into = "&str")]
+pub(super) enum RowResult {
+    Recovered,
+    HasLeader,
+    OtherLeader,
+    Skipped,
+    Failed,
+    Unknown,
+    Pending,
+}
+
+#[derive(Serialize)]
+pub(super) struct Replica {
+    pub(super) broker: i32,
+    pub(super) state: &'static str,
+    error: Option<String>,
+    pub(super) clean_candidate: bool,
+    pub(super) last_epoch: Option<i32>,
+    pub(super) end_offset: Option<i64>,
+    pub(super) discards: Option<u64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Group {
+    pub(super) group: String,
+    pub(super) committed_offset: i64,
+}
+
+impl Report {
+    pub(super) fn new(recovery: &Recovery<'_>, groups: &GroupsBeyondEnd, dry_run: bool) -> Self {
+        let rows = recovery.partitions().iter().map(|(id, partition)| {
+            let mut row = Row::new(id, partition, dry_run);
+            if let Some(error) = recovery.predicted_error(id).filter(|_| dry_run) {
+                row.result = RowResult::Failed;
+                row.explain("", &error);
+            }
+            row.unrestored_order = recovery.unrestored_order(id).map(numbers);
+            if row.result == RowResult::Recovered {
+                let offsets = groups.offsets.get(id).into_iter().flatten();
+                row.groups_beyond_end = Vec::from_iter(offsets.map(|(group, offset)| Group {
+                    group: group.to_string(),
+                    committed_offset: offset.0,
+                }));
+            }
+            row
+        });
+        Self {
+            dry_run,
+            interrupted: false,
+            partitions: rows.collect(),
+        }
+    }
+
+    /// Whether this forecast has an election, or an order to restore.
+    pub(super) fn has_changes(&self) -> bool {
+        self.partitions.iter().any(|row| match row.result {
+            RowResult::HasLeader => row.unrestored_order.is_some(),
+            _ => row.choice.is_some(),
+        })
+    }
+
+    /// The number of partitions that still have a temporary replica order.
+    pub(super) fn unrestored(&self) -> usize {
+        let rows = self.partitions.iter();
+        rows.filter(|row| row.unrestored_order.is_some()).count()
+    }
+
+    /// Whether every partition has a leader as planned, and its original order.
+    pub(super) fn is_complete(&self) -> bool {
+        self.partitions.iter().all(|row| row.result.is_success())
+            && (self.dry_run || self.unrestored() == 0)
+    }
+}
+
+impl Row {
+    fn new((topic, index): &PartitionId, partition: &PartitionRecovery, dry_run: bool) -> Self {
+        let plan = &partition.plan;
+        let election = plan.election.as_ref().ok();
+        let mut row = Self {
+            topic: topic.to_string(),
+            partition: *index,
+            result: RowResult::Pending,
+            reason: None,
+            detail: None,
+            advice: "repeat this command",
+            leader: None,
+            choice: election.map(|election| election.leader.0),
+            kafka_choice: plan.kafka_choice.map(|id| id.0),
+            replicas: plan.replicas.iter().map(Replica::new).collect(),
+            removed_replicas: Vec::new(),
+            order_restored: partition.restore == Some(Ok(())),
+            unrestored_order: None,
+            groups_beyond_end: Vec::new(),
+        };
+        (row.result, row.leader) = match &partition.outcome {
+            RecoveryOutcome::Pending if !dry_run => (RowResult::Pending, None),
+            RecoveryOutcome::Pending if election.is_some() => (RowResult::Recovered, None),
+            RecoveryOutcome::Pending => (RowResult::HasLeader, None),
+            RecoveryOutcome::Recovered(leader) => (RowResult::Recovered, Some(leader.0)),
+            RecoveryOutcome::HasLeader(leader) => (RowResult::HasLeader, Some(leader.0)),
+            RecoveryOutcome::OtherLeader(leader) => {
+                row.detail = Some(format!(
+                    "broker {leader} won instead of the planned replica"
+                ));
+                row.advice = "the other replicas truncate their logs to match it, so check what \
+                              was lost; 'klamm history' shows the cause of the election";
+                (RowResult::OtherLeader, Some(leader.0))
+            }
+            RecoveryOutcome::Skipped(obstacle) => {
+                (row.reason, row.detail) = (Some(obstacle.name()), Some(obstacle.to_string()));
+                row.advice = advice(obstacle);
+                (RowResult::Skipped, None)
+            }
+            RecoveryOutcome::Failed(error) => {
+                row.explain("", error);
+                (RowResult::Failed, None)
+            }
+            _ => {
+                row.detail = Some("no broker has confirmed that it leads".to_owned());
+                row.advice = "run 'klamm check', then repeat this command";
+                (RowResult::Unknown, None)
+            }
+        };
+        if let Some(Err(error)) = &partition.restore {
+            row.explain("failed to restore the replica order: ", error);
+        }
+        if let Some(order) = election.and_then(|election| election.order.as_ref())
+            && row.result == RowResult::Recovered
+        {
+            let brokers = plan.replicas.iter().map(|replica| replica.broker);
+            let removed = brokers.filter(|broker| !order.contains(broker));
+            row.removed_replicas = removed.map(|broker| broker.0).collect();
+        }
+        row
+    }
+
+    fn explain(&mut self, prefix: &str, error: &PartitionError) {
+        (self.reason, self.detail) = (error.code.name(), Some(format!("{prefix}{error}")));
+        self.advice = match error.code {
+            ErrorCode::INVALID_REPLICA_ASSIGNMENT => {
+                "Kafka rejects replica lists with an unregistered or cordoned broker. Start or \
+                 uncordon that broker, or lower the replication factor with --remove-replica"
+            }
+            _ => "run 'klamm check', then repeat this command",
+        };
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+}
+
+impl RowResult {
+    pub(super) fn is_success(self) -> bool {
+        matches!(self, Self::Recovered | Self::HasLeader)
+    }
+}
+
+impl From<RowResult> for &str {
+    fn from(result: RowResult) -> Self {
+        match result {
+            RowResult::Recovered => "recovered",
+            RowResult::HasLeader => "has_leader",
+            RowResult::OtherLeader => "other_leader",
+            RowResult::Skipped => "skipped",
+            RowResult::Failed => "failed",
+            RowResult::Unknown => "unknown",
+            RowResult::Pending => "pending",
+        }
+    }
+}
+
+impl Replica {
+    fn new(replica: &RecoveryReplica) -> Self {
+        let position = replica.state.position();
+        Self {
+            broker: replica.broker.0,
+            state: replica.state.name(),
+            error: match &replica.state {
+                ReplicaState::Unreadable(reason) => Some(reason.clone()),
+                _ => None,
+            },
+            clean_candidate: replica.is_clean_candidate,
+            last_epoch: position.and_then(|it| Some(it.last_epoch?.0)),
+            end_offset: position.map(|it| it.end.0),
+            discards: replica.discards,
+        }
+    }
+}
+
+fn advice(obstacle: &RecoveryObstacle) -> &'static str {
+    match obstacle {
+        RecoveryObstacle::NoLiveReplica => "start a broker that hosts a replica",
+        RecoveryObstacle::Unreadable { .. } => {
+            "reading a replica needs READ on the topic and a working broker. Fix that and repeat \
+             this command, or choose among the other replicas with --to"
+        }
+        RecoveryObstacle::NotALiveReplica(_) => "start that broker, or pass another one to --to",
+        RecoveryObstacle::Overruled(_) => {
+            "accept that replica with --to, or stop its broker and repeat this command"
+        }
+        RecoveryObstacle::Reassigning => {
+            "cancel the reassignment with 'klamm reassignments', or replace it with one that lists \
+             the best replica first. Then repeat this command"
+        }
+        _ => "repeat this command to review the new plan",
+    }
+}
+
+fn numbers(ids: &[BrokerId]) -> Vec<i32> {
+    ids.iter().map(|id| id.0).collect()
+}

@@ -1,0 +1,262 @@
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use klamm_client::leadership::{
+    ExecuteOptions, GroupsBeyondEnd, JournalFile, LeadershipError, PlanFileError, Recovery,
+    WaveOptions,
+};
+use klamm_client::{Admin, ClientError, ConfigResource, DescribeConfigsOptions, ElectLeadersError};
+use klamm_plan::{PlanError, RecoveryOptions, View};
+
+use super::args::RecoverArgs;
+use super::render;
+use super::report::Report;
+use crate::connect::{Target, block_on, broker_target, read_problem};
+use crate::engines::leadership::{not_authorized, select};
+use crate::ui::errors::{Problem, plan_problem};
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::output::{self, Format, Output};
+use crate::ui::partitions::PartitionSet;
+use crate::ui::progress::Progress;
+use crate::ui::table::plural;
+
+const UNCHANGED: &str = "nothing was changed";
+const UNCLEAN_ENABLED: &str = "unclean.leader.election.enable";
+
+/// Runs `klamm recover`.
+pub(crate) fn run(args: &RecoverArgs, out: &Output) -> Result<Exit, Problem> {
+    let target = broker_target(&args.connection, out)?;
+    block_on(recover(args, &target, out))
+}
+
+async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Exit, Problem> {
+    let mut interrupt = Interrupt::new();
+    let interrupted = |by| Problem::interrupted(by, UNCHANGED);
+    let admin = interrupt.race(target.connect()).await;
+    let admin = admin.map_err(interrupted)??;
+    let planned = interrupt.race(plan(args, &admin, out)).await;
+    let (mut recovery, groups, journal) = planned.map_err(interrupted)??;
+
+    let forecast = Report::new(&recovery, &groups, true);
+    if args.execution.dry_run {
+        return show(&forecast, args, out).map(|()| Exit::Done);
+    }
+    if forecast.has_changes() && !args.execution.yes {
+        let confirmed = interrupt.race(confirm(&forecast, args, out)).await;
+        confirmed.map_err(interrupted)??;
+    }
+
+    let mut waves = WaveOptions::default();
+    let default_size = ExecuteOptions::default().batch_size;
+    waves.batch_size = args.execution.batch_size.unwrap_or(default_size);
+    waves.pause = args.execution.pause.unwrap_or_default();
+    let mut progress = Progress::new(out);
+    let result = recovery.run(waves, move |event| progress.update(event));
+    let result = interrupt.race(result).await;
+
+    let mut report = Report::new(&recovery, &groups, false);
+    report.interrupted = result.is_err();
+    let shown = show(&report, args, out);
+    if report.unrestored() > 0 {
+        let path = journal.display();
+        out.talk(&format!("The original replica orders are in {path}."));
+    }
+    let what = "the recovery is incomplete";
+    let repeat = "repeat this command to finish";
+    let stopped = match result {
+        Ok(Ok(())) if report.is_complete() => return shown.map(|()| Exit::Done),
+        Ok(Ok(())) => return shown.map(|()| Exit::Failed),
+        Ok(Err(LeadershipError::Journal(error))) => {
+            Problem::failure(format!("failed to save journal {}", journal.display()))
+                .because(error.to_string())
+                .next("repeat this command with --journal and a writable path")
+        }
+        Ok(Err(
+            LeadershipError::Client(ClientError::NotAuthorized { code, .. })
+            | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }),
+        )) => not_authorized(what, code),
+        Ok(Err(error)) => Problem::failure(what)
+            .because(error.to_string())
+            .next(repeat),
+        Err(by) => Problem::interrupted(by, what).next(repeat),
+    };
+    if let Err(problem) = shown {
+        out.problem(&problem);
+    }
+    Err(stopped)
+}
+
+/// Does everything that only reads. Also returns the journal's path.
+async fn plan<'a>(
+    args: &RecoverArgs,
+    admin: &'a Admin,
+    out: &Output,
+) -> Result<(Recovery<'a>, GroupsBeyondEnd, PathBuf), Problem> {
+    let view = Recovery::read_view(admin).await.map_err(read_problem)?;
+    check_arguments(args, &view)?;
+    let path = match &args.journal {
+        Some(path) => path.clone(),
+        None => default_journal(&view.cluster.id)?,
+    };
+    let journal = open_journal(&path)?;
+    let stored = journal.journal();
+    let unselected = stored
+        .entries
+        .keys()
+        .filter(|id| !args.selects(&id.0, id.1) && stored.entry(&view.cluster, id).is_some());
+    if let count @ 1.. = unselected.count() {
+        out.warn(&format!(
+            "an interrupted recovery has reordered {} outside this selection; run 'klamm recover' \
+             without --topic to finish it",
+            plural(count, "partition")
+        ));
+    }
+
+    let mut options = RecoveryOptions::default();
+    options.to = args.to;
+    options.remove.extend(&args.remove_replica);
+    let selects = |topic: &str, partition| args.selects(topic, partition);
+    let recovery = Recovery::plan(admin, view, selects, options, journal).await;
+    let mut recovery = recovery.map_err(read_problem)?;
+    warn_of_automatic_elections(admin, &recovery, out).await;
+    if let Some(wait) = args.execution.wait.filter(|_| !args.execution.dry_run) {
+        let mut progress = Progress::new(out);
+        let waited = recovery.wait(wait, |event| progress.update(event)).await;
+        waited.map_err(read_problem)?;
+    }
+    let groups = recovery.groups_beyond_end().await;
+    warn_of_blind_spots(args, recovery.view(), out);
+    let unverified = [&recovery.view().unverified[..], &groups.unverified].concat();
+    args.strict.enforce(&unverified, out)?;
+    Ok((recovery, groups, path))
+}
+
+fn check_arguments(args: &RecoverArgs, view: &View) -> Result<(), Problem> {
+    let cluster = &view.cluster;
+    let selected = select(cluster, &args.topic)?;
+    if let Some(PartitionSet::Numbers(numbers)) = &args.partition {
+        let existing: BTreeSet<_> = selected.partitions().map(|(_, _, it)| it.index).collect();
+        if let Some(missing) = numbers.iter().find(|number| !existing.contains(number)) {
+            return Err(
+                Problem::failure(format!("no selected topic has a partition {missing}"))
+                    .next("list partitions with 'klamm leaders --partitions'"),
+            );
+        }
+    }
+    let known = cluster.broker_ids();
+    if let Some(id) = args.to.filter(|id| !known.contains(id)) {
+        let live = cluster.brokers.keys().copied().collect();
+        return Err(plan_problem(PlanError::UnknownNode { id, live }));
+    }
+    let mut removed = args.remove_replica.iter();
+    match removed.find(|id| cluster.brokers.contains_key(id)) {
+        Some(id) => Err(Problem::failure(format!("broker {id} is live"))
+            .next("pass only stopped brokers to --remove-replica")),
+        None => Ok(()),
+    }
+}
+
+/// The journal must outlive the process and its working directory, so that a second run finds it.
+fn default_journal(cluster_id: &str) -> Result<PathBuf, Problem> {
+    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let state = state.filter(|path| path.is_absolute());
+    let Some(state) = state.or_else(|| Some(std::env::home_dir()?.join(".local/state"))) else {
+        return Err(Problem::misuse("there is no directory for the journal")
+            .because("the user has no home directory, and XDG_STATE_HOME is not set")
+            .next("pass --journal FILE"));
+    };
+    let name = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
+    Ok(state.join("klamm").join(format!("recover-{name}.json")))
+}
+
+fn open_journal(path: &Path) -> Result<JournalFile, Problem> {
+    JournalFile::open(path).map_err(|error| {
+        let what = format!("failed to open journal {}", path.display());
+        let problem = match error {
+            PlanFileError::Locked => {
+                Problem::failure(what).next("wait for the other 'klamm recover' to finish")
+            }
+            _ => Problem::misuse(what).next("check the file, or pass another one to --journal"),
+        };
+        problem.because(error.to_string())
+    })
+}
+
+/// Warns of the topics for which the controller does not wait for a recovery. Without
+/// DESCRIBE_CONFIGS there is no warning; the recovery still verifies each winner.
+async fn warn_of_automatic_elections(admin: &Admin, recovery: &Recovery<'_>, out: &Output) {
+    let topics = BTreeSet::from_iter(recovery.partitions().keys().map(|id| id.0.clone()));
+    let topics: Vec<_> = topics.into_iter().map(ConfigResource::topic).collect();
+    if topics.is_empty() {
+        return;
+    }
+    let options = DescribeConfigsOptions {
+        keys: Some(vec![UNCLEAN_ENABLED.into()]),
+        ..Default::default()
+    };
+    let described = admin.describe_configs(&topics, &options).await;
+    let enabled = described
+        .into_iter()
+        .flatten()
+        .filter_map(|(topic, configs)| {
+            let value = configs.ok()?.remove(UNCLEAN_ENABLED)?.value?;
+            value
+                .eq_ignore_ascii_case("true")
+                .then(|| topic.name.to_string())
+        });
+    let enabled: Vec<_> = enabled.collect();
+    if !enabled.is_empty() {
+        out.warn(&format!(
+            "{UNCLEAN_ENABLED} is true for {}: the controller may elect a replica by itself, \
+             without comparing logs. Set it to false before starting more brokers",
+            render::abridged(enabled)
+        ));
+    }
+}
+
+/// Warns of partitions that may be unavailable although they are not listed as offline.
+fn warn_of_blind_spots(args: &RecoverArgs, view: &View, out: &Output) {
+    for (id, broker) in view.faulty_brokers() {
+        let partitions = view.cluster.partitions();
+        let led = partitions.filter(|(name, _, partition)| {
+            partition.leader == Some(id) && args.selects(name, partition.index)
+        });
+        if let count @ 1.. = led.count() {
+            out.warn(&format!(
+                "broker {id} is {}, but still leads {}, which this command does not change; run \
+                 'klamm check'",
+                broker.status.name(),
+                plural(count, "partition")
+            ));
+        }
+    }
+    let mut hidden = view.brokers.values().flat_map(|broker| &broker.hidden);
+    if hidden.any(|(name, partition)| args.selects(name, *partition)) {
+        out.warn("topics that this user may not describe are not covered");
+    }
+}
+
+async fn confirm(forecast: &Report, args: &RecoverArgs, out: &Output) -> Result<(), Problem> {
+    if !out.can_ask() {
+        show(forecast, args, out)?;
+        return Err(Problem::failure(UNCHANGED)
+            .because("a recovery can lose records, and there is no terminal to confirm it")
+            .next("repeat this command with --yes"));
+    }
+    out.talk(&render::preview(forecast, out.talk_look()));
+    if out.confirm("Continue?").await {
+        return Ok(());
+    }
+    Err(Problem::failure(UNCHANGED).because("the recovery was not confirmed"))
+}
+
+/// Prints the report. For machine-readable formats, the notes and totals go to standard error.
+fn show(report: &Report, args: &RecoverArgs, out: &Output) -> Result<(), Problem> {
+    let format = args.execution.output;
+    let shown = output::show(&render::results(report, format, out.look()), out);
+    if format != Format::Table || shown.is_err() {
+        out.talk(render::summary(report, out.talk_look()).trim_end());
+    }
+    shown
+}

@@ -1,0 +1,328 @@
+//! `klamm recover`, and the forecast of an unclean election.
+
+use std::fs;
+use std::path::Path;
+
+use expect_test::expect;
+use klamm_client::leadership::read_cluster;
+use klamm_client::{Acks, BrokerId, Producer, ProducerOptions, ProducerRecord, ServerAddress};
+use klamm_metadata::{Operation, ResourceType};
+use klamm_plan::RecoveryJournal;
+use klamm_protocol::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use klamm_server::EmbeddedCluster;
+use klamm_testkit::{Client, eventually};
+use serde_json::{Value, json};
+
+use super::{Fixture, ids};
+use crate::support::{ENTER, Terminal, finish, klamm};
+
+const ORDERS: &[&[i32]] = &[&[1, 2, 3], &[2, 1, 3], &[1, 3, 2], &[1, 2, 3]];
+const RECOVER: &str = "recover --topic t --journal @journal";
+
+impl Fixture {
+    /// Every partition of `t` is offline, and its last leader, broker 1, is stopped. Broker 3 has
+    /// all 30 records and broker 2 the first 10. In t-1, broker 2 also has 50 unreplicated records
+    /// of an older epoch. t-3 is empty.
+    async fn offline() -> Self {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let properties = [
+            ("authorizer.class.name", authorizer),
+            ("allow.everyone.if.no.acl.found", "true"),
+            // With a higher min ISR, broker 3 would remain an eligible leader.
+            ("min.insync.replicas", "1"),
+        ];
+        let mut f = Self::with(ORDERS, &properties).await;
+        f.produce(0..3, 10, Acks::All).await;
+        for follower in ids(&[1, 3]) {
+            f.cluster.part(BrokerId(2), follower).unwrap();
+        }
+        f.produce(1..2, 50, Acks::Leader).await;
+        f.stop(2).await;
+        f.cluster.heal_all();
+        f.produce(0..3, 20, Acks::All).await;
+        f.stop(3).await;
+        f.cluster.stop_broker(BrokerId(1)).await.unwrap();
+        for broker in ids(&[2, 3]) {
+            f.cluster.start_broker(broker).await.unwrap();
+        }
+        f.wait(|cluster| {
+            cluster.brokers.keys().eq(&ids(&[2, 3]))
+                && cluster.partitions().all(|(_, _, p)| p.leader.is_none())
+        })
+        .await;
+        f
+    }
+
+    async fn stop(&mut self, id: i32) {
+        self.cluster.stop_broker(BrokerId(id)).await.unwrap();
+        self.wait(|cluster| !cluster.brokers.contains_key(&BrokerId(id)))
+            .await;
+    }
+
+    async fn produce(&self, partitions: std::ops::Range<i32>, count: usize, acks: Acks) {
+        let options = ProducerOptions {
+            acks,
+            idempotence: acks == Acks::All,
+            ..Default::default()
+        };
+        let producer = Producer::connect(self.config.clone(), options);
+        let producer = producer.await.unwrap();
+        let mut deliveries = Vec::new();
+        for partition in partitions.flat_map(|partition| std::iter::repeat_n(partition, count)) {
+            let record = ProducerRecord::new("t").partition(partition).value("value");
+            deliveries.push(producer.send(record).await.unwrap());
+        }
+        for delivery in deliveries {
+            delivery.await.unwrap();
+        }
+    }
+
+    async fn raw_client(&self, broker: i32) -> Client {
+        Client::connect(&ServerAddress::parse_list(&self.address(broker)).unwrap()[0]).await
+    }
+
+    async fn assert_state(&self, leaders: [i32; 4], orders: &[&[i32]]) {
+        let partitions = self.partitions().await;
+        let actual = partitions.iter().map(|p| p.leader.map_or(-1, |id| id.0));
+        assert_eq!(Vec::from_iter(actual), leaders);
+        let actual = partitions.into_iter().map(|p| p.replicas);
+        assert_eq!(
+            Vec::from_iter(actual),
+            Vec::from_iter(orders.iter().copied().map(ids))
+        );
+    }
+
+    /// Leaves what a run leaves that is killed after it has reordered a partition.
+    async fn abandon(&self, journal: &mut RecoveryJournal, partition: i32, order: &[i32]) {
+        let cluster = read_cluster(&self.admin).await.unwrap();
+        journal.record(&cluster, &("t".into(), partition), &ids(order));
+        fs::write(self.expand("@journal"), journal.to_json()).unwrap();
+        self.reassign(partition, order).await;
+    }
+}
+
+#[tokio::test]
+async fn recover_elects_the_best_logs_and_restores_the_order() {
+    let f = Fixture::offline().await;
+    expect![[r#"
+        PARTITION  RESULT         REPLICA  STATE        LAST EPOCH  END OFFSET  DISCARDS  CHOICE OF
+        t-0        would recover        1  broker down           -           -         -
+                                        2  online                0          10        20  Kafka
+                                        3  online                0          30         0  klamm
+        t-1        would recover        2  online                0          60        20  Kafka
+                                        1  broker down           -           -         -
+                                        3  online                1          30        50  klamm
+        t-2        would recover        1  broker down           -           -         -
+                                        3  online                0          30         0  klamm, Kafka
+                                        2  online                0          10        20
+        t-3        would recover        1  broker down           -           -         -
+                                        2  online                -           0         0  klamm, Kafka
+                                        3  online                -           0         0
+
+        4 partitions: broker 1 would allow a clean election, and the loss relative to its log is unknown
+          t-0, t-1, t-2, t-3
+          next step: if that replica can be brought back intact, do so instead of an unclean election
+        4 partitions would be recovered
+    "#]].assert_eq(&f.run(&format!("{RECOVER} --dry-run")).await);
+    let elect = "elect --election-type unclean --all-topic-partitions --dry-run";
+    let warning = "t-0: broker 2 (last epoch 0, end offset 10) would be elected, but broker 3 has";
+    f.expect(elect, 0, warning).await;
+    f.expect(
+        elect,
+        0,
+        "2 partitions would not get the best replica; use 'klamm recover'",
+    )
+    .await;
+
+    for (flags, status, text) in [
+        ("", 1, "repeat this command with --yes"),
+        (
+            "--yes --partition 4",
+            1,
+            "no selected topic has a partition 4",
+        ),
+        ("--yes --topic u", 1, "no topic matches u"),
+        ("--yes --to 7", 1, "unknown node 7"),
+        ("--yes --to 1", 1, "broker 1 has no online replica"),
+        ("--yes --remove-replica 2", 1, "broker 2 is live"),
+    ] {
+        f.expect(&format!("{RECOVER} {flags}"), status, text).await;
+    }
+    // No order changes before its journal entry is durable.
+    std::os::unix::fs::symlink(f.expand("@missing/dir"), f.expand("@dangling")).unwrap();
+    let unwritable = "recover --yes --journal @dangling/journal";
+    f.expect(unwritable, 1, "failed to save journal").await;
+    f.assert_state([-1; 4], ORDERS).await;
+
+    f.run(&format!("{RECOVER} --yes --partition 0")).await;
+    f.assert_state([3, -1, -1, -1], ORDERS).await;
+    let command = format!("{RECOVER} --yes --batch-size 2");
+    f.expect(&command, 0, "3 partitions recovered").await;
+    f.assert_state([3, 3, 3, 2], ORDERS).await;
+    assert!(!Path::new(&f.expand("@journal")).exists());
+    f.expect(RECOVER, 0, "no selected partition is offline")
+        .await;
+}
+
+#[tokio::test]
+async fn second_run_completes_an_interrupted_recovery() {
+    let f = Fixture::offline().await;
+    let mut journal = RecoveryJournal::default();
+    f.abandon(&mut journal, 0, &[3, 2, 1]).await;
+    f.abandon(&mut journal, 1, &[3, 2, 1]).await;
+    f.run("elect --election-type unclean --topic t --partition 1")
+        .await;
+    f.wait(|cluster| cluster.partition("t", 1).unwrap().leader.is_some())
+        .await;
+
+    let command = format!("{RECOVER} --yes --partition 2");
+    f.expect(&command, 0, "reordered 2 partitions outside this selection")
+        .await;
+    let totals = "2 partitions recovered, 1 no longer offline; 2 replica orders restored";
+    f.expect(&format!("{RECOVER} --yes"), 0, totals).await;
+    f.assert_state([3, 3, 3, 2], ORDERS).await;
+    assert!(!Path::new(&f.expand("@journal")).exists());
+}
+
+#[tokio::test]
+async fn replicas_are_read_again_after_the_confirmation() {
+    let mut f = Fixture::offline().await;
+    let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
+    terminal.expect("Continue? [y/N] ").await;
+    f.stop(3).await;
+    terminal.press(&format!("y{ENTER}")).await;
+    let (status, text) = terminal.end().await;
+    assert!(
+        status.code() == Some(1) && text.contains("has changed"),
+        "{text}"
+    );
+    f.assert_state([-1, -1, -1, 2], ORDERS).await;
+
+    // The last leader returns during the wait, and is elected cleanly.
+    let command = format!("{RECOVER} --yes --wait 2m");
+    let child = f.start_until(&command, "waiting for replicas").await;
+    f.cluster.start_broker(BrokerId(1)).await.unwrap();
+    let finished = finish(child).await;
+    assert!(
+        finished.code == Some(0) && finished.stdout.contains("3 no longer offline"),
+        "{finished}"
+    );
+    f.assert_state([1, 1, 1, 2], ORDERS).await;
+}
+
+#[tokio::test]
+async fn unplanned_winner_is_a_failure() {
+    let f = Fixture::offline().await;
+    let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
+    terminal.expect("Continue? [y/N] ").await;
+    f.run("elect --election-type unclean --topic t --partition 0")
+        .await;
+    terminal.press(&format!("y{ENTER}")).await;
+    let (status, text) = terminal.end().await;
+    let is_reported = text.contains("broker 2 won instead of the planned replica");
+    assert!(status.code() == Some(1) && is_reported, "{text}");
+    f.assert_state([2, 3, 3, 2], ORDERS).await;
+}
+
+#[tokio::test]
+async fn stale_broker_does_not_make_a_partition_offline() {
+    let mut f = Fixture::offline().await;
+    let controller = EmbeddedCluster::CONTROLLER;
+    f.cluster.part(BrokerId(2), controller).unwrap();
+    let through = async |broker, command: &str| {
+        let server = f.address(broker);
+        let line = format!("{command} --partition 2 --bootstrap-server {server}");
+        klamm(&f.expand(&line)).await
+    };
+    let elected = through(3, "elect --election-type unclean --topic t").await;
+    assert_eq!(elected.code, Some(0), "{elected}");
+    let finished = through(2, &format!("{RECOVER} --yes")).await;
+    let result = (finished.code, finished.stdout.as_str());
+    let expected = (Some(0), "no selected partition is offline\n");
+    assert_eq!(result, expected, "{finished}");
+}
+
+#[tokio::test]
+async fn missing_permissions_leave_partitions_unchanged() {
+    let f = Fixture::offline().await;
+    let command = format!("{RECOVER} --partition 0 --yes");
+    f.deny(ResourceType::Topic, "t", Operation::Read).await;
+    let denied = "broker 2 cannot be read: TOPIC_AUTHORIZATION_FAILED";
+    f.expect(&command, 1, denied).await;
+    let elect = "elect --election-type unclean --topic t --partition 0 --dry-run";
+    f.expect(elect, 0, "could not be compared").await;
+    f.assert_state([-1; 4], ORDERS).await;
+
+    let f = Fixture::offline().await;
+    f.deny(ResourceType::Cluster, "kafka-cluster", Operation::Alter)
+        .await;
+    f.expect(&command, 1, "ALTER on the cluster").await;
+    f.assert_state([-1; 4], ORDERS).await;
+    assert!(!Path::new(&f.expand("@journal")).exists());
+}
+
+#[tokio::test]
+async fn explicit_choice_reports_groups_beyond_the_new_log_end() {
+    let f = Fixture::offline().await;
+    f.create("__consumer_offsets", &[&[2, 3]]).await;
+    let offsets = [(0, 25), (2, 10)].map(|(partition_index, committed_offset)| {
+        OffsetCommitRequestPartition {
+            partition_index,
+            committed_offset,
+            ..Default::default()
+        }
+    });
+    let commit = OffsetCommitRequest {
+        group_id: "billing".into(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: offsets.into(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let client = f.raw_client(2).await;
+    eventually("the offset commit", async || {
+        client.call_version(8, &commit).await.topics[0].partitions[0].error_code == 0
+    })
+    .await;
+
+    let report = f
+        .run(&format!("{RECOVER} --yes --to 2 --output json"))
+        .await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let groups = |index: usize| &report["partitions"][index]["groups_beyond_end"];
+    let billing = json!([{"group": "billing", "committed_offset": 25}]);
+    assert_eq!((groups(0), groups(2)), (&billing, &json!([])));
+    assert_eq!(report["partitions"][0]["replicas"][1]["discards"], 20);
+    f.assert_state([2; 4], ORDERS).await;
+}
+
+#[tokio::test]
+async fn unregistered_broker_is_removed_only_on_request() {
+    let f = Fixture::offline().await;
+    let unregister = UnregisterBrokerRequest {
+        broker_id: 1,
+        ..Default::default()
+    };
+    assert_eq!(f.raw_client(2).await.call(&unregister).await.error_code, 0);
+    eventually("a forecast of the rejection", async || {
+        let forecast = f.run(&format!("{RECOVER} --dry-run")).await;
+        forecast.contains("broker 1 is not registered")
+    })
+    .await;
+    f.expect(&format!("{RECOVER} --yes"), 1, "--remove-replica")
+        .await;
+    f.assert_state([-1, -1, 3, 2], ORDERS).await;
+    assert!(!Path::new(&f.expand("@journal")).exists());
+
+    let command = format!("{RECOVER} --yes --remove-replica 1");
+    f.expect(&command, 0, "lowers the replication factor").await;
+    f.wait(|cluster| (0..2).all(|p| cluster.partition("t", p).unwrap().replicas.len() == 2))
+        .await;
+    f.assert_state([3, 3, 3, 2], &[&[2, 3], &[2, 3], ORDERS[2], ORDERS[3]])
+        .await;
+}

@@ -1,0 +1,327 @@
+//! Recovers offline partitions from their best surviving replicas.
+//!
+//! For each wave, a recovery reads the replicas again, journals and changes their order, runs an
+//! unclean election, verifies the winner and restores the order. An order is restored only once its
+//! partition has a leader: a delayed election request must still find the best replica first.
+
+mod groups;
+mod logs;
+mod wave;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{
+    Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
+    RecoveryPlan, View, plan_recovery,
+};
+use klamm_protocol::BrokerId;
+
+pub use groups::GroupsBeyondEnd;
+
+use super::execute::{HealthCheck, WaveOptions, run_waves, without_evidence};
+use super::reorder::Rejections;
+use super::{
+    Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
+};
+use crate::{Admin, PartitionError, TopicPartition, TopicSelection};
+
+/// The recovery of a set of offline partitions.
+///
+/// ```no_run
+/// use klamm_client::Admin;
+/// use klamm_client::leadership::{JournalFile, Recovery};
+///
+/// # async fn recover(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let view = Recovery::read_view(admin).await?;
+/// let journal = JournalFile::open("recover.json")?;
+/// let orders = |topic: &str, _partition| topic == "orders";
+/// let mut recovery = Recovery::plan(admin, view, orders, Default::default(), journal).await?;
+/// recovery.run(Default::default(), |event| println!("{event:?}")).await?;
+/// for ((topic, index), partition) in recovery.partitions() {
+///     println!("{topic}-{index}: {:?}", partition.outcome);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Recovery<'a> {
+    admin: &'a Admin,
+    options: RecoveryOptions,
+    file: JournalFile,
+    view: View,
+    rejections: Rejections,
+    partitions: BTreeMap<PartitionId, PartitionRecovery>,
+}
+
+/// The plan for one partition, and what came of it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PartitionRecovery {
+    /// The replicas and the election.
+    pub plan: RecoveryPlan,
+    /// The result so far.
+    pub outcome: RecoveryOutcome,
+    /// The result of restoring the replica order, if that was requested.
+    pub restore: Option<Result<(), PartitionError>>,
+}
+
+/// The result of a recovery for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RecoveryOutcome {
+    /// No request was sent for this partition.
+    Pending,
+    /// The planned replica was elected, and has confirmed that it leads.
+    Recovered(BrokerId),
+    /// The partition needed no election any more, and this broker has confirmed that it leads.
+    HasLeader(BrokerId),
+    /// Another replica than the planned one won an unclean election, and may have lost records.
+    OtherLeader(BrokerId),
+    /// The partition was left offline.
+    Skipped(RecoveryObstacle),
+    /// The controller rejected the new order or the election.
+    Failed(PartitionError),
+    /// A request was sent, but no broker has confirmed that it leads.
+    Unknown,
+}
+
+impl<'a> Recovery<'a> {
+    /// Reads the view that [`Self::plan`] needs.
+    pub async fn read_view(admin: &Admin) -> Result<View, LeadershipError> {
+        let options = ViewOptions {
+            replication: false,
+            ..ViewOptions::default()
+        };
+        read_view(admin, options).await
+    }
+
+    /// Compares the replicas of the offline partitions for whose topic and index `select` returns
+    /// true, without changing the cluster. Also covers the selected partitions in `journal`, whose
+    /// order an interrupted recovery has not restored.
+    pub async fn plan(
+        admin: &'a Admin,
+        mut view: View,
+        select: impl Fn(&str, i32) -> bool,
+        options: RecoveryOptions,
+        journal: JournalFile,
+    ) -> Result<Self, LeadershipError> {
+        let (cluster, stored) = (&view.cluster, journal.journal());
+        if !stored.entries.is_empty() && stored.cluster_id != cluster.id {
+            return Err(LeadershipError::Plan(PlanError::ForeignCluster {
+                planned: stored.cluster_id.clone(),
+                actual: cluster.id.clone(),
+            }));
+        }
+        let selected = cluster.partitions().filter_map(|(name, _, partition)| {
+            let id = (name.clone(), partition.index);
+            let is_open = partition.is_offline() || stored.entry(cluster, &id).is_some();
+            (is_open && select(name, partition.index)).then_some(id)
+        });
+        let selected: Vec<_> = selected.collect();
+        read_elr(admin, &mut view.cluster, &selected).await?;
+        let plans = plan_all(admin, &view, &selected, &options, stored).await;
+        let partitions = plans.into_iter();
+        Ok(Self {
+            rejections: read_rejections(admin, &view).await,
+            admin,
+            options,
+            file: journal,
+            view,
+            partitions: partitions
+                .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
+                .collect(),
+        })
+    }
+
+    /// Plans again until each partition has a leader or all its replicas have been read, for at
+    /// most `timeout`.
+    pub async fn wait(
+        &mut self,
+        timeout: Duration,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let ids: Vec<_> = self.partitions.keys().cloned().collect();
+        let mut poller = Poller::new(timeout);
+        loop {
+            let is_incomplete = |plan: &&RecoveryPlan| {
+                plan.election != Err(RecoveryObstacle::HasLeader)
+                    && plan.replicas.iter().any(|replica| {
+                        replica.state.position().is_none()
+                            && !self.options.remove.contains(&replica.broker)
+                    })
+            };
+            let plans = self.partitions.values().map(|partition| &partition.plan);
+            let incomplete = plans.filter(is_incomplete).count();
+            if incomplete == 0 || timeout.is_zero() {
+                return Ok(());
+            }
+            notify(Event::Waiting(incomplete));
+            if !poller.tick().await {
+                return Ok(());
+            }
+            let plans = self.plan_again(&ids).await?.into_iter();
+            self.partitions = plans
+                .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
+                .collect();
+            self.rejections = read_rejections(self.admin, &self.view).await;
+        }
+    }
+
+    /// Returns the error with which the controller is expected to reject a partition's new order,
+    /// because it has an unregistered or cordoned broker. A run tries nevertheless.
+    pub fn predicted_error(&self, id: &PartitionId) -> Option<PartitionError> {
+        let election = self.partitions.get(id)?.plan.election.as_ref().ok()?;
+        self.rejections.predict(election.order.as_ref()?)
+    }
+
+    /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
+    /// leaders. Only groups that the user may describe are covered.
+    pub async fn groups_beyond_end(&self) -> GroupsBeyondEnd {
+        let ends = self.partitions.iter().filter_map(|(id, partition)| {
+            let leader = partition.plan.election.as_ref().ok()?.leader;
+            let position = partition.plan.replica(leader)?.state.position()?;
+            Some((id.clone(), position.end))
+        });
+        groups::groups_beyond(self.admin, &self.view, &ends.collect()).await
+    }
+
+    /// Runs the planned elections. A partition whose best replica has changed since the plan is
+    /// skipped, and per-partition errors do not stop the run. Dropping the future cancels it; a
+    /// later recovery with the same journal then completes it.
+    pub async fn run(
+        &mut self,
+        options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let partitions = self.partitions.iter();
+        let pending = partitions.filter(|(_, it)| it.outcome == RecoveryOutcome::Pending);
+        let pending: Vec<_> = pending.map(|(id, _)| id.clone()).collect();
+        let health = options.baseline.map(|cluster| HealthCheck {
+            baseline: without_evidence(cluster),
+            ignored: BTreeSet::new(),
+            strict: options.strict,
+        });
+        let pace = (options.batch_size, options.pause);
+        run_waves(self, &Vec::from_iter(&pending), pace, health, notify).await
+    }
+
+    /// Each partition's plan and outcome.
+    pub fn partitions(&self) -> &BTreeMap<PartitionId, PartitionRecovery> {
+        &self.partitions
+    }
+
+    /// The cluster as it was last read.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Returns the order that a partition must still get back, if a recovery has changed it.
+    pub fn unrestored_order(&self, id: &PartitionId) -> Option<&[BrokerId]> {
+        let entry = self.file.journal().entry(&self.view.cluster, id)?;
+        Some(&entry.original)
+    }
+
+    async fn plan_again(
+        &mut self,
+        ids: &[PartitionId],
+    ) -> Result<BTreeMap<PartitionId, RecoveryPlan>, LeadershipError> {
+        let mut view = Self::read_view(self.admin).await?;
+        if view.cluster.id != self.view.cluster.id {
+            return Err(LeadershipError::Plan(PlanError::ForeignCluster {
+                planned: self.view.cluster.id.clone(),
+                actual: view.cluster.id,
+            }));
+        }
+        read_elr(self.admin, &mut view.cluster, ids).await?;
+        self.view = view;
+        let journal = self.file.journal();
+        Ok(plan_all(self.admin, &self.view, ids, &self.options, journal).await)
+    }
+}
+
+impl PartitionRecovery {
+    fn new(plan: RecoveryPlan) -> Self {
+        let outcome = match &plan.election {
+            Ok(_) | Err(RecoveryObstacle::HasLeader) => RecoveryOutcome::Pending,
+            Err(obstacle) => RecoveryOutcome::Skipped(obstacle.clone()),
+        };
+        Self {
+            plan,
+            outcome,
+            restore: None,
+        }
+    }
+}
+
+/// Compares the replicas of those of `partitions` that are offline in `view`, and returns what a
+/// [`Recovery`] would do. This only reads.
+pub async fn compare_replicas(
+    admin: &Admin,
+    view: &View,
+    partitions: &[PartitionId],
+) -> BTreeMap<PartitionId, RecoveryPlan> {
+    let (options, journal) = Default::default();
+    plan_all(admin, view, partitions, &options, &journal).await
+}
+
+/// Omits the partitions that no longer exist.
+async fn plan_all(
+    admin: &Admin,
+    view: &View,
+    ids: &[PartitionId],
+    options: &RecoveryOptions,
+    journal: &RecoveryJournal,
+) -> BTreeMap<PartitionId, RecoveryPlan> {
+    let partitions = find_all(&view.cluster, ids);
+    let offline: Vec<_> = partitions.clone().filter(|it| it.1.is_offline()).collect();
+    let mut logs = logs::read_logs(admin, view, &offline).await;
+    let plans = partitions.map(|(id, partition)| {
+        let logs = logs.remove(id).unwrap_or_default();
+        let entry = journal.entry(&view.cluster, id);
+        let plan = plan_recovery(view, partition, &logs, options, entry);
+        (id.clone(), plan)
+    });
+    plans.collect()
+}
+
+async fn read_rejections(admin: &Admin, view: &View) -> Rejections {
+    let mut rejections = Rejections::new(view);
+    rejections.read_registrations(admin, &view.cluster).await;
+    rejections
+}
+
+/// Adds the eligible leader replicas, which Metadata lacks. They matter only if the ISR is empty.
+async fn read_elr(
+    admin: &Admin,
+    cluster: &mut Cluster,
+    ids: &[PartitionId],
+) -> Result<(), LeadershipError> {
+    let without_isr = find_all(cluster, ids).filter(|(_, it)| it.reported_isr.is_empty());
+    let topics: BTreeSet<_> = without_isr.map(|(id, _)| id.0.clone()).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let described = observe_with_elr(admin, &TopicSelection::named(topics)).await?;
+    for (name, _, new) in described.partitions() {
+        if let Some(partition) = cluster.partition_mut(name, new.index)
+            && partition.leader_epoch == new.leader_epoch
+        {
+            partition.elr.clone_from(&new.elr);
+            partition.last_known_elr.clone_from(&new.last_known_elr);
+        }
+    }
+    Ok(())
+}
+
+fn find_all<'a>(
+    cluster: &'a Cluster,
+    ids: &'a [PartitionId],
+) -> impl Iterator<Item = (&'a PartitionId, &'a Partition)> + Clone {
+    ids.iter()
+        .filter_map(|id| Some((id, cluster.partition(&id.0, id.1)?)))
+}
+
+fn topic_partition((topic, index): &PartitionId) -> TopicPartition {
+    TopicPartition::new(topic.clone(), *index)
+}

@@ -1,0 +1,114 @@
+//! Finds the consumer groups that have committed offsets beyond the end of a recovered log.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{BrokerStatus, PartitionId, Unverified, View};
+use klamm_protocol::messages::list_groups::ListGroupsRequest;
+use klamm_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use klamm_protocol::{BrokerId, ErrorCode, Offset, SmallString};
+
+use crate::call::{Call, Effect};
+use crate::client::Route;
+use crate::error::is_authorization;
+use crate::{Admin, ClientError};
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Limits the size of a response, which has all committed offsets of these groups.
+const GROUPS_PER_REQUEST: usize = 200;
+
+/// The OffsetFetch versions that take several groups and name topics.
+const FIRST_VERSION: i16 = 8;
+const LAST_VERSION: i16 = 9;
+
+/// The committed offsets that lie beyond the log of a new leader. Such a consumer resets its offset
+/// or, once the log has grown past it, skips records.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupsBeyondEnd {
+    /// For each partition, the committed offsets by group id.
+    pub offsets: BTreeMap<PartitionId, BTreeMap<SmallString, Offset>>,
+    /// The groups that could not be read. Those that the user may not describe are not listed.
+    pub unverified: Vec<Unverified>,
+}
+
+/// Compares the committed offsets of all groups with the log end offsets in `ends`.
+pub(super) async fn groups_beyond(
+    admin: &Admin,
+    view: &View,
+    ends: &BTreeMap<PartitionId, Offset>,
+) -> GroupsBeyondEnd {
+    let mut groups = GroupsBeyondEnd::default();
+    if ends.is_empty() {
+        return groups;
+    }
+    let offsets_topic = view.cluster.topics.get(OFFSETS_TOPIC);
+    if offsets_topic.is_some_and(|topic| topic.partitions.iter().any(|p| p.leader.is_none())) {
+        let reason = format!("{OFFSETS_TOPIC} has offline partitions");
+        let unverified = Unverified::new(None, "the offsets of some consumer groups", reason);
+        groups.unverified.push(unverified);
+    }
+    for (&broker, state) in &view.brokers {
+        let result = match state.status {
+            BrokerStatus::Responding => {
+                let read = read_coordinator(admin, broker, ends, &mut groups);
+                read.await.map_err(|error| error.to_string())
+            }
+            _ => Err(state.reason.clone()),
+        };
+        if let Err(reason) = result {
+            let subject = format!("the offsets of the consumer groups on broker {broker}");
+            let unverified = Unverified::new(Some(broker), subject, reason);
+            groups.unverified.push(unverified);
+        }
+    }
+    groups
+}
+
+/// Never retries: a coordinator that is still loading must not delay a recovery.
+async fn read_coordinator(
+    admin: &Admin,
+    broker: BrokerId,
+    ends: &BTreeMap<PartitionId, Offset>,
+    beyond: &mut GroupsBeyondEnd,
+) -> Result<(), ClientError> {
+    let mut call = Call::new(Route::Node(broker), Effect::Read, admin.deadline(None));
+    let request = |_version, _timeout_ms| ListGroupsRequest::default();
+    let listed = call.once(&admin.client, &mut Vec::new(), request).await?;
+    ClientError::check::<ListGroupsRequest>(&listed.server, listed.response.error_code, None)?;
+
+    call = call.needing(FIRST_VERSION, "the offsets of several groups");
+    call.needed.max = LAST_VERSION;
+    let mut result = Ok(());
+    for groups in listed.response.groups.chunks(GROUPS_PER_REQUEST) {
+        let groups = groups.iter().map(|group| OffsetFetchRequestGroup {
+            group_id: group.group_id.clone(),
+            topics: None,
+            ..Default::default()
+        });
+        let request = |_version, _timeout_ms| OffsetFetchRequest {
+            groups: groups.collect(),
+            ..Default::default()
+        };
+        let reply = call.once(&admin.client, &mut Vec::new(), request).await?;
+        for group in reply.response.groups {
+            // Share groups are listed too, but have no committed offsets.
+            let code = ErrorCode(group.error_code);
+            if code != ErrorCode::GROUP_ID_NOT_FOUND && !is_authorization(code) {
+                let checked = ClientError::check::<OffsetFetchRequest>(&reply.server, code.0, None);
+                result = result.and(checked);
+            }
+            for topic in group.topics {
+                for partition in topic.partitions {
+                    let id = (topic.name.clone(), partition.partition_index);
+                    let committed = Offset(partition.committed_offset);
+                    if ends.get(&id).is_some_and(|&end| committed > end) {
+                        let offsets = beyond.offsets.entry(id).or_default();
+                        offsets.insert(group.group_id.clone(), committed);
+                    }
+                }
+            }
+        }
+    }
+    result
+}

@@ -1,0 +1,163 @@
+//! Reads the logs of offline partitions from all their replicas, and finds where they diverge.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{
+    BrokerStatus, EpochLookup, LogHistory, LogPosition, Partition, PartitionId, ReplicaLogs, View,
+};
+use klamm_protocol::{BrokerId, LeaderEpoch};
+use tokio::task::JoinSet;
+
+use super::topic_partition;
+use crate::leadership::Poller;
+use crate::{Admin, ReplicaLog, TopicPartition};
+
+/// How long retriable errors are retried. A broker that has just started may list a replica
+/// before it serves it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Bounds the search for diverging offsets. Two logs need one round for each unclean election since
+/// they diverged.
+const MAX_LOOKUP_ROUNDS: usize = 64;
+
+/// Reads the online replicas of `partitions`. The brokers are read concurrently, and each request
+/// covers all partitions of its broker.
+pub(super) async fn read_logs(
+    admin: &Admin,
+    view: &View,
+    partitions: &[(&PartitionId, &Partition)],
+) -> BTreeMap<PartitionId, ReplicaLogs> {
+    let mut hosted: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
+    for (id, partition) in partitions {
+        for &broker in &partition.replicas {
+            if view.cluster.is_online(partition, broker) {
+                hosted.entry(broker).or_default().push(topic_partition(id));
+            }
+        }
+    }
+    let mut reads = JoinSet::new();
+    for (broker, partitions) in hosted {
+        let admin = admin.clone();
+        let state = view.brokers.get(&broker).cloned().unwrap_or_default();
+        reads.spawn(async move {
+            let logs = match state.status {
+                BrokerStatus::Responding => read_broker(&admin, broker, partitions).await,
+                status => {
+                    let reason = format!("the broker is {}: {}", status.name(), state.reason);
+                    let failed = partitions.into_iter().map(|id| (id, Err(reason.clone())));
+                    failed.collect()
+                }
+            };
+            (broker, logs)
+        });
+    }
+    let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
+    for (broker, results) in reads.join_all().await {
+        for (id, result) in results {
+            let partition = view.cluster.partition(&id.topic, id.partition.0);
+            let known_epoch = partition.and_then(|partition| partition.leader_epoch);
+            let history = result.and_then(|log| history(log, known_epoch));
+            let replicas = logs.entry((id.topic, id.partition.0)).or_default();
+            replicas.insert(broker, history);
+        }
+    }
+    look_up_epochs(admin, &mut logs).await;
+    logs
+}
+
+async fn read_broker(
+    admin: &Admin,
+    broker: BrokerId,
+    mut unread: Vec<TopicPartition>,
+) -> BTreeMap<TopicPartition, Result<ReplicaLog, String>> {
+    let timeout = admin.deadline(None).total();
+    let mut poller = Poller::new(RETRY_TIMEOUT);
+    let mut logs = BTreeMap::new();
+    loop {
+        match admin.replica_logs(broker, &unread, timeout).await {
+            Ok(results) => {
+                unread.clear();
+                for (id, result) in results {
+                    if result.as_ref().is_err_and(|it| it.code.is_retriable()) {
+                        unread.push(id.clone());
+                    }
+                    logs.insert(id, result.map_err(|error| error.to_string()));
+                }
+            }
+            Err(error) => {
+                logs.extend(unread.iter().map(|id| (id.clone(), Err(error.to_string()))));
+                if !error.is_retriable() {
+                    return logs;
+                }
+            }
+        }
+        if unread.is_empty() || !poller.tick().await {
+            return logs;
+        }
+    }
+}
+
+/// Rejects a log that was read after an election that the metadata does not show.
+fn history(log: ReplicaLog, known_epoch: Option<LeaderEpoch>) -> Result<LogHistory, String> {
+    if known_epoch.is_some() && log.leader_epoch > known_epoch {
+        return Err("the leader epoch changed while the replicas were read".to_owned());
+    }
+    Ok(LogHistory::new(LogPosition::new(log.last_epoch, log.end)))
+}
+
+/// Looks up epochs until every two logs of a partition can be compared. A failed lookup only leaves
+/// a number of discarded offsets unknown, because the choice of a leader does not depend on it.
+async fn look_up_epochs(admin: &Admin, logs: &mut BTreeMap<PartitionId, ReplicaLogs>) {
+    let timeout = admin.deadline(None).total();
+    let mut requested = BTreeSet::new();
+    for _ in 0..MAX_LOOKUP_ROUNDS {
+        let mut lookups: BTreeMap<BrokerId, BTreeMap<_, _>> = BTreeMap::new();
+        for (id, replicas) in &*logs {
+            for (broker, epoch) in missing_lookups(replicas) {
+                let (epochs, id) = (lookups.entry(broker).or_default(), topic_partition(id));
+                // A request can name a partition only once.
+                if !epochs.contains_key(&id) && requested.insert((broker, id.clone(), epoch)) {
+                    epochs.insert(id, epoch);
+                }
+            }
+        }
+        lookups.retain(|_, epochs| !epochs.is_empty());
+        if lookups.is_empty() {
+            return;
+        }
+        let requests = lookups.into_iter().map(|(broker, epochs)| {
+            let admin = admin.clone();
+            async move {
+                let ends = admin.replica_epoch_ends(broker, &epochs, timeout).await;
+                (broker, epochs, ends.unwrap_or_default())
+            }
+        });
+        for (broker, epochs, ends) in JoinSet::from_iter(requests).join_all().await {
+            for (id, epoch) in epochs {
+                if let Some(Ok(Some(end))) = ends.get(&id)
+                    && let Some(replicas) = logs.get_mut(&(id.topic, id.partition.0))
+                    && let Some(Ok(log)) = replicas.get_mut(&broker)
+                {
+                    log.insert(epoch, *end);
+                }
+            }
+        }
+    }
+}
+
+fn missing_lookups(replicas: &ReplicaLogs) -> Vec<(BrokerId, LeaderEpoch)> {
+    let logs = replicas.iter();
+    let logs = logs.filter_map(|(&broker, log)| Some((broker, log.as_ref().ok()?)));
+    let mut missing = Vec::new();
+    for (follower, follower_log) in logs.clone() {
+        for (leader, leader_log) in logs.clone() {
+            match follower_log.discarded_by(leader_log) {
+                Ok(_) => {}
+                Err(EpochLookup::Follower(epoch)) => missing.push((follower, epoch)),
+                Err(EpochLookup::Leader(epoch)) => missing.push((leader, epoch)),
+            }
+        }
+    }
+    missing
+}

@@ -1,0 +1,276 @@
+//! Plans the recovery of an offline partition from its best surviving replica.
+//!
+//! An unclean election takes the first live replica of the assignment, whatever its log holds. A
+//! recovery therefore moves the best replica to the front for the duration of the election.
+
+mod journal;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+use klamm_replica::{LogHistory, LogPosition};
+use thiserror::Error;
+
+pub use journal::{JournalEntry, RecoveryJournal};
+
+use crate::{Partition, View, forecast_unclean};
+
+/// The log of each live replica of a partition, or the reason why it could not be read.
+pub type ReplicaLogs = BTreeMap<BrokerId, Result<LogHistory, String>>;
+
+/// Options of [`plan_recovery`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RecoveryOptions {
+    /// Elect this replica, even if another one has a better log or cannot be read.
+    pub to: Option<BrokerId>,
+    /// Stopped brokers to remove from every replica list that must be reordered, which lowers its
+    /// replication factor. Kafka rejects a list with an unregistered broker.
+    pub remove: BTreeSet<BrokerId>,
+}
+
+/// The replicas of a partition, and the election that would recover it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryPlan {
+    /// The replicas in assignment order.
+    pub replicas: Vec<RecoveryReplica>,
+    /// The replica that a plain unclean election would choose.
+    pub kafka_choice: Option<BrokerId>,
+    /// The election to run, or the reason to run none.
+    pub election: Result<RecoveryElection, RecoveryObstacle>,
+}
+
+/// A replica in a [`RecoveryPlan`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryReplica {
+    /// The replica's broker.
+    pub broker: BrokerId,
+    /// What is known of the replica.
+    pub state: ReplicaState,
+    /// Whether the replica is in the ISR or, if that is empty, in the ELR. Such a replica has every
+    /// committed record, and is elected cleanly once it is online.
+    pub is_clean_candidate: bool,
+    /// The most offsets that another readable replica would truncate if this one were elected.
+    /// `None` if the logs could not be compared.
+    pub discards: Option<u64>,
+}
+
+/// What is known of a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplicaState {
+    /// The replica is online, and its log ends here.
+    Online(LogPosition),
+    /// The replica is online, but could not be read for this reason.
+    Unreadable(String),
+    /// The broker is live, but the replica's log directory has failed.
+    LogDirOffline,
+    /// The broker is stopped, fenced or unregistered.
+    BrokerDown,
+}
+
+/// An unclean election with a known winner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryElection {
+    /// The replica to elect.
+    pub leader: BrokerId,
+    /// The replica list to set first, unless the current one already selects the leader. It ranks
+    /// all logs, so that the second best wins if the leader is fenced just before the election.
+    pub order: Option<Vec<BrokerId>>,
+}
+
+/// Why a recovery runs no election.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum RecoveryObstacle {
+    /// The partition is not offline.
+    #[error("the partition has a leader")]
+    HasLeader,
+    /// Every replica is offline.
+    #[error("no replica is online")]
+    NoLiveReplica,
+    /// A live replica could not be read, so the best log is unknown.
+    #[error("the replica on broker {broker} cannot be read: {reason}")]
+    Unreadable {
+        /// The replica's broker.
+        broker: BrokerId,
+        /// The error.
+        reason: String,
+    },
+    /// [`RecoveryOptions::to`] is not an online replica.
+    #[error("broker {0} has no online replica")]
+    NotALiveReplica(BrokerId),
+    /// This replica is in the ISR or the ELR, or is the last known leader, and therefore wins.
+    #[error("Kafka's rules elect broker {0} regardless of the replica order")]
+    Overruled(BrokerId),
+    /// A new order would replace the running reassignment.
+    #[error("the replicas cannot be reordered during a reassignment")]
+    Reassigning,
+    /// The partition was deleted, or its best replica is no longer the planned one.
+    #[error("the partition has changed since the plan was made")]
+    Changed,
+}
+
+/// Chooses the new leader of an offline partition: the replica with the best log, as
+/// [`LogPosition::best`] defines it. Among equal logs, Kafka's own choice wins.
+///
+/// `journal` is the partition's entry from an interrupted recovery, if any.
+pub fn plan_recovery(
+    view: &View,
+    partition: &Partition,
+    logs: &ReplicaLogs,
+    options: &RecoveryOptions,
+    journal: Option<&JournalEntry>,
+) -> RecoveryPlan {
+    let replicas = partition.replicas.iter();
+    let replicas = replicas.map(|&broker| describe(view, partition, logs, broker));
+    let mut plan = RecoveryPlan {
+        replicas: replicas.collect(),
+        kafka_choice: forecast_unclean(&view.cluster, partition).ok(),
+        election: Err(RecoveryObstacle::HasLeader),
+    };
+    if partition.is_offline() {
+        plan.election = plan.choose(view, partition, options, journal);
+    }
+    plan
+}
+
+fn describe(
+    view: &View,
+    partition: &Partition,
+    logs: &ReplicaLogs,
+    broker: BrokerId,
+) -> RecoveryReplica {
+    let mut discards = None;
+    let state = match logs.get(&broker) {
+        _ if !view.cluster.brokers.contains_key(&broker) => ReplicaState::BrokerDown,
+        _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
+        None => ReplicaState::Unreadable("not read".to_owned()),
+        Some(Err(reason)) => ReplicaState::Unreadable(reason.clone()),
+        Some(Ok(leader)) => {
+            discards = logs.values().flatten().try_fold(0, |most: u64, log| {
+                Some(most.max(log.discarded_by(leader).ok()?))
+            });
+            ReplicaState::Online(leader.position())
+        }
+    };
+    let clean_candidates = match &partition.elr {
+        Some(elr) if partition.reported_isr.is_empty() => elr,
+        _ => &partition.reported_isr,
+    };
+    RecoveryReplica {
+        broker,
+        state,
+        is_clean_candidate: clean_candidates.contains(&broker),
+        discards,
+    }
+}
+
+impl RecoveryPlan {
+    /// Looks up a replica.
+    pub fn replica(&self, broker: BrokerId) -> Option<&RecoveryReplica> {
+        self.replicas.iter().find(|it| it.broker == broker)
+    }
+
+    /// Returns the readable replicas from the best log to the worst.
+    pub fn ranking(&self) -> Vec<BrokerId> {
+        let replicas = self.replicas.iter();
+        let mut logs: Vec<_> = replicas
+            .filter_map(|it| Some((it.broker, it.state.position()?)))
+            .collect();
+        logs.sort_by_key(|&(broker, _)| Some(broker) != self.kafka_choice);
+        let mut ranking = Vec::new();
+        while let Some(best) = LogPosition::best(logs.iter().copied()) {
+            logs.retain(|&(broker, _)| broker != best);
+            ranking.push(best);
+        }
+        ranking
+    }
+
+    fn choose(
+        &self,
+        view: &View,
+        partition: &Partition,
+        options: &RecoveryOptions,
+        journal: Option<&JournalEntry>,
+    ) -> Result<RecoveryElection, RecoveryObstacle> {
+        for replica in &self.replicas {
+            if let ReplicaState::Unreadable(reason) = &replica.state
+                && options.to.is_none_or(|to| to == replica.broker)
+            {
+                let (broker, reason) = (replica.broker, reason.clone());
+                return Err(RecoveryObstacle::Unreadable { broker, reason });
+            }
+        }
+        let ranking = self.ranking();
+        let leader = match options.to {
+            Some(to) if ranking.contains(&to) => to,
+            Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
+            None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
+        };
+        // After an interrupted run, the metadata may not show the current order yet.
+        if self.kafka_choice == Some(leader) && journal.is_none() {
+            let order = None;
+            return Ok(RecoveryElection { leader, order });
+        }
+
+        let mut reordered = partition.clone();
+        reordered.replicas.sort_by_key(|&id| {
+            let rank = ranking.iter().position(|&ranked| ranked == id);
+            (id != leader, rank.unwrap_or(usize::MAX))
+        });
+        if let Ok(winner) = forecast_unclean(&view.cluster, &reordered)
+            && winner != leader
+        {
+            return Err(RecoveryObstacle::Overruled(winner));
+        }
+        if partition.reassigning && journal.is_none() {
+            return Err(RecoveryObstacle::Reassigning);
+        }
+        let mut order = reordered.replicas;
+        order.retain(|&id| {
+            let is_removed = options.remove.contains(&id) && view.status(id).is_none();
+            !is_removed && journal.is_none_or(|entry| entry.original.contains(&id))
+        });
+        let order = Some(order);
+        Ok(RecoveryElection { leader, order })
+    }
+}
+
+impl ReplicaState {
+    /// Where the log ends, if it was read.
+    pub fn position(&self) -> Option<LogPosition> {
+        match self {
+            Self::Online(position) => Some(*position),
+            _ => None,
+        }
+    }
+
+    /// Returns a stable identifier for use in reports, such as `broker_down`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Online(_) => "online",
+            Self::Unreadable(_) => "unreadable",
+            Self::LogDirOffline => "log_dir_offline",
+            Self::BrokerDown => "broker_down",
+        }
+    }
+}
+
+impl RecoveryObstacle {
+    /// Returns a stable identifier for use in reports, such as `no_live_replica`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::HasLeader => "has_leader",
+            Self::NoLiveReplica => "no_live_replica",
+            Self::Unreadable { .. } => "unreadable_replica",
+            Self::NotALiveReplica(_) => "not_a_live_replica",
+            Self::Overruled(_) => "overruled",
+            Self::Reassigning => "reassigning",
+            Self::Changed => "changed",
+        }
+    }
+}

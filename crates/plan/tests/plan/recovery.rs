@@ -1,0 +1,229 @@
+use fastrand::Rng;
+use klamm_plan::{
+    BrokerId, Cluster, LogHistory, LogPosition, PartitionId, RecoveryJournal, RecoveryObstacle,
+    RecoveryOptions, RecoveryPlan, ReplicaLogs, View, forecast_unclean, plan_recovery,
+};
+use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+
+use crate::{cluster, ids};
+
+/// The offline partition t-0 on brokers 1, 2 and 3. Its last leader, broker 1, is down, and broker
+/// 3 has the best log.
+struct Case {
+    cluster: Cluster,
+    logs: ReplicaLogs,
+    options: RecoveryOptions,
+    journal: RecoveryJournal,
+}
+
+fn id() -> PartitionId {
+    ("t".into(), 0)
+}
+
+fn log(last_epoch: i32, end: i64) -> Result<LogHistory, String> {
+    let position = LogPosition::new(Some(LeaderEpoch(last_epoch)), Offset(end));
+    Ok(LogHistory::new(position))
+}
+
+impl Case {
+    fn new() -> Self {
+        let mut case = Self {
+            cluster: cluster(3, &[&[1, 2, 3]]),
+            logs: [(BrokerId(2), log(0, 100)), (BrokerId(3), log(0, 1000))].into(),
+            options: RecoveryOptions::default(),
+            journal: RecoveryJournal::default(),
+        };
+        case.cluster.brokers.remove(&BrokerId(1));
+        let partition = case.partition();
+        (partition.leader, partition.isr) = (None, Vec::new());
+        partition.reported_isr = ids(&[1]);
+        case
+    }
+
+    fn partition(&mut self) -> &mut klamm_plan::Partition {
+        self.cluster.partition_mut("t", 0).unwrap()
+    }
+
+    fn plan(&self) -> RecoveryPlan {
+        let view = View::new(self.cluster.clone());
+        let partition = self.cluster.partition("t", 0).unwrap();
+        let entry = self.journal.entry(&self.cluster, &id());
+        plan_recovery(&view, partition, &self.logs, &self.options, entry)
+    }
+
+    fn election(&self) -> Result<(i32, Option<Vec<BrokerId>>), RecoveryObstacle> {
+        let election = self.plan().election?;
+        Ok((election.leader.0, election.order))
+    }
+
+    fn original(&self) -> Option<Vec<BrokerId>> {
+        Some(self.journal.entry(&self.cluster, &id())?.original.clone())
+    }
+
+    fn reorder(&mut self, order: &[i32]) {
+        self.journal
+            .record(&self.cluster, &id(), &ids::<Vec<_>>(order));
+        self.journal = RecoveryJournal::from_json(&self.journal.to_json()).unwrap();
+        self.partition().replicas = ids(order);
+    }
+}
+
+#[test]
+fn plan_shows_each_choice_and_what_it_discards() {
+    let case = Case::new();
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2, 1])))));
+    let plan = case.plan();
+    assert_eq!(plan.kafka_choice, Some(BrokerId(2)));
+    let replicas = plan.replicas.iter();
+    let replicas = replicas.map(|it| (it.state.name(), it.is_clean_candidate, it.discards));
+    assert_eq!(
+        Vec::from_iter(replicas),
+        [
+            ("broker_down", true, None),
+            ("online", false, Some(900)),
+            ("online", false, Some(0))
+        ]
+    );
+}
+
+#[test]
+fn equal_logs_need_no_new_order_even_during_a_reassignment() {
+    let mut case = Case::new();
+    case.partition().reassigning = true;
+    assert_eq!(case.election(), Err(RecoveryObstacle::Reassigning));
+    case.logs.insert(BrokerId(2), log(0, 1000));
+    assert_eq!(case.election(), Ok((2, None)));
+}
+
+#[test]
+fn partition_with_an_unlisted_leader_is_not_offline() {
+    let mut case = Case::new();
+    case.partition().error = Some(ErrorCode::LISTENER_NOT_FOUND);
+    assert_eq!(case.election(), Err(RecoveryObstacle::HasLeader));
+}
+
+#[test]
+fn unreadable_replica_blocks_all_but_an_explicit_choice_of_another() {
+    let mut case = Case::new();
+    case.logs.insert(BrokerId(3), Err("denied".to_owned()));
+    for to in [None, Some(BrokerId(3))] {
+        case.options.to = to;
+        let error = case.election().unwrap_err().to_string();
+        assert_eq!(error, "the replica on broker 3 cannot be read: denied");
+    }
+    case.options.to = Some(BrokerId(2));
+    assert_eq!(case.election(), Ok((2, None)));
+    case.options.to = Some(BrokerId(1));
+    let obstacle = RecoveryObstacle::NotALiveReplica(BrokerId(1));
+    assert_eq!(case.election(), Err(obstacle));
+}
+
+#[test]
+fn live_elr_member_or_last_known_leader_overrules_the_order() {
+    let mut case = Case::new();
+    let overruled = Err(RecoveryObstacle::Overruled(BrokerId(2)));
+    case.partition().reported_isr.clear();
+    case.partition().elr = Some(ids(&[2]));
+    assert_eq!(case.election(), overruled);
+    case.partition().elr = Some(Vec::new());
+    case.partition().last_known_elr = Some(ids(&[2]));
+    assert_eq!(case.election(), overruled);
+    case.partition().elr = Some(ids(&[1]));
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2, 1])))));
+}
+
+#[test]
+fn only_stopped_brokers_are_removed_and_only_from_a_new_order() {
+    let mut case = Case::new();
+    case.options.remove = ids(&[1, 2]);
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2])))));
+    case.logs.insert(BrokerId(2), log(1, 1));
+    assert_eq!(case.election(), Ok((2, None)));
+}
+
+#[test]
+fn journal_keeps_the_first_order_across_interrupted_runs() {
+    let mut case = Case::new();
+    case.reorder(&[3, 2, 1]);
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2, 1])))));
+    case.reorder(&[2, 3, 1]);
+    assert_eq!(case.original(), Some(ids(&[1, 2, 3])));
+
+    case.reorder(&[3, 2]);
+    case.partition().replicas = ids(&[3, 2, 1]);
+    case.partition().reassigning = true;
+    assert_eq!(case.original(), Some(ids(&[2, 3])));
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2])))));
+}
+
+#[test]
+fn journal_does_not_undo_other_changes() {
+    let changes: [fn(&mut Case); 3] = [
+        |case| case.partition().replicas = ids(&[2, 1, 3]),
+        |case| case.partition().reassigning = true,
+        |case| case.cluster.topics.get_mut("t").unwrap().id = None,
+    ];
+    for change in changes {
+        let mut case = Case::new();
+        case.reorder(&[3, 2, 1]);
+        change(&mut case);
+        assert_eq!(case.original(), None);
+    }
+}
+
+#[test]
+fn election_under_the_planned_order_yields_the_best_log() {
+    let mut elections = 0;
+    for seed in 0..2_000 {
+        let mut rng = Rng::with_seed(seed);
+        let mut replicas = [1, 2, 3, 4, 5];
+        rng.shuffle(&mut replicas);
+        let mut case = Case::new();
+        case.cluster = cluster(5, &[&replicas]);
+        case.cluster.brokers.retain(|_, _| rng.u8(..4) > 0);
+        let live: Vec<_> = case.cluster.brokers.keys().copied().collect();
+        let mut subset = |one_in| {
+            let members = replicas.into_iter().filter(|_| rng.u8(..one_in) == 0);
+            Vec::from_iter(members.map(BrokerId))
+        };
+        let partition = case.partition();
+        partition.leader = subset(30).first().copied();
+        partition.offline = subset(8);
+        partition.reported_isr = subset(10);
+        partition.isr.clone_from(&partition.reported_isr);
+        (partition.elr, partition.last_known_elr) = (Some(subset(10)), Some(subset(5)));
+        let mut partition = partition.clone();
+
+        let online = live
+            .into_iter()
+            .filter(|id| !partition.offline.contains(id));
+        let ends: Vec<_> = online
+            .map(|id| ((rng.i32(0..3), rng.i64(1..4)), id))
+            .collect();
+        case.logs = ends
+            .iter()
+            .map(|&((epoch, end), id)| (id, log(epoch, end)))
+            .collect();
+        let is_best = |id| ends.contains(&(ends.iter().max().unwrap().0, id));
+
+        match case.plan().election {
+            Ok(election) => {
+                elections += 1;
+                partition.replicas = election.order.unwrap_or(partition.replicas);
+                let winner = forecast_unclean(&case.cluster, &partition);
+                assert_eq!(winner, Ok(election.leader), "seed {seed}");
+                assert!(is_best(election.leader), "seed {seed}");
+                partition.replicas.sort();
+                assert_eq!(partition.replicas, ids::<Vec<_>>(&[1, 2, 3, 4, 5]));
+            }
+            Err(RecoveryObstacle::HasLeader) => assert!(partition.leader.is_some(), "seed {seed}"),
+            Err(RecoveryObstacle::NoLiveReplica) => assert!(ends.is_empty(), "seed {seed}"),
+            Err(RecoveryObstacle::Overruled(_)) => {
+                let winner = forecast_unclean(&case.cluster, &partition).unwrap();
+                assert!(!is_best(winner), "seed {seed}");
+            }
+            Err(other) => panic!("seed {seed}: {other}"),
+        }
+    }
+    assert!(elections > 1_000, "{elections}");
+}
