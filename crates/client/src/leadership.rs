@@ -8,6 +8,7 @@
 //! # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 //! let mut file = PlanFile::open("drain-1.json")?;
 //! let view = leadership::read_view(admin, Default::default()).await?.for_moves();
+//! let read_at = std::time::Instant::now();
 //! let brokers = [BrokerId(1)].into();
 //! let mut drain = plan::drain(&view.cluster, &brokers, &[].into(), file.plan())?;
 //! if let Some(previous) = file.plan() {
@@ -16,7 +17,7 @@
 //! drain.begin_apply(&view.cluster)?;
 //! file.save(&drain)?;
 //!
-//! let mut executor = Executor::with_view(admin, drain, view);
+//! let mut executor = Executor::with_view(admin, drain, view, read_at);
 //! let result = executor.run(ExecuteOptions::default(), |event| println!("{event:?}")).await;
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;

@@ -1,5 +1,7 @@
 //! Moves in a cluster whose metadata is misleading: with dead, hung, stale or hidden parts.
 
+use std::time::Instant;
+
 use klamm_client::TopicSelection;
 use klamm_client::leadership::{Outcome, observe, read_view};
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
@@ -202,7 +204,7 @@ async fn forecast_shows_the_replica_lists_that_will_be_rejected() {
     let cordoned = view.brokers.get_mut(&BrokerId(3)).unwrap();
     cordoned.log_dirs.as_mut().unwrap()[0].is_cordoned = true;
     let plan = klamm_plan::drain(&view.cluster, &[BrokerId(1)].into(), &[].into(), None).unwrap();
-    let outcomes = Executor::with_view(&f.admin, plan, view)
+    let outcomes = Executor::with_view(&f.admin, plan, view, Instant::now())
         .forecast()
         .outcomes;
     let [Outcome::Changed, Outcome::Failed(error)] = &outcomes[..] else {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, Plan, Step, View};
 use tokio::task::JoinSet;
@@ -25,6 +25,9 @@ use crate::{
 
 /// How long the executor waits for every broker's metadata to show a wave's changes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The age up to which the view that a plan was made with also serves its first wave.
+const MAX_VIEW_AGE: Duration = Duration::from_millis(500);
 
 /// Options of [`Executor::run`].
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +82,8 @@ pub struct Executor<'a> {
     plan: Arc<Plan>,
     before: Cluster,
     view: View,
+    /// When `view` was read, unless it has no evidence or a wave has used it.
+    read_at: Option<Instant>,
     rejections: Rejections,
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
@@ -92,11 +97,15 @@ impl<'a> Executor<'a> {
     /// Creates an executor. `cluster` must be the same cluster state that the caller passed to
     /// `Plan::begin_apply` or `Plan::begin_restore`.
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
-        Self::with_view(admin, plan, without_evidence(cluster))
+        Self {
+            read_at: None,
+            ..Self::with_view(admin, plan, without_evidence(cluster), Instant::now())
+        }
     }
 
     /// Like [`Executor::new`], but the forecast also accounts for the evidence in `view`.
-    pub fn with_view(admin: &'a Admin, plan: Plan, view: View) -> Self {
+    /// `read_at` is when [`read_view`] returned it: a run that starts at once needs no new one.
+    pub fn with_view(admin: &'a Admin, plan: Plan, view: View, read_at: Instant) -> Self {
         let view = view.for_moves();
         Self {
             admin,
@@ -104,6 +113,7 @@ impl<'a> Executor<'a> {
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
             view,
+            read_at: Some(read_at),
             is_verified: false,
             requested: BTreeMap::new(),
         }
@@ -403,7 +413,13 @@ impl Work for Executor<'_> {
     type Change = Move;
 
     async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError> {
+        let age = self.read_at.take().map(|read_at| read_at.elapsed());
+        if stage == Stage::BeforeWave && age.is_some_and(|age| age < MAX_VIEW_AGE) {
+            return Ok(self.view.clone());
+        }
         let options = ViewOptions {
+            // In the end, only the goal of a drain depends on them: they show hidden partitions.
+            log_dirs: stage == Stage::BeforeWave || !self.drained().is_empty(),
             replication: stage == Stage::BeforeWave,
             ..Default::default()
         };

@@ -2,7 +2,7 @@
 //! leadership changes, prompt for confirmation, save the plan, execute it and print the results.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use klamm_client::leadership::{ExecuteOptions, Execution, Executor, LeadershipError, read_view};
 use klamm_client::{Admin, ApiKey, ClientError, ElectLeadersError};
@@ -111,10 +111,11 @@ impl<'a> Session<'a> {
                 .map_err(interrupted)??;
             let prepared = interrupt.race(async {
                 let view = self.observe(&admin).await?;
+                let read_at = Instant::now();
                 let stored = self.journal.as_ref().and_then(Journal::stored);
                 let Planned { plan, scope } = planner(&admin, &view, stored).await?.into();
                 self.scope = scope;
-                self.prepare(&admin, plan, view).await
+                self.prepare(&admin, plan, view, read_at).await
             });
             match prepared.await.map_err(interrupted)?? {
                 Some(executor) => self.execute(executor, &mut interrupt).await,
@@ -145,6 +146,7 @@ impl<'a> Session<'a> {
         admin: &'b Admin,
         mut plan: Plan,
         view: View,
+        read_at: Instant,
     ) -> Result<Option<Executor<'b>>, Problem> {
         let cluster = &view.cluster;
         plan.verify_cluster(cluster).map_err(plan_problem)?;
@@ -168,7 +170,7 @@ impl<'a> Session<'a> {
             (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
         }
-        let mut executor = Executor::with_view(admin, plan.clone(), view);
+        let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
         executor.read_registrations().await;
         if self.args.dry_run {
             self.show(&Report::new(
