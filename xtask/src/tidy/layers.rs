@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-transaction", &["klamm-coordinator"]),
     ("klamm-log", &["klamm-protocol", "klamm-config"]),
     ("klamm-explain", &["klamm-metadata"]),
-    ("klamm-plan", &["klamm-metadata"]),
+    ("klamm-plan", &["klamm-replica"]),
     ("klamm-group", &["klamm-coordinator"]),
     ("klamm-gssapi", &[]),
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),

@@ -11,11 +11,14 @@ pub(super) fn check(sources: &[Source], findings: &mut Vec<Finding>) {
         .map(|source| (source.path.as_str(), source))
         .collect();
     let explicit: BTreeSet<String> = sources.iter().flat_map(explicit_roots).collect();
-    // The files beside a `tests/main.rs` are its modules.
+    // The files beside a `tests/main.rs`, or beside a test that a manifest names, are its modules.
     let has_main = |path: &str| {
         let (folder, name) = path.rsplit_once('/').unwrap_or_default();
         let main = format!("{folder}/main.rs");
-        folder.ends_with("tests") && name != "main.rs" && files.contains_key(main.as_str())
+        let is_beside = |root: &String| root.rsplit_once('/').is_some_and(|it| it.0 == folder);
+        folder.ends_with("tests")
+            && name != "main.rs"
+            && (files.contains_key(main.as_str()) || explicit.iter().any(is_beside))
     };
     let is_target = |path: &String| is_root(path) && !has_main(path) || explicit.contains(path);
     let mut reached = BTreeSet::new();
