@@ -236,8 +236,8 @@ fn advice(obstacle: &RecoveryObstacle) -> &'static str {
             "accept that replica with --to, or stop its broker and repeat this command"
         }
         RecoveryObstacle::Reassigning => {
-            "cancel the reassignment with 'klamm reassignments', or replace it with one that lists \
-             the best replica first. Then repeat this command"
+            "replace the reassignment with one that lists the best replica first, and repeat this \
+             command; or accept Kafka's choice with --to"
         }
         _ => "repeat this command to review the new plan",
     }
