@@ -1,5 +1,5 @@
 //! What the user types and sees: flag values, input files, signals, tables, charts, progress,
-//! prompts, HTML, logs and errors.
+//! prompts, HTML, HTTP, logs and errors.
 
 pub(crate) mod area;
 pub(crate) mod chart;
@@ -8,6 +8,7 @@ pub(crate) mod errors;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod html;
+pub(crate) mod http;
 pub(crate) mod input;
 pub(crate) mod interrupt;
 pub(crate) mod logging;

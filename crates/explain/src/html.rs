@@ -26,7 +26,7 @@ mod tree;
 mod versions;
 
 pub use api::api_page;
-pub use assets::BASE_STYLE;
+pub use assets::{BASE_STYLE, ICON};
 pub use decode::{MOST_INPUT_BYTES, problem};
 pub use decoded::{Ask, Decoded, decoded, decoded_page};
 pub use element::Html;

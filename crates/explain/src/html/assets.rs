@@ -5,8 +5,8 @@ pub(super) const SCRIPT_PATH: &str = "assets/klamm.js";
 pub(super) const NAMES_PATH: &str = "assets/names.js";
 pub(super) const ICON_PATH: &str = "assets/klamm.svg";
 
-/// The favicon.
-pub(super) const ICON: &str = include_str!("assets/klamm.svg");
+/// The favicon, in SVG.
+pub const ICON: &str = include_str!("assets/klamm.svg");
 
 /// Base CSS for colours, fonts and tables, with light and dark themes.
 pub const BASE_STYLE: &str = include_str!("assets/base.css");

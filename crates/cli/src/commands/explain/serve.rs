@@ -9,32 +9,24 @@ mod handler;
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use klamm_protocol::Bytes;
-use klamm_server::http::{self, HttpLimits, HttpServer};
+use klamm_server::http::{self, HttpServer};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::connect::block_on;
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
+use crate::ui::http::LIMITS;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::WriteError;
 
 use super::run::{EarlyExit, Explain};
 use handler::Server;
-
-/// Connection limits and timeouts.
-const LIMITS: HttpLimits = HttpLimits {
-    connections: 64,
-    head_time: Duration::from_secs(10),
-    connection_time: Duration::from_secs(300),
-    buffered_bytes: 64 << 10,
-};
 
 impl Explain<'_> {
     /// Serves HTTP requests until SIGINT, SIGTERM or SIGHUP.

@@ -1,15 +1,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Body;
-use hyper::header::{self, HeaderName, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, header};
 use klamm_explain::html::{MOST_INPUT_BYTES, Page, Site, decoded, problem};
 use klamm_protocol::Bytes;
 use tokio::sync::Semaphore;
 
 use super::form::{DecodeRequest, FormFields};
+use crate::ui::http::{self, BodyError, HTML, close};
 
 /// The maximum number of concurrent uploads. Decoding one can briefly use a gigabyte.
 const MAX_CONCURRENT_UPLOADS: usize = 2;
@@ -18,13 +18,7 @@ const MAX_CONCURRENT_UPLOADS: usize = 2;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 const SITE: Site = Site { served: true };
-const HTML: &str = "text/html; charset=utf-8";
 const FORM: &str = "application/x-www-form-urlencoded";
-
-/// The Content Security Policy: same-origin resources only, and no framing.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
-                      connect-src 'self'; form-action 'self'; base-uri 'none'; \
-                      frame-ancestors 'none'";
 
 /// The HTTP request handler and its static content.
 pub(super) struct Server {
@@ -58,7 +52,7 @@ impl Server {
         B: Body<Data = Bytes>,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let mut response = if !self.has_valid_host(&request) {
+        let response = if http::own_host(&request, |host| self.is_own_host(host)).is_none() {
             let text = "The Host header must be 127.0.0.1 or localhost, with this server's port.\n";
             plain(StatusCode::MISDIRECTED_REQUEST, text)
         } else if request.method() == Method::POST {
@@ -67,41 +61,14 @@ impl Server {
             self.page(request.uri().path())
         } else {
             let text = "Method not allowed; use GET, HEAD or POST.\n";
-            let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, text);
-            let allowed = HeaderValue::from_static("GET, HEAD, POST");
-            response.headers_mut().insert(header::ALLOW, allowed);
-            response
+            let response = plain(StatusCode::METHOD_NOT_ALLOWED, text);
+            http::with_header(response, header::ALLOW, "GET, HEAD, POST")
         };
-        for (name, value) in [
-            (header::CONTENT_SECURITY_POLICY, POLICY),
-            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-            (header::X_FRAME_OPTIONS, "DENY"),
-            // With `no-referrer`, the browser would post our own form with `Origin: null`.
-            (header::REFERRER_POLICY, "same-origin"),
-            (header::CACHE_CONTROL, "no-store"),
-            (
-                HeaderName::from_static("cross-origin-resource-policy"),
-                "same-origin",
-            ),
-        ] {
-            let headers = response.headers_mut();
-            headers.insert(name, HeaderValue::from_static(value));
-        }
-        response
+        http::with_security_headers(response)
     }
 
-    /// Whether the request's host is this server. Without this check, DNS rebinding would let
-    /// another site read the pages and decoded data.
-    fn has_valid_host<B>(&self, request: &Request<B>) -> bool {
-        let is_ours = |name: &str| self.hosts.iter().any(|host| host == name);
-        let mut hosts = request.headers().get_all(header::HOST).iter();
-        let host = hosts.next().and_then(|host| host.to_str().ok());
-        host.is_some_and(is_ours)
-            && hosts.next().is_none()
-            && request
-                .uri()
-                .authority()
-                .is_none_or(|name| is_ours(name.as_str()))
+    fn is_own_host(&self, name: &str) -> bool {
+        self.hosts.iter().any(|host| host == name)
     }
 
     fn page(&self, path: &str) -> Response<Full<Bytes>> {
@@ -111,7 +78,7 @@ impl Server {
             return html(StatusCode::OK, SITE.render(*page));
         }
         match self.assets.get(path) {
-            Some((media_type, content)) => content_of(StatusCode::OK, media_type, content.clone()),
+            Some((media_type, content)) => http::reply(StatusCode::OK, media_type, content.clone()),
             None => plain(StatusCode::NOT_FOUND, "Page not found.\n"),
         }
     }
@@ -124,7 +91,7 @@ impl Server {
         if request.uri().path() != "/decode.html" {
             return plain(StatusCode::NOT_FOUND, "Page not found.\n");
         }
-        if !self.is_same_origin(&request) {
+        if !http::is_same_origin(&request, |host| self.is_own_host(host)) {
             let text = "Cross-origin requests are not allowed.\n";
             return plain(StatusCode::FORBIDDEN, text);
         }
@@ -175,17 +142,6 @@ impl Server {
             }
         }
     }
-
-    /// Whether the request is same-origin, according to `Origin` and `Sec-Fetch-Site`.
-    fn is_same_origin<B>(&self, request: &Request<B>) -> bool {
-        let header = |name: HeaderName| request.headers().get(name);
-        let origin = header(header::ORIGIN).is_none_or(|origin| {
-            let mut ours = self.hosts.iter();
-            ours.any(|host| origin.as_bytes() == format!("http://{host}").as_bytes())
-        });
-        let site = header(HeaderName::from_static("sec-fetch-site"));
-        origin && site.is_none_or(|site| site == "same-origin" || site == "none")
-    }
 }
 
 async fn read<B>(body: B) -> Result<Bytes, (StatusCode, String)>
@@ -193,20 +149,16 @@ where
     B: Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let body = Limited::new(body, MOST_INPUT_BYTES);
-    let Ok(read) = tokio::time::timeout(UPLOAD_TIMEOUT, body.collect()).await else {
-        let result = problem("The upload timed out", "", "Try again.");
-        return Err((StatusCode::REQUEST_TIMEOUT, result));
-    };
-    read.map(|body| body.to_bytes()).map_err(|error| {
-        if error.is::<http_body_util::LengthLimitError>() {
-            (StatusCode::PAYLOAD_TOO_LARGE, too_large())
-        } else {
-            let result = problem(
-                "The upload was interrupted",
-                &error.to_string(),
-                "Try again.",
-            );
+    let read = http::read_body(body, MOST_INPUT_BYTES, UPLOAD_TIMEOUT).await;
+    read.map_err(|error| match error {
+        BodyError::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, too_large()),
+        BodyError::TimedOut => {
+            let result = problem("The upload timed out", "", "Try again.");
+            (StatusCode::REQUEST_TIMEOUT, result)
+        }
+        BodyError::Interrupted(cause) => {
+            let cause = cause.to_string();
+            let result = problem("The upload was interrupted", &cause, "Try again.");
             (StatusCode::BAD_REQUEST, result)
         }
     })
@@ -238,33 +190,12 @@ fn decode(bytes: Bytes, query: FormFields, is_form: bool, show_secrets: bool) ->
 }
 
 fn html(status: StatusCode, text: String) -> Response<Full<Bytes>> {
-    content_of(status, HTML, text.into())
+    http::reply(status, HTML, text.into())
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Full<Bytes>> {
     let text = Bytes::from_static(text.as_bytes());
-    content_of(status, "text/plain; charset=utf-8", text)
-}
-
-fn content_of(
-    status: StatusCode,
-    media_type: &'static str,
-    content: Bytes,
-) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(content));
-    *response.status_mut() = status;
-    let media_type = HeaderValue::from_static(media_type);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, media_type);
-    response
-}
-
-/// Closes the connection after the response, instead of draining the request body.
-fn close(mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
-    let close = HeaderValue::from_static("close");
-    response.headers_mut().insert(header::CONNECTION, close);
-    response
+    http::reply(status, "text/plain; charset=utf-8", text)
 }
 
 #[cfg(test)]

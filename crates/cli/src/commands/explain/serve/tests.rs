@@ -1,5 +1,7 @@
 //! Tests for timeouts and connection limits, run with Tokio's clock paused.
 
+use std::time::Duration;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

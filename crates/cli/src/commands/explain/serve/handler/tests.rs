@@ -1,6 +1,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
 
 use super::*;
