@@ -145,6 +145,10 @@ async fn supervise(secured: Secured<ServerSettings>, kind: Kind) -> Result<(), P
         if kind != Kind::Controller {
             tracing::info!(node = id, "serving");
         }
+        if kind == Kind::Server && !node.broker_addresses().is_empty() {
+            // Testcontainers waits for these words of Apache Kafka's log.
+            tracing::info!(node = id, "Transitioning from RECOVERY to RUNNING");
+        }
         node.failed().await
     };
     if let Ok(outcome) = interrupt.race(serving).await {
