@@ -1,5 +1,5 @@
-// Drives the pages of `klamm explain` in Chromium. KLAMM is the command; with KLAMM_FULL every page is
-// looked at, else one of each kind.
+// Drives the pages of `klamm explain` and `klamm up` in Chromium. KLAMM is the command; with
+// KLAMM_FULL every page is looked at, else one of each kind.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
+import { control } from "./control.js";
 import { Harness } from "./harness.js";
 import { served } from "./served.js";
 import { looked, worked } from "./written.js";
@@ -33,7 +34,7 @@ const beside = async () => {
   await worked(harness.lane(root), site, isFull);
   await served(harness.lane(url), folder);
 };
-await Promise.all([looked(harness.lane(root), site, isFull), beside()]);
+await Promise.all([looked(harness.lane(root), site, isFull), beside(), control(harness, klamm)]);
 await harness.check("Ctrl-C ends the server", async () => {
   server.kill("SIGINT");
   assert.deepEqual(await ended, [130, null]);

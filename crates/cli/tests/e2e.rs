@@ -29,4 +29,5 @@ mod support;
 mod terminal;
 mod trouble;
 mod up;
+mod up_control;
 mod walk_through;

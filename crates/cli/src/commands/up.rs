@@ -1,5 +1,7 @@
 //! `klamm up`: runs an embedded cluster until a signal stops it.
 
+mod control;
+
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -18,6 +20,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Output, WriteError};
 use crate::ui::{number, patterns, properties};
+use control::Control;
 
 /// Run a Kafka cluster in one process, for development and tests.
 ///
@@ -30,9 +33,10 @@ Examples:
   klamm up
   klamm up --brokers 1 --port 0 --output json
   klamm up --topic orders:6 --bind 0.0.0.0 --advertised-host kafka
+  klamm up --topic orders:6 --control 127.0.0.1:8080
   klamm up --dir ./cluster --property min.insync.replicas=2
 
-Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
+Exit status: 0 stopped by a signal or --stop-on-eof, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct UpArgs {
     /// Number of brokers.
     #[arg(long, value_name = "N", default_value_t = 3,
@@ -79,6 +83,18 @@ pub(crate) struct UpArgs {
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = properties::parse_entry)]
     properties: Vec<(String, String)>,
 
+    /// Serve a page and a JSON API for injecting faults, at an address such as 127.0.0.1:8080.
+    ///
+    /// Port 0 selects a free port. The ready line has the URL and the token that requests need.
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    control: Option<SocketAddr>,
+
+    /// Shut down when standard input is closed.
+    ///
+    /// A test that holds a pipe to standard input leaves no cluster behind, even if it is killed.
+    #[arg(long)]
+    stop_on_eof: bool,
+
     /// Format of the ready line.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     output: Form,
@@ -103,7 +119,14 @@ pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
 }
 
 async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
-    let mut interrupt = Interrupt::new();
+    let mut interrupt = match args.stop_on_eof {
+        true => Interrupt::new().or_end_of_input(),
+        false => Interrupt::new(),
+    };
+    let control = match args.control {
+        Some(address) => Some(Control::bind(address).await?),
+        None => None,
+    };
     let mut builder = EmbeddedCluster::builder()
         .brokers(args.brokers)
         .bind(args.bind)
@@ -133,7 +156,7 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         let stopped = stop(cluster).await;
         return created.unwrap_or(Ok(())).and(stopped);
     }
-    let ready = ready(&cluster, began.elapsed(), args.output);
+    let ready = ready(&cluster, control.as_ref(), began.elapsed(), args.output);
     tracing::info!(bootstrap_servers = %cluster.bootstrap_servers(), "cluster is ready");
     let hint = out
         .stderr_is_terminal
@@ -151,10 +174,32 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
             out.talk(hint);
         }
     });
-    if let Ok(error) = interrupt.race(cluster.failed()).await {
+    if let Ok(error) = interrupt
+        .race(run_until_failure(&mut cluster, control, args))
+        .await
+    {
         return Err(Problem::failure("the cluster has stopped").because(error.to_string()));
     }
+    if args.stop_on_eof && cluster.is_temporary() {
+        // A test is waiting, and the data is discarded, so skip the controlled shutdown.
+        return Ok(Exit::Done);
+    }
     stop(cluster).await
+}
+
+async fn run_until_failure(
+    cluster: &mut EmbeddedCluster,
+    control: Option<Control>,
+    args: &UpArgs,
+) -> EmbeddedError {
+    let Some(control) = control else {
+        return cluster.failed().await;
+    };
+    let options = control::Options {
+        host: args.advertised_host.clone(),
+        replication_factor: replication_factor(args),
+    };
+    control.serve(cluster, options).await
 }
 
 async fn stop(cluster: EmbeddedCluster) -> Result<Exit, Problem> {
@@ -165,6 +210,11 @@ async fn stop(cluster: EmbeddedCluster) -> Result<Exit, Problem> {
         Err(_) => tracing::warn!("forced shutdown: logs will be recovered at the next start"),
     }
     Ok(Exit::Done)
+}
+
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let parsed = text.parse();
+    parsed.map_err(|_| "expected an IP address and a port, such as 127.0.0.1:8080")
 }
 
 fn parse_topic(text: &str) -> Result<(String, u16), String> {
@@ -178,10 +228,15 @@ fn parse_topic(text: &str) -> Result<(String, u16), String> {
     }
 }
 
-async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
+/// The replication factor of new topics; `None` selects `default.replication.factor`.
+fn replication_factor(args: &UpArgs) -> Option<i16> {
     let mut properties = args.properties.iter();
     let has_default = properties.any(|(key, _)| key == "default.replication.factor");
-    let replicas = (!has_default).then(|| args.brokers.min(3).cast_signed());
+    (!has_default).then(|| args.brokers.min(3).cast_signed())
+}
+
+async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
+    let replicas = replication_factor(args);
     for (name, partitions) in &args.topics {
         if let Err(error) = cluster.create_topic(name, *partitions, replicas).await {
             let summary = format!("failed to create topic {name}");
@@ -196,7 +251,12 @@ async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), P
 }
 
 /// Formats the line that announces that the cluster is ready and lists its bootstrap servers.
-fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
+fn ready(
+    cluster: &EmbeddedCluster,
+    control: Option<&Control>,
+    took: Duration,
+    form: Form,
+) -> String {
     let servers = cluster.bootstrap_servers();
     let count = cluster.brokers().count();
     let client_config = cluster
@@ -212,7 +272,11 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
             let file = client_config
                 .map(|path| format!("client config: {path}\n"))
                 .unwrap_or_default();
-            format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n{file}")
+            // Browsers do not send a URL's fragment, so the token stays out of request lines.
+            let page = control
+                .map(|it| format!("control page: {}/#token={}\n", it.url(), it.token()))
+                .unwrap_or_default();
+            format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n{file}{page}")
         }
         Form::Json => {
             let node = |(id, address): (BrokerId, Option<SocketAddr>)| {
@@ -224,6 +288,8 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
                 "bootstrap_servers": servers,
                 "brokers": cluster.brokers().map(node).collect::<Vec<_>>(),
                 "client_config": client_config,
+                "control_token": control.map(Control::token),
+                "control_url": control.map(Control::url),
                 "controller": controller.map(|address| address.to_string()),
                 "controllers": cluster.controllers().map(node).collect::<Vec<_>>(),
                 "dir": cluster.dir().display().to_string(),

@@ -34,6 +34,24 @@ impl Interrupt {
         }
     }
 
+    /// Also treats the end of standard input as SIGHUP. The kernel closes a pipe when its writer
+    /// exits, even after SIGKILL.
+    pub(crate) fn or_end_of_input(self) -> Self {
+        let Self { signal, received } = self;
+        let signal = async {
+            // A read error ends the input too.
+            let drain = || std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+            tokio::select! {
+                signal = signal => signal,
+                _ = tokio::task::spawn_blocking(drain) => Signal::Hangup,
+            }
+        };
+        Self {
+            signal: Box::pin(signal),
+            received,
+        }
+    }
+
     /// Awaits `work` unless a signal arrives first. After a signal, every call fails immediately.
     pub(crate) async fn race<T>(
         &mut self,

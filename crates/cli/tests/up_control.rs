@@ -1,0 +1,274 @@
+//! The control API of `klamm up`.
+
+use std::path::Path;
+
+use klamm_testkit::eventually;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Child;
+
+use crate::support::{Signal, finish, klamm, signal, start};
+use crate::up::ready;
+
+struct Up {
+    child: Child,
+    ready: Value,
+}
+
+impl Up {
+    async fn start(flags: &str) -> Self {
+        let words = format!("up --port 0 --output json --control 127.0.0.1:0 {flags}");
+        let (child, ready) = ready(start(&words)).await;
+        Self { child, ready }
+    }
+
+    fn address(&self) -> &str {
+        let url = self.ready["control_url"].as_str().unwrap();
+        url.strip_prefix("http://").unwrap()
+    }
+
+    fn token(&self) -> &str {
+        self.ready["control_token"].as_str().unwrap()
+    }
+
+    /// The header lines of a valid request.
+    fn headers(&self) -> String {
+        let (host, token) = (self.address(), self.token());
+        format!("host: {host}\r\nauthorization: Bearer {token}\r\n")
+    }
+
+    async fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String) {
+        let mut stream = TcpStream::connect(self.address()).await.unwrap();
+        let request = format!("{line} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n{body}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        (head[9..12].parse().unwrap(), body.to_owned())
+    }
+
+    async fn call(&self, line: &str, body: &str) -> (u16, Value) {
+        let headers = format!("{}content-length: {}\r\n", self.headers(), body.len());
+        let (status, body) = self.send(line, &headers, body).await;
+        (status, serde_json::from_str(&body).unwrap())
+    }
+
+    async fn ok(&self, line: &str, body: &str) -> Value {
+        let (status, response) = self.call(line, body).await;
+        assert_eq!(status, 200, "{line}: {response}");
+        response
+    }
+
+    async fn node(&self, id: impl std::fmt::Display, action: &str) {
+        self.ok(&format!("POST /api/nodes/{id}/{action}"), "").await;
+    }
+
+    async fn statuses(&self) -> Vec<String> {
+        let state = self.ok("GET /api/state", "").await;
+        let nodes = state["nodes"].as_array().unwrap().iter();
+        let status = |node: &Value| node["status"].as_str().unwrap().to_owned();
+        nodes.map(status).collect()
+    }
+
+    async fn partition(&self) -> Value {
+        self.ok("GET /api/topics/orders", "").await["partitions"][0].take()
+    }
+
+    /// Shuts the cluster down and returns its log.
+    async fn stop(self) -> String {
+        signal(&self.child, Signal::TERM);
+        let finished = finish(self.child).await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        finished.stderr
+    }
+}
+
+#[tokio::test]
+async fn killed_leader_is_replaced_and_elected_again() {
+    let up = Up::start("").await;
+    let topic = r#"{"name": "orders", "partitions": 1}"#;
+    let created = up.ok("POST /api/topics", topic).await["partitions"][0].take();
+    assert_eq!(created["replicas"].as_array().unwrap().len(), 3);
+    let leader = &created["leader"];
+    up.node(leader, "kill").await;
+    assert_ne!(up.partition().await["leader"], *leader);
+    let has_leader = async || !up.partition().await["leader"].is_null();
+    eventually("a new leader", has_leader).await;
+    let error = "PREFERRED_LEADER_NOT_AVAILABLE";
+    assert_eq!(
+        up.ok("POST /api/elect", "").await,
+        json!({ "elected": 0, "failed": [{ "topic": "orders", "partition": 0, "error": error }] })
+    );
+    up.node(leader, "start").await;
+    let has_full_isr = async || up.partition().await["isr"].as_array().unwrap().len() == 3;
+    eventually("a full ISR", has_full_isr).await;
+    let elected = up.ok("POST /api/elect", r#"{"type": "preferred"}"#).await;
+    assert_eq!(elected, json!({ "elected": 1, "failed": [] }));
+    assert_eq!(up.partition().await["leader"], *leader);
+    let timeline = up.ok("GET /api/timeline", "").await.to_string();
+    assert!(timeline.contains(&format!("kill broker {leader}")));
+    assert!(timeline.contains(&format!("broker {leader} is elected for 1 partition")));
+    up.stop().await;
+}
+
+#[tokio::test]
+async fn faults_are_in_effect_on_return_and_do_not_block_shutdown() {
+    let up = Up::start("--brokers 4 --controllers 3").await;
+    up.node(4, "stop").await;
+    for (id, action) in [
+        (1, "pause"),
+        (2, "isolate"),
+        (3, "stall-disk"),
+        (102, "kill"),
+    ] {
+        up.node(id, action).await;
+    }
+    let faults = ["paused", "isolated", "stalled", "stopped"];
+    assert_eq!(up.statuses().await[..4], faults);
+    assert_eq!(up.statuses().await[6], "stopped");
+    // Only broker 3 receives metadata.
+    let topic = r#"{"name": "orders", "partitions": 1, "replication_factor": 1}"#;
+    up.ok("POST /api/topics", topic).await;
+    for (id, action) in [(1, "resume"), (2, "heal"), (3, "resume-disk"), (4, "start")] {
+        up.node(id, action).await;
+    }
+    up.node(102, "start").await;
+    assert_eq!(up.statuses().await, ["running"; 7]);
+    for (id, action) in [(1, "pause"), (2, "isolate"), (3, "stall-disk")] {
+        up.node(id, action).await;
+    }
+    up.stop().await;
+}
+
+#[tokio::test]
+async fn invalid_requests_name_the_cause_and_change_nothing() {
+    let up = Up::start("--brokers 2 --topic orders:1").await;
+    let rejects = async |line: &str, body: &str, status: u16, cause: &str| {
+        let before = up.statuses().await;
+        let (actual, response) = up.call(line, body).await;
+        let error = response["error"].as_str().unwrap_or_default();
+        assert!(
+            actual == status && error.contains(cause),
+            "{line} {body}: {actual} {response}"
+        );
+        assert_eq!(up.statuses().await, before, "{line}");
+    };
+    for (line, body, status, cause) in [
+        ("POST /api/nodes/7/kill", "", 404, "the nodes are 1, 2, 100"),
+        ("POST /api/nodes/one/kill", "", 404, "not a number"),
+        ("POST /api/nodes/1/crash", "", 404, "use one of kill"),
+        ("GET /api/nodes/1/kill", "", 405, "must be POST"),
+        (
+            "POST /api/nodes/1/kill",
+            r#"{"after": 1}"#,
+            400,
+            "unknown field",
+        ),
+        ("POST /api/nodes/1/start", "", 409, "already running"),
+        ("POST /api/nodes/1/resume", "", 409, "not paused"),
+        ("POST /api/nodes/1/heal", "", 409, "not isolated"),
+        ("POST /api/nodes/1/resume-disk", "", 409, "not stalled"),
+        ("POST /api/nodes/100/pause", "", 409, "not a broker"),
+        (
+            "POST /api/elect?type=unclean",
+            "",
+            400,
+            "no query parameters",
+        ),
+        (
+            "POST /api/elect",
+            r#"{"type": "best"}"#,
+            400,
+            "unknown variant",
+        ),
+        ("POST /api/topics", "{", 400, "invalid JSON"),
+        ("GET /api/topics/absent", "", 404, "unknown topic absent"),
+        ("GET /api/brokers", "", 404, "unknown path"),
+    ] {
+        rejects(line, body, status, cause).await;
+    }
+    for (name, partitions, replicas, status, cause) in [
+        ("orders", 1, 1, 409, "already exists"),
+        ("<b>", 1, 1, 400, "invalid character"),
+        ("new", 0, 1, 400, "at least 1"),
+        ("new", 1, -1, 400, "at least 1"),
+        ("new", 1, 3, 400, "INVALID_REPLICATION_FACTOR"),
+    ] {
+        let body =
+            json!({ "name": name, "partitions": partitions, "replication_factor": replicas });
+        rejects("POST /api/topics", &body.to_string(), status, cause).await;
+    }
+    up.node(2, "isolate").await;
+    rejects("POST /api/nodes/2/stop", "", 409, "heal it first").await;
+    up.node(2, "kill").await;
+    rejects("POST /api/nodes/2/kill", "", 409, "not running").await;
+    rejects("POST /api/nodes/2/start", "", 409, "heal it first").await;
+    up.node(2, "heal").await;
+    up.node(100, "kill").await;
+    rejects(
+        "POST /api/nodes/2/start",
+        "",
+        409,
+        "majority of the controllers",
+    )
+    .await;
+    rejects("POST /api/elect", "", 503, "majority of the controllers").await;
+    up.stop().await;
+}
+
+#[tokio::test]
+async fn requests_need_the_token_the_origin_and_a_small_body() {
+    let up = Up::start("--brokers 1 --log-level debug").await;
+    let (valid, address, token) = (up.headers(), up.address(), up.token().to_owned());
+    let kill = "POST /api/nodes/1/kill";
+    for (headers, status) in [
+        (format!("host: {address}\r\n"), 401),
+        (valid.replace(&token, &token[1..]), 401),
+        (valid.replace(&token, &"A".repeat(token.len())), 401),
+        (valid.replace("Bearer", "Basic"), 401),
+        (valid.replace(address, "rebound.example"), 421),
+        (valid.replace(address, "127.0.0.1.rebound.example"), 421),
+        (format!("{valid}origin: http://other.example\r\n"), 403),
+        (format!("{valid}origin: http://127.0.0.1:1\r\n"), 403),
+        (format!("{valid}origin: null\r\n"), 403),
+        (format!("{valid}sec-fetch-site: same-site\r\n"), 403),
+        (format!("{valid}content-length: 1000000000\r\n"), 413),
+    ] {
+        assert_eq!(up.send(kill, &headers, "").await.0, status, "{headers}");
+    }
+    let chunked = format!("{valid}transfer-encoding: chunked\r\n");
+    let body = format!("1001\r\n{}\r\n0\r\n\r\n", " ".repeat(0x1001));
+    assert_eq!(up.send(kill, &chunked, &body).await.0, 413);
+    assert_eq!(up.statuses().await, ["running"; 2]);
+
+    let anonymous = "host: localhost:1\r\n";
+    assert_eq!(up.send("GET /api/state", anonymous, "").await.0, 401);
+    let (status, page) = up.send("GET /", anonymous, "").await;
+    assert!(status == 200 && !page.contains(&token));
+    let same_origin = format!("{valid}origin: http://{address}\r\n");
+    assert_eq!(up.send(kill, &same_origin, "").await.0, 200);
+    let log = up.stop().await;
+    assert!(log.contains("kill broker 1") && !log.contains(&token));
+}
+
+#[tokio::test]
+async fn closing_standard_input_stops_the_cluster_and_deletes_its_data() {
+    let mut up = Up::start("--stop-on-eof").await;
+    up.node(1, "stall-disk").await;
+    let dir = Path::new(up.ready["dir"].as_str().unwrap());
+    assert!(dir.exists());
+    drop(up.child.stdin.take());
+    let finished = finish(up.child).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(!dir.exists());
+}
+
+#[tokio::test]
+async fn occupied_control_port_is_an_error() {
+    let occupied = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = occupied.local_addr().unwrap();
+    let finished = klamm(&format!("up --port 0 --control {address}")).await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert!(finished.stderr.contains("with --control"), "{finished}");
+}
