@@ -1,0 +1,9 @@
+"""A replicated Kafka cluster for tests, with fault injection.
+
+Use `Cluster` as a context manager, or the `klamm_cluster` fixture in pytest.
+"""
+
+from klamm._cluster import Cluster, Node, Partition
+from klamm._errors import KlammError, RequestError
+
+__all__ = ["Cluster", "KlammError", "Node", "Partition", "RequestError"]

@@ -1,0 +1,193 @@
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields
+from typing import Any, Literal, Self, TypeVar
+from urllib.parse import quote
+
+from klamm._errors import KlammError
+from klamm._process import Process
+
+_T = TypeVar("_T")
+_POLL_SECONDS = 0.01
+
+
+@dataclass(frozen=True)
+class Node:
+    """A broker or controller, and the faults that are in effect on it."""
+
+    id: int
+    role: Literal["broker", "controller"]
+    is_running: bool
+    is_paused: bool
+    is_isolated: bool
+    is_disk_stalled: bool
+    is_fenced: bool
+
+
+@dataclass(frozen=True)
+class Partition:
+    """A partition's metadata. `leader` is None unless a running broker leads it."""
+
+    partition: int
+    leader: int | None
+    leader_epoch: int
+    replicas: list[int]
+    isr: list[int]
+
+
+class Cluster:
+    """Brokers and controllers in a `klamm up` process, on free ports of 127.0.0.1.
+
+    The constructor returns once every broker is ready. Broker ids start at 1 and controller ids
+    at 100. `properties` are Kafka properties for all nodes. A fault is in effect when its method
+    returns; one that is impossible in the node's state raises `RequestError`.
+    """
+
+    def __init__(
+        self,
+        brokers: int = 3,
+        controllers: int = 1,
+        properties: Mapping[str, str | int | bool] | None = None,
+    ) -> None:
+        flags = [f"--brokers={brokers}", f"--controllers={controllers}", "--log-level=info"]
+        for key, value in (properties or {}).items():
+            text = str(value).lower() if isinstance(value, bool) else value
+            flags.append(f"--property={key}={text}")
+        self._process = Process(flags)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stops the cluster and deletes its data. Raises `KlammError` if it had failed."""
+        if status := self._process.close():
+            tail = "\n".join(self.log().splitlines()[-20:])
+            raise KlammError(f"klamm up exited with status {status}:\n{tail}")
+
+    @property
+    def bootstrap_servers(self) -> str:
+        """The value for `bootstrap.servers`. A restarted broker keeps its port."""
+        return str(self._process.ready["bootstrap_servers"])
+
+    @property
+    def page_url(self) -> str:
+        """The URL of the control page, with the token."""
+        return "{control_url}/#token={control_token}".format_map(self._process.ready)
+
+    def log(self) -> str:
+        """The log of all nodes so far, including the faults."""
+        return self._process.log()
+
+    def nodes(self) -> list[Node]:
+        """The brokers, then the controllers."""
+        return [_parse(Node, node) for node in self._process.request("GET", "state")["nodes"]]
+
+    def create_topic(
+        self, name: str, partitions: int = 1, replication_factor: int | None = None
+    ) -> None:
+        """Creates a topic, by default with one replica per broker, up to 3."""
+        topic = {"name": name, "partitions": partitions, "replication_factor": replication_factor}
+        self._process.request("POST", "topics", topic)
+
+    def partitions(self, topic: str) -> list[Partition]:
+        """The current metadata of a topic's partitions."""
+        described = self._process.request("GET", f"topics/{quote(topic, safe='')}")
+        return [_parse(Partition, partition) for partition in described["partitions"]]
+
+    def leader(
+        self, topic: str, partition: int = 0, *, other_than: int | None = None, timeout: float = 60
+    ) -> int:
+        """Waits until a running broker leads the partition, and returns its id.
+
+        A paused or isolated broker remains the leader until it is fenced. Pass it as `other_than`
+        to wait for its successor.
+        """
+
+        def find() -> int | None:
+            partitions = self.partitions(topic)
+            if not 0 <= partition < len(partitions):
+                raise KlammError(f"topic {topic} has no partition {partition}")
+            leader = partitions[partition].leader
+            return None if leader == other_than else leader
+
+        return _wait(f"a leader of {topic}-{partition}", find, timeout)
+
+    def active_controller(self, *, timeout: float = 60) -> int:
+        """Waits until a controller is active, and returns its id."""
+
+        def find() -> int | None:
+            active: int | None = self._process.request("GET", "state")["active_controller"]
+            return active
+
+        return _wait("an active controller", find, timeout)
+
+    def wait_until_in_sync(self, topic: str, *, timeout: float = 60) -> None:
+        """Waits until each of a topic's partitions has a leader and all replicas in its ISR."""
+
+        def find() -> Literal[True] | None:
+            partitions = self.partitions(topic)
+            return all(it.leader and len(it.isr) == len(it.replicas) for it in partitions) or None
+
+        _wait(f"full ISRs of {topic}", find, timeout)
+
+    def kill(self, node: int) -> None:
+        """Stops a node as a crash would."""
+        self._act(node, "kill")
+
+    def stop(self, node: int) -> None:
+        """Stops a node gracefully; a broker first hands over its partitions."""
+        self._act(node, "stop")
+
+    def start(self, node: int) -> None:
+        """Restarts a killed or stopped node, with its data and on its port."""
+        self._act(node, "start")
+
+    def pause(self, broker: int) -> None:
+        """Freezes a broker: its connections stay open, but transfer nothing."""
+        self._act(broker, "pause")
+
+    def resume(self, broker: int) -> None:
+        """Ends `pause`."""
+        self._act(broker, "resume")
+
+    def isolate(self, node: int) -> None:
+        """Partitions a node from all other nodes. Clients still reach it."""
+        self._act(node, "isolate")
+
+    def heal(self, node: int) -> None:
+        """Ends `isolate`."""
+        self._act(node, "heal")
+
+    def stall_disk(self, broker: int) -> None:
+        """Hangs a broker's appends to partition logs, while its heartbeats continue."""
+        self._act(broker, "stall-disk")
+
+    def resume_disk(self, broker: int) -> None:
+        """Ends `stall_disk`."""
+        self._act(broker, "resume-disk")
+
+    def elect(self, election_type: Literal["preferred", "unclean"] = "preferred") -> int:
+        """Runs an election on all partitions that need it, and returns how many got a leader."""
+        return int(self._process.request("POST", "elect", {"type": election_type})["elected"])
+
+    def _act(self, node: int, action: str) -> None:
+        self._process.request("POST", f"nodes/{node:d}/{action}")
+
+
+_Record = TypeVar("_Record", Node, Partition)
+
+
+def _parse(record: type[_Record], document: Mapping[str, Any]) -> _Record:
+    return record(**{field.name: document[field.name] for field in fields(record)})
+
+
+def _wait(what: str, find: Callable[[], _T | None], timeout: float) -> _T:
+    deadline = time.monotonic() + timeout
+    while (found := find()) is None:
+        if time.monotonic() >= deadline:
+            raise KlammError(f"timed out after {timeout} s waiting for {what}")
+        time.sleep(_POLL_SECONDS)
+    return found

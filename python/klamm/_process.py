@@ -1,0 +1,109 @@
+"""The `klamm up` process and its control API."""
+
+import http.client
+import importlib.metadata
+import json
+import os
+import selectors
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+from klamm._errors import KlammError, RequestError
+
+# Longer than any timeout of the cluster, whose errors name the cause.
+TIMEOUT_SECONDS = 120.0
+
+
+def find_binary() -> str:
+    """Returns $KLAMM_BINARY, else the binary of this package's wheel, else the one on the path."""
+    if binary := os.environ.get("KLAMM_BINARY"):
+        return binary
+    # A virtual environment that is not activated is not on the path.
+    with suppress(importlib.metadata.PackageNotFoundError):
+        for file in importlib.metadata.files("klamm") or []:
+            if file.name == "klamm" and os.path.isfile(path := str(file.locate())):
+                return path
+    if binary := shutil.which("klamm"):
+        return binary
+    raise KlammError("cannot find the klamm binary; put it on the PATH or set KLAMM_BINARY")
+
+
+class Process:
+    """A running `klamm up`, which exits when this Python process does, for whatever reason."""
+
+    def __init__(self, flags: Sequence[str]) -> None:
+        command = [find_binary(), "up", "--port=0", "--control=127.0.0.1:0", "--output=json"]
+        # A file without a name cannot be left behind, and unlike a pipe it never fills up.
+        self._log_file = tempfile.TemporaryFile()  # noqa: SIM115
+        self._final_log = ""
+        try:
+            self._child = subprocess.Popen(
+                [*command, "--stop-on-eof", *flags],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._log_file,
+                # If the test's process group is killed, klamm must survive to delete its data.
+                start_new_session=True,
+            )
+        except OSError as error:
+            self._log_file.close()
+            raise KlammError(f"cannot run {command[0]}: {error}") from error
+        try:
+            line = self._read_ready_line()
+        except BaseException:
+            self.close()
+            raise
+        if not line:
+            self.close()
+            raise KlammError(f"klamm up failed to start:\n{self.log()}")
+        self.ready: dict[str, Any] = json.loads(line)
+
+    def _read_ready_line(self) -> bytes:
+        assert self._child.stdout
+        with self._child.stdout as stdout, selectors.DefaultSelector() as selector:
+            selector.register(stdout, selectors.EVENT_READ)
+            return stdout.readline() if selector.select(TIMEOUT_SECONDS) else b""
+
+    def request(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
+        if (status := self._child.poll()) is not None:
+            raise KlammError(f"the cluster has exited with status {status}")
+        # Unlike urllib, http.client ignores proxy variables.
+        address = urlsplit(self.ready["control_url"]).netloc
+        headers = {"Authorization": f"Bearer {self.ready['control_token']}"}
+        try:
+            with closing(http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)) as link:
+                link.request(method, f"/api/{path}", json.dumps(body) if body else None, headers)
+                response = link.getresponse()
+                document = json.load(response)
+        except (OSError, http.client.HTTPException) as error:
+            raise KlammError(f"{method} /api/{path} failed: {error}") from error
+        if response.status != http.client.OK:
+            raise RequestError(document["error"], response.status)
+        return document
+
+    def log(self) -> str:
+        if self._log_file.closed:
+            return self._final_log
+        # The child shares the file's position, so it must not move.
+        descriptor = self._log_file.fileno()
+        return os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode(errors="replace")
+
+    def close(self) -> int:
+        """Stops the cluster and returns its exit status."""
+        assert self._child.stdin
+        self._child.stdin.close()
+        # A process that the test forked may still hold the pipe open.
+        self._child.terminate()
+        try:
+            return self._child.wait(TIMEOUT_SECONDS)
+        except subprocess.TimeoutExpired:
+            self._child.kill()
+            return self._child.wait()
+        finally:
+            self._final_log = self.log()
+            self._log_file.close()

@@ -1,0 +1,33 @@
+"""The `klamm_cluster` fixture. pytest loads this module once the package is installed."""
+
+from collections.abc import Generator, Iterator
+from typing import Any
+
+import pytest
+
+from klamm import Cluster
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    marker = "klamm(brokers=3, controllers=1, properties=None): configure the klamm_cluster fixture"
+    config.addinivalue_line("markers", marker)
+
+
+@pytest.fixture
+def klamm_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """A new Kafka cluster for one test. `@pytest.mark.klamm(...)` takes `Cluster`'s arguments."""
+    marker = request.node.get_closest_marker("klamm")
+    with Cluster(*marker.args, **marker.kwargs) if marker else Cluster() as cluster:
+        yield cluster
+
+
+# The plugin is loaded into every pytest of an environment, and only pytest 8 requires a pluggy that
+# has new-style wrappers.
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Attaches to a failed test the log of each cluster that it got from any fixture."""
+    report: pytest.TestReport = (yield).get_result()
+    if report.failed:
+        for name, value in (getattr(item, "funcargs", None) or {}).items():
+            if isinstance(value, Cluster):
+                report.sections.append((f"Captured klamm log of {name}", value.log()))

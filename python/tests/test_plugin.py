@@ -1,0 +1,60 @@
+"""The pytest plugin, in pytest processes of its own."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support import ROOT, processes_using, wait_until
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/testing-applications.md"])
+def test_documented_examples_pass(pytester: pytest.Pytester, page: str) -> None:
+    examples = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    pytester.makepyfile("\n".join(examples))
+    pytester.runpytest_subprocess().assert_outcomes(passed=len(examples))
+
+
+def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.parametrize("broker", [1, 2])
+        def test_kill(klamm_cluster, broker):
+            klamm_cluster.create_topic("orders")
+            klamm_cluster.kill(broker)
+            assert broker == 1
+        """
+    )
+    result = pytester.runpytest_subprocess("--numprocesses=2", "-rA")
+    result.assert_outcomes(passed=1, failed=1)
+    result.stdout.fnmatch_lines(["*Captured klamm log of klamm_cluster*", "*: kill broker 2"])
+    result.stdout.no_fnmatch_line("*: kill broker 1")
+
+
+def test_killed_pytest_leaves_nothing(pytester: pytest.Pytester, tmp_path: Path) -> None:
+    pytester.makepyfile(
+        """
+        import pathlib, signal
+
+        def test_hang(klamm_cluster):
+            klamm_cluster.pause(1)
+            pathlib.Path("started").touch()
+            signal.pause()
+        """
+    )
+    command = [sys.executable, "-m", "pytest"]
+    variables = {**os.environ, "TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, env=variables, start_new_session=True) as child:
+        try:
+            wait_until((pytester.path / "started").exists)
+            assert len(processes_using(tmp_path)) == len(os.listdir(tmp_path)) == 1
+        finally:
+            os.killpg(child.pid, signal.SIGKILL)
+    wait_until(lambda: not processes_using(tmp_path))
+    assert not os.listdir(tmp_path)
