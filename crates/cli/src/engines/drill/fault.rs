@@ -73,13 +73,7 @@ impl Outage {
         match self.fault {
             Fault::Kill | Fault::Controller => cluster.kill_broker(self.broker).await,
             Fault::Freeze => cluster.pause_broker(self.broker),
-            Fault::Isolate => {
-                let nodes = cluster.brokers().chain(cluster.controllers());
-                let others: Vec<_> = nodes.filter(|(id, _)| *id != self.broker).collect();
-                others
-                    .into_iter()
-                    .try_for_each(|(id, _)| cluster.part(self.broker, id))
-            }
+            Fault::Isolate => cluster.isolate(self.broker),
         }
     }
 
