@@ -114,7 +114,7 @@ pub(super) mod tests {
     use crate::connect::testing::cluster;
 
     /// A reassignment of `t-0`, which is on brokers 1 to 4. Broker 4 is down, and `hung` are hung.
-    pub(in super::super) fn running(
+    pub(crate) fn running(
         (adding, removing): (&[i32], &[i32]),
         (leader, isr): (i32, &[i32]),
         hung: &[i32],
