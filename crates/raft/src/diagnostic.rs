@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use klamm_protocol::{BrokerId, LeaderEpoch};
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 
 use crate::Endpoint;
 
@@ -50,6 +50,15 @@ pub enum Diagnostic {
         /// The epoch that the leader moves to.
         epoch: LeaderEpoch,
     },
+    /// A voter fetches from before an offset that it has acknowledged in this epoch.
+    VoterLogRegressed {
+        /// The voter.
+        voter: BrokerId,
+        /// The end offset that it acknowledged.
+        acknowledged: Offset,
+        /// Its current end offset.
+        end: Offset,
+    },
 }
 
 impl fmt::Display for Diagnostic {
@@ -87,6 +96,16 @@ impl fmt::Display for Diagnostic {
                 f,
                 "moving to epoch {epoch} and starting an election, so that node {replica} can \
                  fetch again"
+            ),
+            Self::VoterLogRegressed {
+                voter,
+                acknowledged,
+                end,
+            } => write!(
+                f,
+                "the metadata log of voter {voter} went backwards from offset {acknowledged} to \
+                 {end}, as after a restore from a backup; check its disk, and keep the other \
+                 voters running until it has caught up"
             ),
         }
     }

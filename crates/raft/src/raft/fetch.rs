@@ -10,8 +10,8 @@ use crate::log_shape::Position;
 use crate::role::{Fetch, Parked, Role};
 use crate::time::Now;
 use crate::{
-    Answer, AnswerId, Inbound, METADATA_TOPIC_ID, OffsetAndEpoch, Output, Read, ReplicaKey,
-    Request, Response,
+    Answer, AnswerId, Diagnostic, Inbound, METADATA_TOPIC_ID, OffsetAndEpoch, Output, Read,
+    ReplicaKey, Request, Response,
 };
 
 /// The maximum size of the records in a Fetch response, in bytes.
@@ -55,8 +55,11 @@ impl Raft {
             return self.fetched_from_future_epoch(&fetch, now);
         }
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
-        if self.check_fetch(&fetch).is_ok() && self.position_of(fetch.tip) == Position::Valid {
-            self.update_replica_state(&fetch, now);
+        if self.check_fetch(&fetch).is_ok() {
+            self.check_for_regression(&fetch);
+            if self.position_of(fetch.tip) == Position::Valid {
+                self.update_replica_state(&fetch, now);
+            }
         }
         let Some(fetch) = self.serve(inbound.id, fetch, !wait.is_zero()) else {
             return;
@@ -123,6 +126,21 @@ impl Raft {
         match snapshot.filter(|id| *id != OffsetAndEpoch::BOOTSTRAP) {
             Some(id) if tip.offset == Offset(0) => Position::Snapshot(id),
             _ => self.log.locate(tip),
+        }
+    }
+
+    /// Reports a voter that has lost records which the high watermark may have counted.
+    fn check_for_regression(&mut self, fetch: &Fetch) {
+        if let Role::Leader(leader) = &self.role
+            && leader.is_voter(fetch.replica)
+            && let Some(acknowledged) = leader.voters[&fetch.replica.id].end
+            && fetch.tip.offset < acknowledged
+        {
+            self.diagnose(Diagnostic::VoterLogRegressed {
+                voter: fetch.replica.id,
+                acknowledged,
+                end: fetch.tip.offset,
+            });
         }
     }
 

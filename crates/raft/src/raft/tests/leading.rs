@@ -44,6 +44,27 @@ fn a_fetch_gets_the_records_after_its_offset() {
 }
 
 #[test]
+fn voter_whose_log_went_backwards_is_reported() {
+    let mut world = World::new([1, 2, 3]);
+    world.elected();
+    let mut fetch_from = |replica, offset| {
+        world.request(17, Request::Fetch(fetch(replica, 1, (1, offset))));
+        world.raft.poll_diagnostic()
+    };
+    let observer = 5;
+    for (replica, offset) in [(2, 1), (2, 3), (2, 3), (3, 1), (observer, 3), (observer, 1)] {
+        assert_eq!(fetch_from(replica, offset), None);
+    }
+    let expected = Diagnostic::VoterLogRegressed {
+        voter: klamm_protocol::BrokerId(2),
+        acknowledged: Offset(3),
+        end: Offset(1),
+    };
+    assert_eq!(fetch_from(2, 1), Some(expected));
+    assert_eq!(fetch_from(2, 1), None);
+}
+
+#[test]
 fn fetch_returns_the_leader_endpoint_for_the_request_listener() {
     let mut settings = settings(1);
     let other = Endpoint {
