@@ -341,6 +341,23 @@ async fn changed_address_and_unreachable_broker_fail_only_a_strict_check() {
     assert_eq!(check(&cluster, "--strict").await["ok"], false);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_whose_replicas_cannot_be_read_are_not_verified() {
+    let cluster = start(idle().brokers(2), "").await;
+    let unverified = check(&cluster, "").await["unverified"].to_string();
+    assert!(!unverified.contains("read the replicas"), "{unverified}");
+
+    let file = cluster.dir().join("client.properties");
+    let flag = format!("--override klamm.broker.client.config={}", file.display());
+    let problems = check(&cluster, &flag).await["problems"].to_string();
+    assert!(problems.contains("failed to read"), "{problems}");
+
+    fs::write(&file, "security.protocol=SSL\n").unwrap();
+    let unverified = check(&cluster, &flag).await["unverified"].to_string();
+    let reason = "the broker has no SSL listener; check klamm.broker.client.config";
+    assert!(unverified.contains(reason), "{unverified}");
+}
+
 #[tokio::test]
 async fn usage_errors_exit_with_2() {
     for (flags, text) in [

@@ -122,6 +122,34 @@ impl Why {
     }
 }
 
+/// The reason for a leader change, including those that [`Why`] cannot express.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Reason {
+    /// A request, a timeout or a periodic task.
+    Event(Why),
+    /// A broker was fenced because it sent heartbeats but did not replicate.
+    BrokerHung,
+}
+
+impl Reason {
+    /// All leader change reasons.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Why::ALL
+            .map(Self::Event)
+            .into_iter()
+            .chain([Self::BrokerHung])
+    }
+
+    /// A short name for logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Event(why) => why.name(),
+            Self::BrokerHung => "broker-hung",
+        }
+    }
+}
+
 impl<R> Decision<R> {
     /// Creates a decision with a response and no records.
     pub fn answer(response: R) -> Self {

@@ -210,7 +210,12 @@ impl<'a> TopicElection<'a> {
             topic: self.topic.id(),
             index,
         };
-        let change = WantedChange::new(place, partition, self.rules).build(
+        let mut rules = self.rules;
+        // An explicit unclean election keeps Kafka's rule, so that tools can choose its leader.
+        if self.wanted == Wanted::Preferred {
+            rules.election = self.view.unless_compared(rules.election, partition);
+        }
+        let change = WantedChange::new(place, partition, rules).build(
             |broker| self.view.is_live(partition, broker),
             |broker| self.view.default_dir(broker),
         );

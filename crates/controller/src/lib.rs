@@ -75,7 +75,7 @@ pub use controller_registration::register_controller;
 pub use create_acls::CreateAcls;
 pub use create_partitions::CreatePartitions;
 pub use create_topics::{CreateTopics, is_topic_name};
-pub use decision::{Decision, LeaderChange, Why};
+pub use decision::{Decision, LeaderChange, Reason, Why};
 pub use delegation_tokens::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
     expire_delegation_token, remove_expired_tokens, renew_delegation_token,

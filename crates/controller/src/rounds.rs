@@ -42,7 +42,7 @@ pub fn elect_uncleanly(view: &View<'_>, max_elections: usize) -> Decision<bool> 
     )
 }
 
-fn elect<'a>(
+pub(crate) fn elect<'a>(
     view: &View<'_>,
     places: impl Iterator<Item = (Place, &'a Partition)>,
     kind: ElectionKind,
@@ -58,6 +58,7 @@ fn elect<'a>(
         }
         let topic = view.image().topics().by_id(place.topic);
         let topic = topic.expect("indexed partitions belong to known topics");
+        let kind = view.unless_compared(kind, partition);
         let change = WantedChange::new(place, partition, view.rules(topic, kind)).build(
             |broker| view.is_live(partition, broker),
             |broker| view.default_dir(broker),

@@ -35,8 +35,10 @@ mod detector;
 mod output;
 mod periodic;
 mod probes;
+mod rebalance;
 mod registration;
 mod replay;
+mod replicas;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -58,6 +60,10 @@ pub use detector::Evidence;
 pub use output::{LeaderChanges, Output};
 pub use probes::{Probe, ProbeOutcome};
 pub use replay::MetadataStorage;
+pub use replicas::{
+    BrokerHealth, HUNG_BROKER_TRANSACTION, LogComparison, Obstacle, ProbeFailure, ProbedReplica,
+    Readmission, ReplicaEvent, ReplicaProbe, ReplicaQuery, ReplicaReading,
+};
 pub use snapshot::{Snapshot, SnapshotPolicy};
 
 use active::ActiveState;
@@ -281,6 +287,9 @@ impl<T> Runtime<T> {
         let stall = state
             .detector
             .discount_stall(state.image.cluster(), crate::Now(now.elapsed));
+        if let Some(replicas) = &mut state.replicas {
+            replicas.discount_stall(stall);
+        }
         if stall >= REPORTED_STALL {
             self.outbox.push(Output::Stalled(stall));
         }
@@ -433,6 +442,17 @@ impl<T> Runtime<T> {
     pub fn heartbeat_age(&self, broker: &Broker, now: Now) -> Option<Duration> {
         let sessions = &self.active.as_ref()?.detector.sessions;
         sessions.unheard_for(broker, crate::Now(now.elapsed))
+    }
+
+    /// What replica probes have shown about a broker; `None` on a standby or without such probes.
+    pub fn broker_health(&self, broker: &Broker) -> Option<BrokerHealth> {
+        Some(self.active.as_ref()?.replicas.as_ref()?.health(broker.id))
+    }
+
+    /// The number of unclean elections that wait for a comparison of logs.
+    pub fn pending_unclean_elections(&self) -> usize {
+        let replicas = self.active.as_ref().and_then(|it| it.replicas.as_ref());
+        replicas.map_or(0, replicas::ReplicaMonitor::pending_elections)
     }
 }
 

@@ -75,6 +75,7 @@ pub struct View<'a> {
     config: &'a ControllerConfig,
     metadata_version: MetadataVersion,
     lost: Option<&'a Lost>,
+    comparable: Option<&'a BTreeSet<BrokerId>>,
     coming: Option<BrokerId>,
     leaving: Option<BrokerId>,
 }
@@ -89,6 +90,7 @@ impl<'a> View<'a> {
             config,
             metadata_version,
             lost: None,
+            comparable: None,
             coming: None,
             leaving: None,
         })
@@ -99,6 +101,13 @@ impl<'a> View<'a> {
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
+    }
+
+    /// Returns a view that defers unclean elections until the replicas' logs have been compared.
+    /// `comparable` holds the brokers whose logs the controller can read.
+    pub(crate) fn comparing(self, comparable: &'a BTreeSet<BrokerId>) -> Self {
+        let comparable = Some(comparable);
+        Self { comparable, ..self }
     }
 
     /// Returns a view for the leader elections that run while `broker` is being unfenced. In this
@@ -130,13 +139,40 @@ impl<'a> View<'a> {
 
     /// Chooses the kind of leader election for a change that the controller initiates. An unclean
     /// election is allowed only if the topic enables it. Even then, it is deferred if a broker may
-    /// soon return with all of the partition's data (see `awaits`).
+    /// soon return with all of the partition's data (see `awaits`), or logs are compared first.
     pub(crate) fn automatic(&self, topic: &Topic, partition: &Partition) -> ElectionKind {
+        match self.awaits(partition) || self.compares_logs(partition) {
+            true => ElectionKind::CleanOnly,
+            false => self.permitted(topic),
+        }
+    }
+
+    /// The kind of election that Apache Kafka's controller initiates for the topic.
+    pub(crate) fn permitted(&self, topic: &Topic) -> ElectionKind {
         match self.allows_unclean_elections(topic) {
-            _ if self.awaits(partition) => ElectionKind::CleanOnly,
             true => ElectionKind::Unclean,
             false => ElectionKind::Online,
         }
+    }
+
+    /// Restricts an election of `kind` to a clean one if the partition is leaderless, and its logs
+    /// are compared before any other.
+    pub(crate) fn unless_compared(
+        &self,
+        kind: ElectionKind,
+        partition: &Partition,
+    ) -> ElectionKind {
+        match partition.leader().known().is_none() && self.compares_logs(partition) {
+            true => ElectionKind::CleanOnly,
+            false => kind,
+        }
+    }
+
+    fn compares_logs(&self, partition: &Partition) -> bool {
+        self.comparable.is_some_and(|comparable| {
+            let replicas = partition.replicas().iter();
+            replicas.filter(|id| comparable.contains(id)).count() >= 2
+        })
     }
 
     /// The controller's static configuration.

@@ -14,6 +14,8 @@ mod handle;
 mod node_info;
 mod outputs;
 mod probe;
+mod replica_events;
+mod replica_probe;
 mod status;
 
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub(crate) use handle::{Handle, Shutdown, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use probe::{Prober, perform as probe_listener};
+pub(crate) use replica_probe::{BrokerConnector, ReplicaProber};
 pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.
@@ -75,6 +78,7 @@ pub(crate) struct Controller {
     has_caught_up: bool,
     dynamic_configs: DynamicConfigs,
     prober: Prober,
+    replica_prober: ReplicaProber,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
     metrics: MetricsRecorder,
@@ -91,7 +95,7 @@ impl Controller {
         node: Arc<NodeInfo>,
         quorum: Quorum,
         transport: Transport,
-        prober: Prober,
+        (prober, replica_prober): (Prober, ReplicaProber),
         local_log: Option<LocalLogPublisher>,
         dynamic_configs: DynamicConfigs,
     ) -> Self {
@@ -107,6 +111,7 @@ impl Controller {
             has_caught_up: false,
             dynamic_configs,
             prober,
+            replica_prober,
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),
             rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),

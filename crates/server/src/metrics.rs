@@ -20,6 +20,7 @@ pub(crate) use window::Summary;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use klamm_controller::runtime::BrokerHealth;
 use klamm_protocol::BrokerId;
 
 static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
@@ -63,6 +64,8 @@ pub(crate) struct ControllerMetrics {
     pub(crate) leader_changes: Vec<(&'static str, u64)>,
     pub(crate) unclean_elections: u64,
     pub(crate) eligible_elections: u64,
+    pub(crate) pending_unclean_elections: usize,
+    pub(crate) hung_fencings: u64,
     pub(crate) new_active_controllers: u64,
     pub(crate) metadata_errors: u64,
     pub(crate) queue_time: Summary,
@@ -83,6 +86,8 @@ pub(crate) struct BrokerMetrics {
     pub(crate) in_controlled_shutdown: bool,
     /// The time since the broker's last heartbeat. Only the active controller tracks it.
     pub(crate) heartbeat_age_ms: Option<u64>,
+    /// The findings of replica probes, which only the active controller sends.
+    pub(crate) health: Option<BrokerHealth>,
 }
 
 /// The state of a registered broker, numbered as in Apache Kafka.

@@ -3,6 +3,7 @@
 mod controllers;
 mod damage;
 mod faults;
+mod hung;
 mod quorum;
 mod released;
 mod secured;

@@ -120,6 +120,7 @@ impl Cluster {
     /// Applies to the nodes that start from now on.
     pub(crate) fn tolerate_slow_brokers(&mut self) {
         self.set("klamm.broker.silence.timeout.ms", "0");
+        self.set("klamm.broker.stall.timeout.ms", "0");
         self.set("replica.lag.time.max.ms", "3600000");
     }
 

@@ -11,7 +11,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-protocol", &["klamm-schema"]),
     ("klamm-config", &[]),
     ("klamm-metadata", &["klamm-protocol"]),
-    ("klamm-controller", &["klamm-metadata", "klamm-raft"]),
+    ("klamm-controller", &["klamm-raft", "klamm-replica"]),
     ("klamm-coordinator", &["klamm-replica"]),
     ("klamm-raft", &["klamm-protocol"]),
     ("klamm-replica", &["klamm-metadata"]),

@@ -1,5 +1,7 @@
 //! The active controller: writes, broker lifecycle requests and timers.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_metadata::{ApplyError, BrokerEpoch, Features, Image, Record};
@@ -16,12 +18,14 @@ use super::detector::FailureDetector;
 use super::output::{Deferred, Outbox};
 use super::periodic::{Schedule, Task};
 use super::probes::Probes;
+use super::rebalance::Rebalancer;
+use super::replicas::ReplicaMonitor;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
 use crate::{
-    Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Registration, RegistrationError, View, Why,
-    elect_leaderless, elect_uncleanly, fence, heartbeat, rebalance, remove_expired_tokens,
+    Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
+    View, Why, elect_leaderless, elect_uncleanly, fence, heartbeat, remove_expired_tokens,
     unregister,
 };
 
@@ -102,12 +106,17 @@ pub(super) struct ActiveState {
     pub(super) activation_end: Offset,
     pub(super) bytes_since_checkpoint: usize,
     pub(super) detector: FailureDetector,
+    /// `None` if replica probes are disabled.
+    pub(super) replicas: Option<ReplicaMonitor>,
+    /// The brokers whose logs are compared before an unclean election.
+    pub(super) comparable: BTreeSet<BrokerId>,
     /// Counts the changes of the state that request handlers read.
     pub(super) changes: u64,
     /// Whether the driver is computing a decision. Periodic tasks wait for it, because their writes
     /// would invalidate it.
     pub(super) is_deciding: bool,
     schedule: Schedule,
+    rebalancer: Rebalancer,
 }
 
 impl ActiveState {
@@ -119,8 +128,15 @@ impl ActiveState {
         now: klamm_raft::Now,
     ) -> Self {
         let (end, now) = (raft.log().end(), Now(now.elapsed));
+        let replicas = ReplicaMonitor::new(config, image.cluster(), raft.epoch(), now);
         Self {
             epoch: raft.epoch(),
+            comparable: replicas
+                .iter()
+                .flat_map(ReplicaMonitor::comparable)
+                .collect(),
+            replicas,
+            rebalancer: Rebalancer::default(),
             detector: FailureDetector::new(config, image.cluster(), Offset(end.0 - 1), now),
             schedule: Schedule::new(config, now),
             image,
@@ -143,6 +159,23 @@ impl ActiveState {
         let task = self.next_task().map(|(_, due)| due);
         let detector = self.detector.deadline(self.image.cluster());
         task.into_iter().chain(detector).min().map(|at| at.0)
+    }
+
+    fn view<'a>(&'a self, config: &'a Config) -> Result<View<'a>, WriteError> {
+        let view = View::new(&self.image, &config.controller);
+        let view = view.ok_or(WriteError::NoMetadataVersion)?;
+        Ok(view
+            .awaiting(&self.detector.early_fenced)
+            .comparing(&self.comparable))
+    }
+
+    fn rebalance(&mut self, config: &Config, now: Now) -> Result<Decision<bool>, WriteError> {
+        let mut rebalancer = std::mem::take(&mut self.rebalancer);
+        let health = |id| Some(self.replicas.as_ref()?.health(id));
+        let is_suspect = |id| health(id).is_some_and(|it| it.is_slow || it.is_hung);
+        let decision = rebalancer.wave(&self.view(config)?, is_suspect, now);
+        self.rebalancer = rebalancer;
+        Ok(decision)
     }
 
     fn next_task(&self) -> Option<(Task, Now)> {
@@ -174,9 +207,7 @@ impl<T> Active<'_, T> {
 
     /// The read-only metadata and configuration that request handlers take.
     pub fn view(&self) -> Result<View<'_>, WriteError> {
-        let view = View::new(self.image(), &self.config.controller);
-        let view = view.ok_or(WriteError::NoMetadataVersion)?;
-        Ok(view.awaiting(&self.state.detector.early_fenced))
+        self.state.view(self.config)
     }
 
     /// The time at which the current request or event is handled.
@@ -202,6 +233,16 @@ impl<T> Active<'_, T> {
         decision: Decision<R>,
         principal: Option<&str>,
     ) -> Result<Pending<R>, WriteError> {
+        self.write_for(decision, principal, None)
+    }
+
+    /// Like `write`, and reports the leader changes with `reason` instead of their own.
+    pub(super) fn write_for<R>(
+        &mut self,
+        decision: Decision<R>,
+        principal: Option<&str>,
+        reason: Option<Reason>,
+    ) -> Result<Pending<R>, WriteError> {
         #[cfg(feature = "testing")]
         let mut decision = decision;
         #[cfg(feature = "testing")]
@@ -209,8 +250,16 @@ impl<T> Active<'_, T> {
             rewrite(self.image(), &mut decision.records);
         }
         self.append(&decision.records, decision.atomic)?;
+        if decision
+            .leader_changes
+            .iter()
+            .any(|it| it.to == BrokerId::NONE)
+        {
+            self.resume_elections();
+        }
         if !decision.leader_changes.is_empty() {
-            let changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
+            let mut changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
+            changes.reason = reason;
             self.outbox
                 .defer(self.state.end, Deferred::LeaderChanges(changes));
         }
@@ -302,6 +351,7 @@ impl<T> Active<'_, T> {
         if let Some(connection) = connection {
             detector.contact(connection, id, Some(epoch), now);
         }
+        self.monitor_registration(id);
         Ok(pending.map(|_| Ok(epoch)))
     }
 
@@ -314,6 +364,7 @@ impl<T> Active<'_, T> {
     ) -> Result<Pending<BrokerHeartbeatResponse>, WriteError> {
         let (id, now) = (BrokerId(request.broker_id), self.now());
         let epoch = BrokerEpoch(request.broker_epoch);
+        let mut request = Cow::Borrowed(request);
         if let Some(broker) = self.state.image.cluster().broker(id)
             && broker.epoch == epoch
         {
@@ -323,8 +374,11 @@ impl<T> Active<'_, T> {
             if let Some(connection) = connection {
                 detector.contact(connection, id, Some(epoch), now);
             }
+            if self.monitor_heartbeat(&request) {
+                request.to_mut().want_fence = true;
+            }
         }
-        let decision = heartbeat(&self.view()?, &self.state.detector.sessions, request);
+        let decision = heartbeat(&self.view()?, &self.state.detector.sessions, &request);
         let pending = self.write(decision, principal)?;
         if pending.response.handing_over {
             // Brokers report the offset of their last record, not their log end.
@@ -366,6 +420,7 @@ impl<T> Active<'_, T> {
         self.append(records, true)?;
         self.register_self()?;
         self.state.activation_end = self.state.end;
+        self.resume_elections();
         Ok(())
     }
 
@@ -377,6 +432,7 @@ impl<T> Active<'_, T> {
 
     pub(super) fn tick(&mut self, handled_until: Now) -> Result<(), WriteError> {
         self.fence_failed_brokers(handled_until)?;
+        self.monitor_replicas()?;
         self.register_self()?;
         // One task per tick, so that requests are served between the rounds of a long rebalance.
         let now = self.now();
@@ -415,6 +471,7 @@ impl<T> Active<'_, T> {
         let early_fenced = &mut self.state.detector.early_fenced;
         if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
             self.state.changes += 1;
+            self.resume_elections();
             let _ = self.write(elect_leaderless(&self.view()?, Why::SessionTimedOut), None)?;
         }
         Ok(())
@@ -422,11 +479,14 @@ impl<T> Active<'_, T> {
 
     /// Runs a periodic task once, and returns whether the task has work left.
     fn run_task(&mut self, task: Task) -> Result<bool, WriteError> {
-        let view = self.view()?;
+        let now = self.now();
         let decision = match task {
-            Task::PreferredElection => rebalance(&view, MAX_ELECTIONS_PER_ROUND),
-            Task::UncleanElection => elect_uncleanly(&view, MAX_ELECTIONS_PER_ROUND),
-            Task::ExpireTokens => remove_expired_tokens(&view, self.now.timestamp_ms),
+            Task::PreferredElection => self.state.rebalance(self.config, now)?,
+            Task::UncleanElection => {
+                self.resume_elections();
+                elect_uncleanly(&self.view()?, MAX_ELECTIONS_PER_ROUND)
+            }
+            Task::ExpireTokens => remove_expired_tokens(&self.view()?, self.now.timestamp_ms),
             Task::NoOp => Decision {
                 records: vec![NoOpRecord::default().into()],
                 ..Decision::answer(false)

@@ -5,8 +5,10 @@
 //! copy of the state, and writes it only if that state is still current. The result is the same as
 //! if the request had been decided at the time of the write.
 
+use std::collections::BTreeSet;
+
 use klamm_metadata::Image;
-use klamm_protocol::LeaderEpoch;
+use klamm_protocol::{BrokerId, LeaderEpoch};
 
 use super::Runtime;
 use crate::{ControllerConfig, Lost, View};
@@ -16,6 +18,7 @@ use crate::{ControllerConfig, Lost, View};
 pub struct Basis {
     image: Image,
     early_fenced: Lost,
+    comparable: BTreeSet<BrokerId>,
     revision: Revision,
 }
 
@@ -34,7 +37,8 @@ impl Basis {
 
     /// The input of a request handler; `None` on a standby that has not replayed any metadata.
     pub fn view<'a>(&'a self, config: &'a ControllerConfig) -> Option<View<'a>> {
-        Some(View::new(&self.image, config)?.awaiting(&self.early_fenced))
+        let view = View::new(&self.image, config)?.awaiting(&self.early_fenced);
+        Some(view.comparing(&self.comparable))
     }
 
     /// Whether this is the state of the active controller. A standby must not write.
@@ -52,13 +56,18 @@ impl<T> Runtime<T> {
     /// Copies the state for a decision, and suspends periodic tasks. The caller must call
     /// [`Runtime::end_decision`] before it begins another decision.
     pub fn begin_decision(&mut self) -> Basis {
-        let early_fenced = self.active.as_mut().map(|state| {
+        let deferrals = self.active.as_mut().map(|state| {
             state.is_deciding = true;
-            state.detector.early_fenced.clone()
+            (
+                state.detector.early_fenced.clone(),
+                state.comparable.clone(),
+            )
         });
+        let (early_fenced, comparable) = deferrals.unwrap_or_default();
         Basis {
             image: self.image().clone(),
-            early_fenced: early_fenced.unwrap_or_default(),
+            early_fenced,
+            comparable,
             revision: self.revision(),
         }
     }

@@ -34,6 +34,12 @@ pub struct Config {
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which a
     /// connected broker is probed.
     pub silence_timeout: Option<Duration>,
+    /// `klamm.broker.stall.timeout.ms`: the time without replication progress after which a broker
+    /// is fenced as hung. The driver must then perform replica probes.
+    pub stall_timeout: Option<Duration>,
+    /// `klamm.unclean.recovery.timeout.ms`: how long an automatic unclean election waits for the
+    /// logs of missing replicas. The driver must then perform replica probes.
+    pub unclean_recovery_timeout: Option<Duration>,
     /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
     /// `unclean.leader.election.interval.ms`: how often leaderless partitions get an unclean
@@ -68,6 +74,8 @@ impl Config {
             probes: false,
             connection_loss_grace: None,
             silence_timeout: None,
+            stall_timeout: None,
+            unclean_recovery_timeout: None,
             rebalance_interval: None,
             unclean_election_interval: None,
             token_expiry_interval: None,

@@ -154,7 +154,7 @@ impl FailureDetector {
         Self {
             sessions: Sessions::new(session_timeout, cluster, last_offset, now),
             // The previous controller may have fenced any of the fenced brokers early.
-            early_fenced: match policy.is_enabled {
+            early_fenced: match policy.is_enabled || config.stall_timeout.is_some() {
                 true => Lost::new(cluster, now.after(session_timeout)),
                 false => Lost::default(),
             },
@@ -339,6 +339,11 @@ impl FailureDetector {
         let mut partitions = image.topics().with_in_isr(suspect);
         2 * reachable.len() >= unfenced(cluster).count()
             && partitions.any(|(_, it)| it.isr().iter().any(|id| reachable.contains(id)))
+    }
+
+    /// Whether so many brokers are suspect that none is fenced before its session expires.
+    pub(super) fn is_suspended(&self, now: Now) -> bool {
+        now < self.suspended_until
     }
 
     /// Records that a broker was fenced before its session expired. Unclean elections that would

@@ -10,8 +10,8 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset, Uuid};
 use klamm_raft::{Effect, Node};
 
 use super::replay::Replay;
-use super::{Evidence, Probe, Snapshot, WriteError};
-use crate::{LeaderChange, Why};
+use super::{Evidence, Probe, ReplicaEvent, ReplicaProbe, Snapshot, WriteError};
+use crate::{LeaderChange, Reason, Why};
 
 /// An action for the runtime's caller to perform, or an event to log or count.
 #[derive(Debug)]
@@ -56,6 +56,12 @@ pub enum Output<T> {
     /// A broker was detected as failed before its session expired, for the given reason. An
     /// [`Output::Fencing`] for the broker follows.
     FailureDetected(BrokerId, Evidence),
+    /// Perform this probe, then call
+    /// [`Active::replica_probe_finished`](super::Active::replica_probe_finished). It replaces any
+    /// unfinished replica probe of the same broker.
+    ReplicaProbe(Box<ReplicaProbe>),
+    /// A finding of replica probes.
+    Replicas(ReplicaEvent),
 }
 
 /// The partition leader changes caused by one request or controller task.
@@ -65,6 +71,8 @@ pub struct LeaderChanges {
     /// Topic names by id. They are copied because a topic can be deleted before the changes commit.
     topics: BTreeMap<Uuid, String>,
     principal: Option<String>,
+    /// The reason for all of the changes, if [`Why`] cannot express it.
+    pub(super) reason: Option<Reason>,
 }
 
 impl LeaderChanges {
@@ -80,6 +88,7 @@ impl LeaderChanges {
             changes,
             topics,
             principal: principal.map(str::to_owned),
+            reason: None,
         }
     }
 
@@ -88,6 +97,11 @@ impl LeaderChanges {
         self.changes
             .iter()
             .map(|change| (&*self.topics[&change.place.topic], change))
+    }
+
+    /// The reason for one of the changes. It can be more precise than [`LeaderChange::why`].
+    pub fn reason(&self, change: &LeaderChange) -> Reason {
+        self.reason.unwrap_or(Reason::Event(change.why))
     }
 
     /// The principal whose request caused the changes; `None` for the controller's own decisions.

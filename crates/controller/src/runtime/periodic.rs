@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Config;
+use super::rebalance::WAVE_INTERVAL;
 use crate::Now;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,15 +52,14 @@ impl Schedule {
         Some((timer.task, timer.due))
     }
 
-    /// Schedules a periodic task's next run: after its interval, or immediately if it has work
-    /// left.
+    /// Schedules a periodic task's next run: after its interval, or sooner if it has work left.
     pub(super) fn reschedule(&mut self, task: Task, has_more: bool, now: Now) {
         if let Some(timer) = self.0.iter_mut().find(|timer| timer.task == task) {
-            timer.due = if has_more {
-                now
-            } else {
-                now.after(timer.interval)
-            };
+            timer.due = now.after(match task {
+                _ if !has_more => timer.interval,
+                Task::PreferredElection => WAVE_INTERVAL.min(timer.interval),
+                _ => Duration::ZERO,
+            });
         }
     }
 }
@@ -91,5 +91,15 @@ mod tests {
             assert_eq!(schedule.next(), Some((task, now)));
             schedule.reschedule(task, false, now);
         }
+    }
+
+    #[test]
+    fn waves_of_preferred_elections_are_paced() {
+        let mut config = Config::new(String::new(), registration(NODE, 1));
+        config.rebalance_interval = Some(Duration::from_secs(300));
+        let (task, now) = (Task::PreferredElection, Now::default());
+        let mut schedule = Schedule::new(&config, now);
+        schedule.reschedule(task, true, now);
+        assert_eq!(schedule.next(), Some((task, now.after(WAVE_INTERVAL))));
     }
 }

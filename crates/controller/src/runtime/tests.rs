@@ -108,16 +108,16 @@ impl MetadataStorage for MemoryStorage {
     }
 }
 
-struct Node {
-    runtime: Runtime<&'static str>,
-    raft: DurableRaft,
+pub(super) struct Node {
+    pub(super) runtime: Runtime<&'static str>,
+    pub(super) raft: DurableRaft,
     storage: MemoryStorage,
-    now: Now,
+    pub(super) now: Now,
 }
 
 impl Node {
     /// One of `voters` voters, which bootstraps the log with the fixture's metadata.
-    fn new(voters: i32, fixture: &Fixture) -> Self {
+    pub(super) fn new(voters: i32, fixture: &Fixture) -> Self {
         let endpoint = Endpoint {
             host: "controller".into(),
             port: 9093,
@@ -160,7 +160,7 @@ impl Node {
     }
 
     /// Writes the fixture, then activates again so that its brokers get sessions.
-    fn bootstrap(&mut self) {
+    pub(super) fn bootstrap(&mut self) {
         self.drain();
         self.runtime.active = None;
         self.drain();
@@ -178,13 +178,17 @@ impl Node {
             .collect()
     }
 
-    fn flush(&mut self) -> Vec<Output<&'static str>> {
+    pub(super) fn flush(&mut self) -> Vec<Output<&'static str>> {
         self.raft
             .flushed(self.storage.log.last().unwrap().id, self.now);
         self.drain()
     }
 
-    fn tick(&mut self, millis: u64, queued_since: Option<u64>) -> Vec<Output<&'static str>> {
+    pub(super) fn tick(
+        &mut self,
+        millis: u64,
+        queued_since: Option<u64>,
+    ) -> Vec<Output<&'static str>> {
         self.now.elapsed = Duration::from_millis(millis);
         self.runtime.tick(
             &mut self.raft,
@@ -194,7 +198,7 @@ impl Node {
         self.drain()
     }
 
-    fn write(&mut self, records: Vec<Record>) -> Result<(), WriteError> {
+    pub(super) fn write(&mut self, records: Vec<Record>) -> Result<(), WriteError> {
         let mut active = self.runtime.active(&mut self.raft, self.now).unwrap();
         active
             .write(
@@ -363,7 +367,7 @@ fn long_pause_is_reported_and_fences_no_broker() {
 }
 
 #[test]
-fn rebalance_yields_after_each_round() {
+fn rebalance_pauses_after_each_wave() {
     let mut fixture = Fixture::new(2);
     fixture.topic("orders", &vec![&[1, 2][..]; 2_500]);
     for index in 0..2_500 {
@@ -379,12 +383,12 @@ fn rebalance_yields_after_each_round() {
     let mut node = Node::new(1, &fixture);
     node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
     node.bootstrap();
-    for remaining in [1_500, 500, 0] {
+    for (millis, remaining) in [(10, 2_450), (20, 2_400), (30, 2_350)] {
         assert_eq!(
             node.runtime.deadline(&node.raft),
-            Some(Duration::from_millis(10))
+            Some(Duration::from_millis(millis))
         );
-        node.tick(10, None);
+        node.tick(millis, None);
         assert_eq!(
             node.runtime.image().topics().off_preferred_count(),
             remaining

@@ -25,6 +25,8 @@ impl NodeInfo {
         config.probes = settings.connection_loss_grace.is_some();
         config.connection_loss_grace = settings.configured_grace();
         config.silence_timeout = settings.silence_timeout();
+        config.stall_timeout = settings.stall_timeout();
+        config.unclean_recovery_timeout = settings.unclean_recovery_timeout();
         config.rebalance_interval = settings.leader_rebalance_interval;
         config.unclean_election_interval = Some(settings.unclean_election_interval);
         config.token_expiry_interval = Some(settings.tokens.expiry_check_interval);

@@ -1,12 +1,12 @@
 //! Turns the runtime's outputs into I/O, log lines and metrics.
 
-use klamm_controller::LeaderChange;
-use klamm_controller::runtime::Output;
+use klamm_controller::runtime::{Output, ReplicaEvent};
+use klamm_controller::{LeaderChange, Reason};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_raft::{Effect, Node};
 
-use super::{Controller, Fatal, Readiness, Responder};
+use super::{Controller, Fatal, Readiness, Responder, replica_events};
 use crate::os::Now;
 
 impl Controller {
@@ -35,8 +35,9 @@ impl Controller {
         // Logging a large election takes milliseconds, so responses and brokers go first.
         for changes in leader_changes {
             for (topic, change) in changes.iter() {
-                self.metrics.leader_changed(change);
-                log_leader_change(topic, change, changes.principal());
+                let reason = changes.reason(change);
+                self.metrics.leader_changed(change, reason);
+                log_leader_change(topic, change, reason, changes.principal());
             }
         }
         Ok(())
@@ -56,6 +57,15 @@ impl Controller {
             Output::Appended(end) => self.metrics.appended(end, now),
             Output::Register(leader, request) => self.register(&leader, *request),
             Output::Probe(probe) => self.prober.start(probe),
+            Output::ReplicaProbe(probe) => {
+                let cluster = self.runtime.image().cluster();
+                self.replica_prober.start(probe, cluster);
+            }
+            Output::Replicas(event) => {
+                let is_fencing = matches!(event, ReplicaEvent::HungFenced(..));
+                self.metrics.hung_fencings += u64::from(is_fencing);
+                replica_events::log(&event);
+            }
             Output::ListenerValidated(broker) => {
                 tracing::info!(broker = broker.0, "broker responds to probes");
             }
@@ -131,6 +141,7 @@ impl Controller {
             Some(Effect::Leadership(leadership)) => {
                 self.metrics.new_active_controllers += u64::from(leadership.leader.is_some());
                 self.metrics.stepped_down();
+                self.replica_prober.disconnect();
             }
             Some(Effect::HighWatermark(offset)) => {
                 self.metrics.committed(offset, now.elapsed);
@@ -143,7 +154,7 @@ impl Controller {
     }
 }
 
-fn log_leader_change(topic: &str, change: &LeaderChange, principal: Option<&str>) {
+fn log_leader_change(topic: &str, change: &LeaderChange, reason: Reason, principal: Option<&str>) {
     // A tracing level must be a constant.
     macro_rules! log {
         ($level:ident, $message:literal) => {
@@ -155,7 +166,7 @@ fn log_leader_change(topic: &str, change: &LeaderChange, principal: Option<&str>
                 to = change.to.0,
                 leader_epoch = change.epoch.0,
                 how = ?change.how,
-                why = change.why.name(),
+                why = reason.name(),
                 by = principal,
                 $message
             )
@@ -224,7 +235,7 @@ mod tests {
                 how,
                 why: Why::SessionTimedOut,
             };
-            log_leader_change("orders", &change, None);
+            log_leader_change("orders", &change, Reason::Event(change.why), None);
         }
         assert_eq!(
             *levels.0.lock().unwrap(),

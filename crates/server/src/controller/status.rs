@@ -87,6 +87,8 @@ impl Controller {
             leader_changes: self.metrics.leader_changes(),
             unclean_elections: self.metrics.unclean_elections,
             eligible_elections: self.metrics.eligible_elections,
+            pending_unclean_elections: self.runtime.pending_unclean_elections(),
+            hung_fencings: self.metrics.hung_fencings,
             new_active_controllers: self.metrics.new_active_controllers,
             metadata_errors: self.metrics.metadata_errors,
             queue_time,
@@ -110,6 +112,7 @@ impl Controller {
                 (false, false) => BrokerState::Active,
             },
             in_controlled_shutdown: broker.in_controlled_shutdown,
+            health: self.runtime.broker_health(broker),
             heartbeat_age_ms: age.and_then(|time| u64::try_from(time.as_millis()).ok()),
         }
     }

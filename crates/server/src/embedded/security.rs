@@ -15,6 +15,8 @@ use crate::os::random_uuid;
 const SECURITY_DIR: &str = "security";
 const TRUST_STORE: &str = "ca.pem";
 const KEY_STORE: &str = "node.pem";
+/// The client file with which the controllers read replica positions from brokers.
+const CONTROLLER_CLIENT: &str = "controller-client.properties";
 const PASSWORD: &str = "password";
 /// The name of the file that records which non-loopback host the certificate covers. The file is
 /// empty if the certificate covers only loopback.
@@ -57,10 +59,12 @@ impl Credentials {
             return Err(error_at(&dir)(io::Error::other(message)));
         }
         let password = fs::read_to_string(&password_file).map_err(error_at(&password_file))?;
-        Ok(Some(Self {
+        let credentials = Self {
             dir: std::path::absolute(&dir).map_err(error_at(&dir))?,
             password: password.trim().to_owned(),
-        }))
+        };
+        credentials.write_client_properties(&credentials.dir.join(CONTROLLER_CLIENT), "")?;
+        Ok(Some(credentials))
     }
 
     /// The security properties of a broker or a controller.
@@ -83,6 +87,9 @@ impl Credentials {
                  sasl.mechanism.inter.broker.protocol=PLAIN\n\
                  listener.name.sasl_ssl.plain.sasl.jaas.config={jaas}\n"
             );
+        } else {
+            let file = self.location(CONTROLLER_CLIENT);
+            text += &format!("klamm.broker.client.config={file}\n");
         }
         text
     }
@@ -92,9 +99,14 @@ impl Credentials {
     }
 
     pub(super) fn write_client_file(&self, bootstrap_servers: &str) -> Result<(), EmbeddedError> {
+        let bootstrap = format!("bootstrap.servers={bootstrap_servers}\n");
+        self.write_client_properties(&self.client_file(), &bootstrap)
+    }
+
+    fn write_client_properties(&self, path: &Path, bootstrap: &str) -> Result<(), EmbeddedError> {
         let text = format!(
             "# Rewritten whenever the cluster starts.\n\
-             bootstrap.servers={bootstrap_servers}\n\
+             {bootstrap}\
              security.protocol=SASL_SSL\n\
              ssl.truststore.type=PEM\n\
              ssl.truststore.location={}\n\
@@ -103,8 +115,7 @@ impl Credentials {
             self.location(TRUST_STORE),
             self.jaas(&["password"]),
         );
-        let path = self.client_file();
-        write_private(&path, text.as_bytes()).map_err(error_at(&path))
+        write_private(path, text.as_bytes()).map_err(error_at(path))
     }
 
     /// Builds the SASL/PLAIN JAAS configuration for the user `admin`. Each JAAS option named in

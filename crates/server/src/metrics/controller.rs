@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_controller::{How, LeaderChange, Why};
+use klamm_controller::{How, LeaderChange, Reason};
 use klamm_protocol::Offset;
 
 use super::window::{Idle, Summary, Window};
@@ -22,6 +22,7 @@ pub(crate) struct MetricsRecorder {
     leader_changes: BTreeMap<&'static str, u64>,
     pub(crate) unclean_elections: u64,
     pub(crate) eligible_elections: u64,
+    pub(crate) hung_fencings: u64,
     pub(crate) new_active_controllers: u64,
     pub(crate) metadata_errors: u64,
     /// The end offset and time of the append whose commit latency is being measured.
@@ -39,9 +40,10 @@ impl MetricsRecorder {
             processing_time: Window::new(now),
             commit_latency: Window::new(now),
             idle: Idle::new(now),
-            leader_changes: Why::ALL.iter().map(|why| (why.name(), 0)).collect(),
+            leader_changes: Reason::all().map(|it| (it.name(), 0)).collect(),
             unclean_elections: 0,
             eligible_elections: 0,
+            hung_fencings: 0,
             new_active_controllers: 0,
             metadata_errors: 0,
             uncommitted: None,
@@ -63,8 +65,8 @@ impl MetricsRecorder {
             .record(now.saturating_sub(started), now);
     }
 
-    pub(crate) fn leader_changed(&mut self, change: &LeaderChange) {
-        *self.leader_changes.entry(change.why.name()).or_default() += 1;
+    pub(crate) fn leader_changed(&mut self, change: &LeaderChange, reason: Reason) {
+        *self.leader_changes.entry(reason.name()).or_default() += 1;
         if change.from != change.to {
             self.unclean_elections += u64::from(change.how.is_unclean());
             self.eligible_elections += u64::from(change.how == How::Eligible);

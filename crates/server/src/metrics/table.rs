@@ -1,5 +1,7 @@
 //! The `Metric` type, which defines one metric, and the list of the controller's metrics.
 
+use klamm_controller::runtime::BrokerHealth;
+
 use super::text::{Descriptor, Kind, Samples};
 use super::{BrokerMetrics, BrokerState, Scrape};
 
@@ -270,6 +272,37 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
             }
         },
     ),
+    labelled(
+        "klamm_inaccessible_broker",
+        Kind::Gauge,
+        "broker",
+        "1 if the controller fails to read the broker's replicas. Active controller only.",
+        |scrape, out| health(scrape, out, |it| it.is_inaccessible),
+    ),
+    labelled(
+        "klamm_slow_broker",
+        Kind::Gauge,
+        "broker",
+        "1 if the broker lags behind other followers or does not respond. Active controller only.",
+        |scrape, out| health(scrape, out, |it| it.is_slow),
+    ),
+    labelled(
+        "klamm_hung_broker",
+        Kind::Gauge,
+        "broker",
+        "1 if the broker is hung, whether or not it is fenced. Active controller only.",
+        |scrape, out| health(scrape, out, |it| it.is_hung),
+    ),
+    counter(
+        "klamm_hung_broker_fencings_total",
+        "Hung brokers that this node fenced.",
+        |scrape, out| out.value(scrape.controller.hung_fencings),
+    ),
+    gauge(
+        "klamm_pending_unclean_elections",
+        "Offline partitions whose unclean election waits for a comparison of logs.",
+        |scrape, out| out.value(scrape.controller.pending_unclean_elections),
+    ),
     gauge(
         "klamm_reassigning_partitions",
         "Partitions that are being reassigned.",
@@ -317,6 +350,15 @@ pub(super) const fn labelled<S>(
         help,
     };
     Metric { descriptor, write }
+}
+
+/// Writes a finding of replica probes for each broker.
+fn health(scrape: &Scrape, out: &mut Samples<'_>, finding: fn(BrokerHealth) -> bool) {
+    for broker in &scrape.controller.brokers {
+        if let Some(is_true) = broker.health.map(finding) {
+            out.labelled(broker.id.0, i32::from(is_true));
+        }
+    }
 }
 
 fn brokers(scrape: &Scrape, predicate: fn(&BrokerMetrics) -> bool) -> usize {

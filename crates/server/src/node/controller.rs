@@ -19,8 +19,8 @@ use super::setup::{
 use super::{Network, StartError};
 use crate::broker::Signals;
 use crate::controller::{
-    Controller, ControllerService, Fatal, Handle, NodeInfo, Prober, Readiness, Shutdown,
-    StartupUsers, channels,
+    BrokerConnector, Controller, ControllerService, Fatal, Handle, NodeInfo, Prober, Readiness,
+    ReplicaProber, Shutdown, StartupUsers, channels,
 };
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
@@ -156,13 +156,15 @@ impl ControllerNode {
         });
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, responses, stopped);
+        let brokers = BrokerConnector::new(security.broker_client.clone(), &connector);
+        let replica_prober = ReplicaProber::new(brokers, handle.clone());
         let prober = Prober::new(connector, handle.clone());
         let controller = Controller::new(
             clock,
             Arc::clone(&node),
             quorum,
             transport,
-            prober,
+            (prober, replica_prober),
             sharing,
             dynamic_configs,
         );

@@ -3,6 +3,7 @@
 
 use klamm_config::{ConfigError, Properties, Warning};
 
+use super::failure_detection::CLIENT_CONFIG;
 use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::{BrokerSettings, ControllerSettings, NodeSettings, ServerSettings, keys};
 
@@ -48,6 +49,9 @@ fn require_plaintext(node: &NodeSettings, properties: &Properties) -> Result<(),
             PROTOCOL_MAP,
             format!("{name} is {protocol}; load these settings with read_secured"),
         );
+    }
+    if node.is_controller() && reading.has(CLIENT_CONFIG) {
+        reading.wrong(CLIENT_CONFIG, "load these settings with read_secured");
     }
     reading.finish().map(drop)
 }

@@ -1,18 +1,42 @@
-//! Settings for fencing a failed broker before its session expires.
+//! Settings for fencing a failed broker before its session expires, and for replica probes.
 
 use std::time::Duration;
 
-use klamm_config::Values;
+use klamm_client::{Bootstrap, ClientBuilder};
+use klamm_config::{Reading, Values, Warning};
 
 use super::ControllerSettings;
 
 const GRACE: &str = "klamm.broker.connection.loss.grace.ms";
 const SILENCE_TIMEOUT: &str = "klamm.broker.silence.timeout.ms";
+const STALL_TIMEOUT: &str = "klamm.broker.stall.timeout.ms";
+const RECOVERY_TIMEOUT: &str = "klamm.unclean.recovery.timeout.ms";
+pub(super) const CLIENT_CONFIG: &str = "klamm.broker.client.config";
 /// The value of [`ControllerSettings::connection_loss_grace`] when its key is not set.
 const UNSET_GRACE: Duration = Duration::from_millis(300);
 /// The lower bound on the default of `klamm.broker.silence.timeout.ms`. It is four times the
 /// interval between a broker's metadata fetches.
 const MIN_DEFAULT_SILENCE: Duration = Duration::from_secs(2);
+/// The lower bound on the default of `klamm.broker.stall.timeout.ms`. It is four times a follower's
+/// default fetch backoff.
+const MIN_DEFAULT_STALL: Duration = Duration::from_secs(4);
+
+/// Loads the file in `klamm.broker.client.config`, and the key stores that it names.
+pub(super) fn broker_client(
+    reading: &mut Reading<'_>,
+    warnings: &mut Vec<Warning>,
+) -> Option<ClientBuilder> {
+    let path = reading.values().string(CLIENT_CONFIG)?.to_owned();
+    let load = || {
+        let properties = klamm_client::properties::load(path)?;
+        // Brokers are reached at the addresses in their registrations.
+        ClientBuilder::from_properties(&properties, Some(Bootstrap::Brokers(Vec::new())))
+    };
+    let loaded = load().map_err(|error| reading.wrong(CLIENT_CONFIG, error.to_string()));
+    let mut client = loaded.ok()?;
+    warnings.append(&mut client.warnings);
+    Some(client)
+}
 
 pub(super) fn grace(values: &Values) -> Option<Duration> {
     Some(values.duration(GRACE).unwrap_or(UNSET_GRACE)).filter(|grace| !grace.is_zero())
@@ -28,12 +52,34 @@ impl ControllerSettings {
     }
 
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which the
-    /// controller probes a broker's listener; `None` if disabled. The value was validated when the
-    /// settings were parsed.
+    /// controller probes a broker's listener; `None` if disabled.
     pub(crate) fn silence_timeout(&self) -> Option<Duration> {
-        let value = self.controller.properties.get(SILENCE_TIMEOUT);
+        let default = MIN_DEFAULT_SILENCE.max(self.broker_session_timeout / 4);
+        self.timeout(SILENCE_TIMEOUT, Some(default))
+    }
+
+    /// `klamm.broker.stall.timeout.ms`: the time without replication progress after which a broker
+    /// is fenced as hung; `None` if disabled.
+    pub(crate) fn stall_timeout(&self) -> Option<Duration> {
+        let default = MIN_DEFAULT_STALL.max(self.broker_session_timeout / 2);
+        self.timeout(STALL_TIMEOUT, self.connection_loss_grace.and(Some(default)))
+    }
+
+    /// `klamm.unclean.recovery.timeout.ms`: how long an automatic unclean election waits for the
+    /// logs of missing replicas; `None` if logs are not compared.
+    pub(crate) fn unclean_recovery_timeout(&self) -> Option<Duration> {
+        let default = self.broker_session_timeout;
+        self.timeout(
+            RECOVERY_TIMEOUT,
+            self.connection_loss_grace.and(Some(default)),
+        )
+    }
+
+    /// Reads a timeout that 0 disables. The value was validated when the settings were parsed.
+    fn timeout(&self, key: &str, default: Option<Duration>) -> Option<Duration> {
+        let value = self.controller.properties.get(key);
         match value.and_then(|value| value.parse::<i64>().ok()) {
-            None => Some(MIN_DEFAULT_SILENCE.max(self.broker_session_timeout / 4)),
+            None => default,
             Some(..=0) => None,
             Some(millis) => Some(Duration::from_millis(millis.unsigned_abs())),
         }

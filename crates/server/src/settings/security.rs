@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use klamm_client::ClientBuilder;
 use klamm_config::{ConfigError, Properties, Reading, Warning};
 use klamm_controller::DelegationTokenConfig;
 use klamm_security::server::{ListenerSecurity, SecurityReader, Verifier};
 use klamm_security::{ClientSecurity, TlsClient};
 
 use super::dynamic::{IGNORED, StaticSecurity};
+use super::failure_detection::broker_client;
 use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::{
     BrokerSettings, ControllerSettings, Listener, NodeSettings, ServerSettings, TokenSettings, keys,
@@ -93,6 +95,8 @@ pub(crate) struct NodeSecurity {
     /// The TLS and SASL settings for connections to brokers, which carry replication and other
     /// inter-broker requests.
     pub(crate) to_brokers: ClientSecurity,
+    /// The settings with which a controller reads replica positions from brokers.
+    pub(crate) broker_client: Option<ClientBuilder>,
     pub(crate) tokens: DelegationTokenConfig,
     pub(super) file: StaticSecurity,
 }
@@ -178,6 +182,10 @@ impl NodeSecurity {
         if let Some(broker) = broker {
             security.to_brokers = outgoing(&broker.inter_broker_listener, INTER_BROKER_MECHANISM)?;
         }
+        let mut client_warnings = Vec::new();
+        if node.is_controller() {
+            security.broker_client = broker_client(&mut reading, &mut client_warnings);
+        }
         let values = reading.finish()?;
         security.tokens = TokenSettings::new(&values).config;
         file.ignored = values.list(IGNORED).iter().cloned().collect();
@@ -195,6 +203,7 @@ impl NodeSecurity {
             !is_read(&warning.key) || properties.resolution_error(&warning.key).is_some()
         });
         warnings.extend(reader.finish());
+        warnings.extend(client_warnings);
         Ok(security)
     }
 }

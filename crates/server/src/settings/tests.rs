@@ -115,6 +115,30 @@ fn early_fencing_settings_have_derived_defaults() {
 }
 
 #[test]
+fn replica_probe_settings_have_derived_defaults() {
+    for (lines, stall, recovery) in [
+        ("", Some(4_500), Some(9_000)),
+        ("broker.session.timeout.ms=6000", Some(4_000), Some(6_000)),
+        ("klamm.broker.stall.timeout.ms=0", None, Some(9_000)),
+        ("klamm.unclean.recovery.timeout.ms=0", Some(4_500), None),
+        ("klamm.broker.connection.loss.grace.ms=0", None, None),
+        (
+            "klamm.broker.connection.loss.grace.ms=0\nklamm.unclean.recovery.timeout.ms=700",
+            None,
+            Some(700),
+        ),
+    ] {
+        let settings = read(lines);
+        let timeouts = [
+            settings.stall_timeout(),
+            settings.unclean_recovery_timeout(),
+        ];
+        let expected = [stall, recovery].map(|millis| millis.map(Duration::from_millis));
+        assert_eq!(timeouts, expected, "{lines}");
+    }
+}
+
+#[test]
 fn zero_and_minus_one_turn_things_off() {
     let settings = read(
         "klamm.broker.connection.loss.grace.ms=0\nconnections.max.idle.ms=-1\n\

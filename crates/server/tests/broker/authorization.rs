@@ -7,9 +7,10 @@ use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
-use klamm_testkit::{Client, TIMEOUT};
+use klamm_testkit::{Client, TIMEOUT, eventually};
 use tokio::time::Instant;
 
+use crate::fixture::http::http_get;
 use crate::fixture::{COMBINED, Cluster};
 
 const DENIED: i16 = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
@@ -141,4 +142,24 @@ async fn revoked_read_applies_to_open_sessions_and_after_a_restart() {
     cluster.spawn(1).await;
     let connection = cluster.connect(1).await;
     assert_eq!(fetch(&connection, &new_session()).await[0], (DENIED, false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controller_reports_that_acls_deny_its_replica_probes() {
+    let mut cluster = Cluster::combined();
+    cluster.enable_authorizer();
+    cluster.set("allow.everyone.if.no.acl.found", "true");
+    cluster.set("klamm.http.listener", "127.0.0.1:0");
+    for id in [COMBINED, 2] {
+        cluster.add(id).await;
+    }
+    cluster.create(1, "secret", &[1, 2]).await;
+    let wait_for_metric = async |value: u8| {
+        let sample = format!("klamm_inaccessible_broker{{broker=\"1\"}} {value}");
+        let metrics = async || http_get(cluster.http_address(COMBINED), "/metrics").await.1;
+        eventually(&sample, async || metrics().await.contains(&sample)).await;
+    };
+    wait_for_metric(0).await;
+    restrict(&cluster, &cluster.connect(1).await, Operation::Create).await;
+    wait_for_metric(1).await;
 }

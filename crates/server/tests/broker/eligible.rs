@@ -1,12 +1,14 @@
 //! Eligible leader replicas (KIP-966): a former ISR member is electable after a restart if its
 //! stored broker epoch shows a clean shutdown.
 
-use klamm_client::{PartitionDescription, TopicSelection};
-use klamm_protocol::BrokerId;
+use std::fs::File;
+
+use klamm_client::{PartitionDescription, ProducerRecord, TopicSelection};
+use klamm_protocol::{BrokerId, PartitionIndex};
 use klamm_testkit::eventually;
 
-use crate::fixture::Cluster;
-use crate::fixture::clients::{assigned_topic, create_topic};
+use crate::fixture::clients::{assigned_topic, consume, create_topic, has_isr_size};
+use crate::fixture::{CONTROLLER, Cluster};
 
 const TOPIC: &str = "t";
 
@@ -66,4 +68,44 @@ async fn crashed_replica_is_not_eligible() {
     // The running broker was not elected; otherwise the other replica would follow it.
     cluster.start(1).await;
     wait_for_state(&cluster, Some(1), &[1, 2], &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_known_leader_that_lost_records_is_not_elected() {
+    let mut cluster = Cluster::dedicated();
+    cluster.tolerate_slow_brokers();
+    cluster.set("broker.session.timeout.ms", "4000");
+    cluster.set("broker.heartbeat.interval.ms", "200");
+    cluster.set("klamm.unclean.recovery.timeout.ms", "3600000");
+    for id in [CONTROLLER, 1, 2] {
+        cluster.add(id).await;
+    }
+    let mut topic = assigned_topic(TOPIC, &[1, 2]);
+    let min_isr = ("min.insync.replicas".into(), "2".into());
+    topic.configs.extend([min_isr]);
+    create_topic(&cluster.admin(1).await, topic).await;
+    let (producer, values) = (cluster.producer().await, ["a", "b", "c", "d"]);
+    for value in values {
+        let record = ProducerRecord::new(TOPIC).value(value);
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    producer.close().await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    let mut observer = cluster.observer().await;
+    observer.fetch_until_leader(TOPIC, 0, -1).await;
+    let topic = observer.image().topics().by_name(TOPIC).unwrap();
+    let last = topic.partition(PartitionIndex(0)).unwrap().last_known_elr()[0].0;
+    let segment = cluster.path(last).join(format!("{TOPIC}-0/{:020}.log", 0));
+    let segment = File::options().write(true).open(segment).unwrap();
+    let half = segment.metadata().unwrap().len() / 2;
+    segment.set_len(half).unwrap();
+
+    // Kafka would elect the last known leader as soon as the other broker has registered.
+    let other = 3 - last;
+    cluster.start(last).await;
+    cluster.start(other).await;
+    let online = cluster.wait_for(other, TOPIC, has_isr_size(2)).await;
+    assert_eq!(online[0].leader, Some(BrokerId(other)));
+    assert_eq!(consume(cluster.client_config(), TOPIC, 0, 4).await, values);
 }

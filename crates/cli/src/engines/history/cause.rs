@@ -6,6 +6,7 @@
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
+use klamm_controller::runtime::HUNG_BROKER_TRANSACTION;
 use klamm_metadata::{Cluster, LeaderRecoveryState, Partition, Record};
 use klamm_protocol::BrokerId;
 use serde::{Serialize, Serializer};
@@ -20,6 +21,7 @@ pub(crate) enum Cause {
     Created,
     Deleted,
     BrokerFenced,
+    BrokerHung,
     BrokerUnfenced,
     BrokerRestarted,
     BrokerUnregistered,
@@ -39,6 +41,7 @@ impl Cause {
             Self::Created => "created",
             Self::Deleted => "deleted",
             Self::BrokerFenced => "broker_fenced",
+            Self::BrokerHung => "broker_hung",
             Self::BrokerUnfenced => "broker_unfenced",
             Self::BrokerRestarted => "broker_restarted",
             Self::BrokerUnregistered => "broker_unregistered",
@@ -60,6 +63,7 @@ impl ValueEnum for Cause {
             Self::Created,
             Self::Deleted,
             Self::BrokerFenced,
+            Self::BrokerHung,
             Self::BrokerUnfenced,
             Self::BrokerRestarted,
             Self::BrokerUnregistered,
@@ -94,13 +98,17 @@ pub(crate) struct BrokerEvent {
 }
 
 impl BrokerEvent {
-    pub(crate) fn of(record: &Record) -> Option<Self> {
+    /// `transaction` is the name of the metadata transaction that contains the record, if any.
+    pub(crate) fn of(record: &Record, transaction: Option<&str>) -> Option<Self> {
         let (broker, cause) = match record {
             Record::RegisterBroker(r) => (r.broker_id, Cause::BrokerRestarted),
             Record::UnregisterBroker(r) => (r.broker_id, Cause::BrokerUnregistered),
             Record::FenceBroker(r) => (r.id, Cause::BrokerFenced),
             Record::UnfenceBroker(r) => (r.id, Cause::BrokerUnfenced),
             Record::BrokerRegistrationChange(r) => match r.fenced {
+                FENCE if transaction == Some(HUNG_BROKER_TRANSACTION) => {
+                    (r.broker_id, Cause::BrokerHung)
+                }
                 FENCE => (r.broker_id, Cause::BrokerFenced),
                 UNFENCE => (r.broker_id, Cause::BrokerUnfenced),
                 _ if !r.log_dirs.is_empty() => (r.broker_id, Cause::LogDirFailure),

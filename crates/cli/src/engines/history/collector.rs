@@ -47,9 +47,14 @@ impl<'a> Collector<'a> {
 
     /// Collects the changes that `entry` causes. `image` is the metadata before that record. A
     /// record for an unknown topic or partition is ignored here, and fails when it is applied.
-    pub(super) fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
+    pub(super) fn observe(
+        &mut self,
+        image: &Image,
+        entry: &Entry,
+        transaction: Option<&str>,
+    ) -> Result<(), ApplyError> {
         if !matches!(entry.record, Record::PartitionChange(_)) {
-            self.end_run(BrokerEvent::of(&entry.record));
+            self.end_run(BrokerEvent::of(&entry.record, transaction));
         }
         let topics = image.topics();
         match &entry.record {

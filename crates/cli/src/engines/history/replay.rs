@@ -65,6 +65,7 @@ pub(crate) struct Replay<'a> {
     /// from the state just before it.
     markers: Loader,
     transaction: Vec<Entry>,
+    transaction_name: Option<String>,
     log: LogRange,
     collector: Collector<'a>,
 }
@@ -81,6 +82,7 @@ impl<'a> Replay<'a> {
             image,
             markers: Loader::default(),
             transaction: Vec::new(),
+            transaction_name: None,
             log,
             collector: Collector::new(filter),
         }
@@ -152,6 +154,9 @@ impl<'a> Replay<'a> {
     }
 
     fn push(&mut self, entry: Entry) -> Result<(), ApplyError> {
+        if let Record::BeginTransaction(begin) = &entry.record {
+            self.transaction_name = begin.name.as_deref().map(str::to_owned);
+        }
         match entry.record {
             Record::BeginTransaction(_) | Record::EndTransaction(_) => {
                 self.markers.apply(entry.record)?
@@ -163,8 +168,10 @@ impl<'a> Replay<'a> {
             _ => self.transaction.push(entry),
         }
         if !self.markers.in_transaction() {
+            let name = self.transaction_name.take();
             for entry in self.transaction.drain(..) {
-                self.collector.observe(&self.image, &entry)?;
+                self.collector
+                    .observe(&self.image, &entry, name.as_deref())?;
                 self.image.apply(&entry.record)?;
             }
         }

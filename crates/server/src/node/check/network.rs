@@ -4,8 +4,9 @@ use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use klamm_client::TopicPartition;
 use klamm_controller::runtime::{Probe, ProbeOutcome};
-use klamm_metadata::Broker;
+use klamm_metadata::{Broker, Image};
 use klamm_net::{Cause, Connection, ConnectionOptions, Connector, ServerAddress, VersionsError};
 use klamm_protocol::BrokerId;
 use klamm_raft::Endpoint;
@@ -16,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::directory::Metadata;
 use super::report::{CheckKind, CheckReport};
-use crate::controller::probe_listener;
+use crate::controller::{BrokerConnector, probe_listener};
 use crate::node::Network;
 use crate::node::setup::{advertised, secure};
 use crate::settings::{NodeSettings, Review};
@@ -44,6 +45,14 @@ pub(super) async fn check(review: &Review, metadata: Option<&Metadata>, report: 
         ),
     }
     check_brokers(metadata, &connector, report).await;
+    let settings = &review.settings;
+    let timeout = settings
+        .stall_timeout()
+        .or(settings.unclean_recovery_timeout());
+    if let Some(security) = review.security.as_ref().filter(|_| timeout.is_some()) {
+        let connector = BrokerConnector::new(security.broker_client.clone(), &connector);
+        check_replica_access(&metadata.image, &connector, report).await;
+    }
 }
 
 async fn check_advertised(
@@ -156,6 +165,43 @@ async fn check_brokers(
     });
     for (id, reason) in failures(attempts.collect()).await {
         report.unverified(format!("that klamm can probe broker {id}"), reason);
+    }
+}
+
+/// Sends a replica probe for one partition to each unfenced broker, if there are several.
+async fn check_replica_access(
+    image: &Image,
+    connector: &BrokerConnector,
+    report: &mut CheckReport,
+) {
+    let (topics, cluster) = (image.topics(), image.cluster());
+    if cluster.brokers().nth(1).is_none() {
+        return;
+    }
+    let attempts = cluster.brokers().filter(|it| !it.fenced).map(|broker| {
+        let (broker, connector) = (broker.clone(), connector.clone());
+        let any = topics
+            .of_broker(broker.id)
+            .take(1)
+            .filter_map(|(place, _)| {
+                Some(TopicPartition::new(
+                    topics.by_id(place.topic)?.name(),
+                    place.index,
+                ))
+            });
+        let partitions = Vec::from_iter(any);
+        (broker.id, async move {
+            match timeout(Probe::TIMEOUT, connector.check(&broker, &partitions)).await {
+                Ok(result) => result.err().map(|failure| failure.to_string()),
+                Err(_) => Some("the broker did not respond".to_owned()),
+            }
+        })
+    });
+    for (id, reason) in failures(attempts.collect()).await {
+        report.unverified(
+            format!("that klamm can read the replicas of broker {id}"),
+            format!("{reason}; check klamm.broker.client.config"),
+        );
     }
 }
 

@@ -194,6 +194,20 @@ fn deletion_is_a_change_but_an_epoch_bump_is_not() {
 }
 
 #[test]
+fn transaction_name_identifies_a_hung_broker() {
+    let name = Some(klamm_controller::runtime::HUNG_BROKER_TRANSACTION.into());
+    let records = [
+        record!(BeginTransactionRecord { name }),
+        elect(2, &[2]),
+        fencing(1, FENCE),
+        record!(EndTransactionRecord {}),
+        elect(-1, &[2]),
+        fencing(2, FENCE),
+    ];
+    assert_eq!(causes(&records), [BrokerHung, BrokerFenced]);
+}
+
+#[test]
 fn only_completed_transactions_count() {
     for (last, expected) in [
         (record!(EndTransactionRecord {}), &[BrokerFenced][..]),

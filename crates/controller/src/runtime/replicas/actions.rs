@@ -1,0 +1,337 @@
+//! Passes the active controller's inputs to the replica monitor, and writes its decisions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_metadata::Place;
+use klamm_protocol::data::metadata::{BeginTransactionRecord, EndTransactionRecord};
+use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
+use klamm_protocol::{BrokerId, Offset};
+
+use super::stalls::Evidence;
+use super::{
+    MAX_ROUND_INTERVAL, Obstacle, ProbeFailure, ReplicaEvent, ReplicaMonitor, ReplicaProbe,
+    ReplicaQuery, ReplicaReading, STEP_INTERVAL, round_interval,
+};
+use crate::runtime::output::Outbox;
+use crate::runtime::{Active, Output, WriteError};
+use crate::{Now, Reason, View, Why, fence};
+
+/// The name of the metadata transaction that fences a hung broker. No other record can store the
+/// reason for a fencing.
+pub const HUNG_BROKER_TRANSACTION: &str = "klamm: fence hung broker";
+
+/// The replica monitor, borrowed together with what its decisions need.
+struct Monitoring<'a, T> {
+    monitor: &'a mut ReplicaMonitor,
+    view: View<'a>,
+    outbox: &'a mut Outbox<T>,
+    now: Now,
+}
+
+impl<T> Active<'_, T> {
+    /// Reports the result of an [`Output::ReplicaProbe`].
+    pub fn replica_probe_finished(
+        &mut self,
+        probe: &ReplicaProbe,
+        result: Result<BTreeMap<Place, ReplicaReading>, ProbeFailure>,
+    ) {
+        if let Some(mut monitoring) = self.monitoring() {
+            monitoring.finish_probe(probe, result);
+        }
+        self.update_comparable();
+    }
+
+    /// Borrows the monitor, after it has followed the changes of broker registrations.
+    fn monitoring(&mut self) -> Option<Monitoring<'_, T>> {
+        let state = &mut *self.state;
+        let monitor = state.replicas.as_mut()?;
+        let view = View::new(&state.image, &self.config.controller)?;
+        let now = monitor.clock(Now(self.now.elapsed));
+        if monitor.links.update(state.image.cluster(), now) {
+            monitor.resume_elections();
+            monitor.holds.update(&view, &monitor.links, now);
+        }
+        Some(Monitoring {
+            monitor,
+            view: view.awaiting(&state.detector.early_fenced),
+            outbox: self.outbox,
+            now,
+        })
+    }
+
+    fn update_comparable(&mut self) {
+        let state = &mut *self.state;
+        let Some(monitor) = &mut state.replicas else {
+            return;
+        };
+        let comparable = monitor.comparable();
+        if comparable != state.comparable {
+            // Elections may have been deferred for a broker that is not accessible any more.
+            if let Some(recovery) = &mut monitor.recovery
+                && state.comparable.len() >= 2
+                && !comparable.is_superset(&state.comparable)
+            {
+                recovery.scan();
+            }
+            state.comparable = comparable;
+            state.changes += 1;
+        }
+    }
+
+    /// Looks for deferred unclean elections at the next tick.
+    pub(in crate::runtime) fn resume_elections(&mut self) {
+        if let Some(monitor) = &mut self.state.replicas {
+            monitor.resume_elections();
+        }
+    }
+
+    /// Records the registration of a broker, which now loads its logs.
+    pub(in crate::runtime) fn monitor_registration(&mut self, id: BrokerId) {
+        if let Some(Monitoring { monitor, now, .. }) = self.monitoring() {
+            monitor.links.heard(id, true, now);
+        }
+    }
+
+    /// Records a heartbeat with a valid broker epoch. Returns whether the broker must stay fenced.
+    pub(in crate::runtime) fn monitor_heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+    ) -> bool {
+        let is_held = self
+            .monitoring()
+            .is_some_and(|mut it| it.heartbeat(request));
+        if is_held {
+            self.await_broker(BrokerId(request.broker_id));
+        }
+        is_held
+    }
+
+    /// Defers the unclean elections that a held broker could prevent by being readmitted.
+    fn await_broker(&mut self, id: BrokerId) {
+        let until = self.now().after(self.config.session_timeout);
+        self.state.detector.early_fenced.add(id, until);
+    }
+
+    /// Runs the timers of the replica monitor.
+    pub(in crate::runtime) fn monitor_replicas(&mut self) -> Result<(), WriteError> {
+        let may_fence = !self.state.detector.is_suspended(self.now());
+        let monitoring = self.monitoring();
+        let Some(mut monitoring) = monitoring.filter(|it| it.monitor.next_step <= it.now) else {
+            return Ok(());
+        };
+        let now = monitoring.now;
+        monitoring.monitor.next_step = now.after(STEP_INTERVAL);
+        let is_round_due = monitoring.monitor.next_round <= now;
+        let round = monitoring.monitor.stall_timeout.filter(|_| is_round_due);
+        let hung = round.and_then(|timeout| monitoring.begin_round(timeout, may_fence));
+
+        let Monitoring {
+            monitor,
+            view,
+            outbox,
+            ..
+        } = monitoring;
+        // The elections would not see the fencing, so they wait for the next step.
+        let recovery = monitor.recovery.as_mut().filter(|_| hung.is_none());
+        let step = recovery.map(|recovery| recovery.step(&view, &monitor.links, now));
+        let (elections, queries) = step.map(|step| (step.elections, step.queries)).unzip();
+        for probe in monitor.probes(&view, queries.unwrap_or_default(), round.is_some(), now) {
+            outbox.push(Output::ReplicaProbe(Box::new(probe)));
+        }
+        if let Some(elections) = elections {
+            for comparison in self.write(elections, None)?.response {
+                let event = ReplicaEvent::LogsCompared(Box::new(comparison));
+                self.outbox.push(Output::Replicas(event));
+            }
+        }
+        if let Some((id, stalled)) = hung {
+            self.fence_hung(id, &stalled)?;
+        }
+        self.update_comparable();
+        Ok(())
+    }
+
+    fn fence_hung(&mut self, id: BrokerId, stalled: &[Place]) -> Result<(), WriteError> {
+        let view = self.view()?;
+        let Some(broker) = view.image().cluster().broker(id) else {
+            return Ok(());
+        };
+        // The broker is alive, as it may be after a lost connection: only clean elections run.
+        let (mut decision, epoch) = (fence(&view, broker, Why::ConnectionLost), broker.epoch);
+        if view.metadata_version().allows_transactions() {
+            let begin = BeginTransactionRecord {
+                name: Some(HUNG_BROKER_TRANSACTION.into()),
+                ..Default::default()
+            };
+            decision.records.insert(0, begin.into());
+            let end = EndTransactionRecord::default();
+            decision.records.push(end.into());
+        }
+        let evidence = stalled.iter().filter_map(|place| {
+            let topic = view.image().topics().by_id(place.topic)?;
+            Some((topic.name().to_owned(), place.index.0))
+        });
+        let event = ReplicaEvent::HungFenced(id, evidence.collect());
+        let end = self.write_for(decision, None, Some(Reason::BrokerHung))?.at;
+        self.await_broker(id);
+        if let Some(Monitoring { monitor, now, .. }) = self.monitoring() {
+            let (last, min_hold) = (Offset(end.0 - 1), monitor.stall_timeout.unwrap_or_default());
+            monitor.holds.add((id, epoch), stalled, last, min_hold, now);
+        }
+        self.outbox.push(Output::Replicas(event));
+        Ok(())
+    }
+}
+
+impl<T> Monitoring<'_, T> {
+    fn report(&mut self, events: impl IntoIterator<Item = ReplicaEvent>) {
+        for event in events {
+            self.outbox.push(Output::Replicas(event));
+        }
+    }
+
+    /// Evaluates the last round's readings. Returns a broker to fence, and its stalled replicas.
+    fn begin_round(
+        &mut self,
+        timeout: Duration,
+        may_fence: bool,
+    ) -> Option<(BrokerId, Vec<Place>)> {
+        let (monitor, view, now) = (&mut *self.monitor, &self.view, self.now);
+        monitor.next_round = now.after(round_interval(timeout));
+        monitor.holds.update(view, &monitor.links, now);
+        let pinned = monitor.holds.partitions();
+        monitor.sample.refresh(view, &pinned, now);
+        let evidence = Evidence {
+            view,
+            sample: &monitor.sample,
+            links: &monitor.links,
+            timeout,
+            now,
+        };
+        let mut events = monitor.stalls.find_slow(&evidence);
+        let hung = evidence.hung_brokers();
+        monitor.stalls.retain_hung(&hung);
+        // A held broker that has died since is an ordinary failure.
+        let is_alive = |id: &_| {
+            monitor
+                .links
+                .get(*id)
+                .is_some_and(|it| it.is_in_session(now))
+        };
+        let held = monitor.holds.brokers().find(is_alive);
+        let is_only_one = hung.len() == 1;
+        let mut fenced = None;
+        for (id, stalled) in hung {
+            if !monitor.stalls.is_due(id, now) {
+                continue;
+            }
+            let obstacle = match held {
+                Some(held) => Some(Obstacle::AlreadyFenced(held)),
+                None if may_fence && is_only_one && evidence.do_others_work(id) => {
+                    evidence.endangered(id, &stalled)
+                }
+                None => Some(Obstacle::SeveralBrokers),
+            };
+            match obstacle {
+                Some(obstacle) => {
+                    events.extend(
+                        monitor
+                            .stalls
+                            .postpone(id, obstacle, now.after(timeout / 2)),
+                    );
+                }
+                None => fenced = Some((id, stalled)),
+            }
+        }
+        self.report(events);
+        fenced
+    }
+
+    /// Returns whether the broker must stay fenced.
+    fn heartbeat(&mut self, request: &BrokerHeartbeatRequest) -> bool {
+        let (id, now) = (BrokerId(request.broker_id), self.now);
+        let ReplicaMonitor { links, holds, .. } = &mut *self.monitor;
+        links.heard(id, request.want_fence && !request.want_shut_down, now);
+        if request.want_fence {
+            holds.drop_untested(id);
+        }
+        if request.want_fence || request.want_shut_down {
+            return false;
+        }
+        let was_stalled = holds.is_stalled(id);
+        let offset = Offset(request.current_metadata_offset);
+        let reason = holds.release(&self.view, links, (id, offset), now);
+        let is_held = holds.contains(id);
+        let reason = reason.filter(|_| was_stalled);
+        self.report(reason.map(|reason| ReplicaEvent::Readmitted(id, reason)));
+        is_held
+    }
+
+    fn finish_probe(
+        &mut self,
+        probe: &ReplicaProbe,
+        result: Result<BTreeMap<Place, ReplicaReading>, ProbeFailure>,
+    ) {
+        if !self.monitor.links.is_outstanding(probe) {
+            return;
+        }
+        let (id, failure) = (probe.broker.id, result.as_ref().err());
+        let event = self.monitor.links.finish(id, failure, self.now);
+        self.report(event);
+        match result {
+            Ok(readings) => self.record(probe, &readings),
+            Err(ProbeFailure::TimedOut) => {}
+            Err(_) => self.monitor.holds.drop_untested(id),
+        }
+    }
+
+    fn record(&mut self, probe: &ReplicaProbe, readings: &BTreeMap<Place, ReplicaReading>) {
+        let (monitor, id, now) = (&mut *self.monitor, probe.broker.id, self.now);
+        let (mut reached, mut behind) = (Vec::new(), Vec::new());
+        for replica in &probe.replicas {
+            let place = replica.place;
+            if replica.query == ReplicaQuery::LeaderOffsets {
+                monitor.sample.count_read(place);
+            }
+            let partition = self.view.image().topics().partition(place);
+            let found = partition.zip(readings.get(&place));
+            let Some((partition, &reading)) = found.filter(|it| replica.is_current(it.0, it.1))
+            else {
+                continue;
+            };
+            let ReplicaReading::Offsets {
+                end,
+                high_watermark,
+                ..
+            } = reading
+            else {
+                if let Some(recovery) = &mut monitor.recovery {
+                    recovery.record((id, probe.broker.epoch), replica, reading);
+                    monitor.next_step = now;
+                }
+                continue;
+            };
+            if let Some((target, sampled)) = replica.target.zip(monitor.sample.get(place)) {
+                // A hung leader may have served its last records to only some of its followers.
+                let leader = monitor.links.get(partition.leader());
+                if leader.is_some_and(|it| !it.is_unanswered_for(MAX_ROUND_INTERVAL, now)) {
+                    let stalls = &mut monitor.stalls;
+                    stalls.check_lag((partition, sampled), id, (end, target), now);
+                }
+                if end >= target {
+                    reached.push(place);
+                } else if !partition.adding().contains(&id) {
+                    behind.push(place);
+                }
+            }
+            let (offsets, times) = ((end, high_watermark), (probe.sent, now));
+            monitor
+                .sample
+                .record((place, partition), id, offsets, times);
+        }
+        if probe.replicas.iter().any(|it| it.target.is_some()) {
+            monitor.holds.compared(id, &reached, &behind, now);
+        }
+    }
+}

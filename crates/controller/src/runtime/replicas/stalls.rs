@@ -1,0 +1,182 @@
+//! Finds hung and slow brokers in the sample.
+//!
+//! A stuck high watermark is the leader's own evidence that a follower does not replicate, so a
+//! problem between the controller and that follower cannot cause it. One stuck partition could be
+//! its leader's fault. It therefore takes two leaders to declare a broker hung.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_metadata::{Partition, Place};
+use klamm_protocol::{BrokerId, Offset};
+
+use super::links::Links;
+use super::sample::{Sample, Sampled};
+use super::{Obstacle, ReplicaEvent};
+use crate::{Now, View};
+
+/// The inputs of one round's verdicts.
+pub(super) struct Evidence<'a> {
+    pub(super) view: &'a View<'a>,
+    pub(super) sample: &'a Sample,
+    pub(super) links: &'a Links,
+    pub(super) timeout: Duration,
+    pub(super) now: Now,
+}
+
+impl Evidence<'_> {
+    /// The hung brokers, each with the partitions that it has blocked for the whole timeout.
+    pub(super) fn hung_brokers(&self) -> BTreeMap<BrokerId, Vec<Place>> {
+        let mut blocked: BTreeMap<_, (BTreeSet<_>, Vec<_>)> = BTreeMap::new();
+        for (place, partition, sampled) in self.sample.iter(self.view) {
+            if let Some(broker) = self.confirmed_blocker(partition, sampled) {
+                let (leaders, places) = blocked.entry(broker).or_default();
+                leaders.insert(partition.leader());
+                places.push(place);
+            }
+        }
+        let hung = blocked.into_iter().filter(|(_, (it, _))| it.len() >= 2);
+        hung.map(|(id, (_, places))| (id, places)).collect()
+    }
+
+    fn confirmed_blocker(&self, partition: &Partition, sampled: &Sampled) -> Option<BrokerId> {
+        let (broker, since) = sampled.blocker?;
+        let deadline = since.after(self.timeout);
+        let is_confirmed =
+            |reading: Option<&(Offset, Now)>| reading.is_some_and(|(_, sent)| deadline <= *sent);
+        // A broker that completes other writes to the same disk is busy, for example catching up.
+        let progress = self.sample.progress(broker, partition);
+        let is_hung = is_confirmed(sampled.high_watermark.as_ref())
+            && (is_confirmed(sampled.ends.get(&broker)) || self.is_unanswered(broker))
+            && progress.is_none_or(|at| at.after(self.timeout) <= self.now);
+        is_hung.then_some(broker)
+    }
+
+    fn is_unanswered(&self, broker: BrokerId) -> bool {
+        let link = self.links.get(broker);
+        link.is_some_and(|link| link.is_unanswered_for(self.timeout / 2, self.now))
+    }
+
+    /// Whether the brokers other than `suspect` work, and so can take over its partitions.
+    pub(super) fn do_others_work(&self, suspect: BrokerId) -> bool {
+        let cluster = self.view.image().cluster();
+        let unfenced = || cluster.brokers().filter(|it| !it.fenced).map(|it| it.id);
+        let probed = || unfenced().filter(|id| *id != suspect && self.links.is_accessible(*id));
+        let is_unreachable =
+            |id| self.is_unanswered(id) || self.links.get(id).is_some_and(|link| link.is_failing());
+        let is_old = |since: Now| since.after(self.timeout / 2) <= self.now;
+        // A hung leader explains why its own followers are behind.
+        let is_blocked_by_another = |(_, partition, sampled): (_, &Partition, &Sampled)| {
+            let is_another = |id| id != suspect && sampled.end(id).is_some();
+            partition.leader() != suspect
+                && sampled.stuck_since.is_some_and(is_old)
+                && sampled.behind(partition).any(is_another)
+        };
+        2 * probed().count() >= unfenced().count()
+            && !probed().any(is_unreachable)
+            && !self.sample.iter(self.view).any(is_blocked_by_another)
+    }
+
+    /// Finds a partition that fencing `broker` would harm. `stalled` are the partitions that it
+    /// blocks: those in the same log directories already cannot commit writes.
+    pub(super) fn endangered(&self, broker: BrokerId, stalled: &[Place]) -> Option<Obstacle> {
+        let topics = self.view.image().topics();
+        let directory = |place: &Place| topics.partition(*place)?.directory(broker);
+        let stalled: BTreeSet<_> = stalled.iter().map(directory).collect();
+        topics.with_in_isr(broker).find_map(|(place, partition)| {
+            let is_sole_member = partition.isr().len() == 1;
+            if !is_sole_member && stalled.contains(&partition.directory(broker)) {
+                return None;
+            }
+            let topic = topics.by_id(place.topic)?;
+            let name = || topic.name().to_owned();
+            match is_sole_member {
+                true => Some(Obstacle::SoleIsrMember(name(), place.index.0)),
+                false => (partition.isr().len() == self.view.min_isr(topic))
+                    .then(|| Obstacle::MinIsr(name(), place.index.0)),
+            }
+        })
+    }
+}
+
+/// The brokers that are slow, or hung but not fenced.
+#[derive(Debug, Default)]
+pub(super) struct Stalls {
+    /// The first and the last time that each broker was seen to lag, without a long gap.
+    lagging: BTreeMap<BrokerId, (Now, Now)>,
+    slow: BTreeSet<BrokerId>,
+    /// Why each hung broker is not fenced, and when to check that again.
+    hung: BTreeMap<BrokerId, (Obstacle, Now)>,
+}
+
+impl Stalls {
+    pub(super) fn is_slow(&self, broker: BrokerId) -> bool {
+        self.slow.contains(&broker)
+    }
+
+    pub(super) fn is_hung(&self, broker: BrokerId) -> bool {
+        self.hung.contains_key(&broker)
+    }
+
+    /// Checks a follower's new `end` offset against `target`, which its leader had a round ago.
+    pub(super) fn check_lag(
+        &mut self,
+        (partition, sampled): (&Partition, &Sampled),
+        broker: BrokerId,
+        (end, target): (Offset, Offset),
+        now: Now,
+    ) {
+        // A follower outside the ISR may take its time to catch up, if it makes progress.
+        let should_keep_up = partition.isr().contains(&broker)
+            || sampled.end(broker) == Some(end) && !partition.adding().contains(&broker);
+        let isr = partition.isr().iter().copied();
+        let others = isr.filter(|id| ![broker, partition.leader()].contains(id));
+        let best_other = others.map(|id| sampled.end(id)).max();
+        if end < target && should_keep_up && best_other.is_none_or(|other| other > Some(end)) {
+            self.lagging.entry(broker).or_insert((now, now)).1 = now;
+        }
+    }
+
+    /// Updates the set of slow brokers, and returns its changes.
+    pub(super) fn find_slow(&mut self, evidence: &Evidence<'_>) -> Vec<ReplicaEvent> {
+        let (timeout, now) = (evidence.timeout, evidence.now);
+        let cluster = evidence.view.image().cluster();
+        self.lagging
+            .retain(|id, (_, last)| cluster.is_active(*id) && now < last.after(timeout));
+        let is_slow = |id: &BrokerId| {
+            let (lagging, link) = (self.lagging.get(id), evidence.links.get(*id));
+            lagging.is_some_and(|(first, last)| first.after(timeout) <= *last)
+                || link.is_some_and(|link| link.is_unanswered_for(timeout, now))
+        };
+        let active = cluster.brokers().filter(|broker| broker.is_active());
+        let slow: BTreeSet<_> = active.map(|broker| broker.id).filter(is_slow).collect();
+        let ended = self.slow.difference(&slow).copied();
+        let ended = ended.filter(|id| cluster.is_active(*id));
+        let begun = slow.difference(&self.slow).copied().map(ReplicaEvent::Slow);
+        let events = begun.chain(ended.map(ReplicaEvent::KeepingUp)).collect();
+        self.slow = slow;
+        events
+    }
+
+    /// Forgets the obstacles of brokers that are not in `hung` any more.
+    pub(super) fn retain_hung(&mut self, hung: &BTreeMap<BrokerId, Vec<Place>>) {
+        self.hung.retain(|id, _| hung.contains_key(id));
+    }
+
+    /// Whether to consider fencing a hung broker now. Doing so scans all of its partitions.
+    pub(super) fn is_due(&self, broker: BrokerId, now: Now) -> bool {
+        self.hung.get(&broker).is_none_or(|(_, due)| *due <= now)
+    }
+
+    /// Records why a hung broker is not fenced, and reports it if that is new.
+    pub(super) fn postpone(
+        &mut self,
+        broker: BrokerId,
+        obstacle: Obstacle,
+        until: Now,
+    ) -> Option<ReplicaEvent> {
+        let known = self.hung.insert(broker, (obstacle.clone(), until));
+        let is_new = known.is_none_or(|(known, _)| known != obstacle);
+        is_new.then_some(ReplicaEvent::HungNotFenced(broker, obstacle))
+    }
+}

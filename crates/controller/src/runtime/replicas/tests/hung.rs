@@ -1,0 +1,342 @@
+use klamm_protocol::Uuid;
+use klamm_protocol::data::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
+
+use super::Fault::*;
+use super::*;
+use crate::runtime::replicas::sample::{MAX_FOLLOWERS, PER_LEADER};
+
+const ROTATED: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+/// Long enough for any verdict.
+const LONG_MS: u64 = 4 * SESSION_MS;
+
+fn fixture(brokers: i32, assignment: &[&[i32]]) -> Fixture {
+    let mut fixture = Fixture::new(brokers);
+    fixture.topic(TOPIC, assignment);
+    fixture.config(2, TOPIC, "min.insync.replicas", "2");
+    fixture
+}
+
+/// Starts a cluster in which the first `written` partitions have had writes for a while.
+fn start(fixture: &Fixture, written: i32) -> Model {
+    let mut model = Model::new(fixture);
+    model.written = (0..written).collect();
+    model.run(2_000);
+    model
+}
+
+fn loaded() -> Model {
+    start(&fixture(3, &ROTATED), 3)
+}
+
+/// A cluster in which broker 3 has just been fenced as hung.
+fn with_fenced() -> Model {
+    let mut model = loaded();
+    hang(&mut model, 3, &[Stalled]);
+    model
+}
+
+#[track_caller]
+fn hang(model: &mut Model, id: i32, faults: &[Fault]) -> u64 {
+    model.inject(id, faults);
+    let fenced = model.run_until(LONG_MS, |it| it.broker(id).fenced);
+    fenced.unwrap_or_else(|| panic!("{:?}", model.events))
+}
+
+fn until_unfenced(model: &mut Model) -> Option<u64> {
+    model.run_until(LONG_MS, |it| !it.broker(3).fenced)
+}
+
+#[track_caller]
+fn assert_no_fencing(model: &mut Model) {
+    let is_any_fenced = |it: &Model| {
+        let mut brokers = it.node.runtime.image().cluster().brokers();
+        brokers.any(|broker| broker.fenced)
+    };
+    let fenced = model.run_until(LONG_MS, is_any_fenced);
+    assert_eq!(fenced, None, "{:?}", model.events);
+}
+
+#[track_caller]
+fn assert_obstacle(model: &mut Model, obstacle: Obstacle) {
+    assert_no_fencing(model);
+    let event = ReplicaEvent::HungNotFenced(BrokerId(3), obstacle);
+    let count = model.events.iter().filter(|it| **it == event).count();
+    assert_eq!(count, 1, "{:?}", model.events);
+    assert!(model.health(3).is_hung);
+}
+
+fn set_isr(fixture: &mut Fixture, index: i32, isr: &[i32]) {
+    let change = PartitionChangeRecord {
+        isr: Some(isr.into()),
+        ..Default::default()
+    };
+    fixture.change(TOPIC, index, change);
+}
+
+#[test]
+fn hung_broker_is_fenced_within_a_session() {
+    for faults in [&[Stalled][..], &[Stalled, Silent]] {
+        let mut model = loaded();
+        let millis = hang(&mut model, 3, faults);
+        assert!((STALL_MS..STALL_MS + 2_000).contains(&millis), "{millis}");
+        assert_eq!(model.partition(2).leader(), BrokerId(1));
+        assert_eq!(model.reasons, ["broker-hung"].into());
+        assert!(model.health(3).is_hung);
+    }
+}
+
+#[test]
+fn disturbances_of_working_brokers_fence_none() {
+    for faults in [
+        &[(3, Slow)][..],
+        &[(3, Silent)],
+        &[(3, Slow), (3, Silent)],
+        &[(3, NotServing)],
+        &[(1, Stalled), (2, Stalled), (3, Stalled)],
+        // One leader is not enough.
+        &[(3, StalledOn(0))],
+        // It completes other writes to the same directory.
+        &[(3, StalledOn(0)), (3, StalledOn(1))],
+        // Without access to its peers, the controller has no evidence.
+        &[(3, Stalled), (1, Denying), (2, Denying)],
+        &[(3, Stalled), (3, Denying)],
+    ] {
+        let mut model = loaded();
+        model.faults.extend(faults);
+        assert_no_fencing(&mut model);
+    }
+}
+
+#[test]
+fn stalled_broker_of_an_idle_cluster_is_not_fenced() {
+    let mut model = start(&fixture(3, &ROTATED), 0);
+    model.inject(3, &[Stalled, Silent]);
+    assert_no_fencing(&mut model);
+    assert!(model.health(3).is_slow);
+}
+
+#[test]
+fn slow_broker_is_reported_until_it_keeps_up() {
+    let mut model = loaded();
+    model.events.clear();
+    model.inject(3, &[Slow]);
+    model.run(LONG_MS);
+    assert!(model.health(3).is_slow);
+    model.repair(3);
+    model.run(SESSION_MS);
+    let id = BrokerId(3);
+    let expected = [ReplicaEvent::Slow(id), ReplicaEvent::KeepingUp(id)];
+    assert_eq!(model.events, expected);
+}
+
+#[test]
+fn follower_of_a_hung_leader_is_not_reported_as_slow() {
+    let mut model = loaded();
+    model.inject(2, &[StalledOn(2)]);
+    model.run(1_000);
+    model.repair(2);
+    model.inject(3, &[NotServing, Silent]);
+    model.run(LONG_MS);
+    assert!(model.health(3).is_slow && !model.health(2).is_slow);
+}
+
+#[test]
+fn broker_that_is_catching_up_is_not_fenced() {
+    let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 2, 3]]);
+    set_isr(&mut fixture, 2, &[1, 2]);
+    let mut model = start(&fixture, 3);
+    model.inject(3, &[StalledOn(0), StalledOn(1), Slow]);
+    assert_no_fencing(&mut model);
+}
+
+#[test]
+fn partitions_that_may_be_stuck_anyway_are_no_evidence() {
+    let mut throttled = fixture(3, &ROTATED);
+    throttled.config(2, TOPIC, "follower.replication.throttled.replicas", "*");
+    throttled.config(4, "3", "follower.replication.throttled.rate", "1");
+    let mut below_min_isr = fixture(3, &ROTATED);
+    below_min_isr.config(2, TOPIC, "min.insync.replicas", "3");
+    set_isr(&mut below_min_isr, 0, &[1, 3]);
+    for fixture in [throttled, below_min_isr] {
+        let mut model = start(&fixture, 3);
+        model.inject(3, &[Stalled]);
+        assert_no_fencing(&mut model);
+    }
+}
+
+#[test]
+fn stall_of_the_controller_does_not_count() {
+    let mut model = loaded();
+    model.inject(3, &[Stalled]);
+    model.run(2_000);
+    model.millis += 10 * STALL_MS;
+    model.run(2_000);
+    assert!(!model.broker(3).fenced);
+}
+
+#[test]
+fn sole_isr_member_is_not_fenced() {
+    let mut fixture = fixture(3, &ROTATED);
+    fixture.topic("single", &[&[3]]);
+    let mut model = start(&fixture, 3);
+    model.inject(3, &[Stalled]);
+    assert_obstacle(&mut model, Obstacle::SoleIsrMember("single".into(), 0));
+}
+
+#[test]
+fn only_partitions_in_stalled_directories_may_fall_below_min_isr() {
+    let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1]]);
+    hang(&mut start(&fixture, 3), 3, &[Stalled]);
+
+    let directories = [0x73, 0x71].map(|byte| Uuid::from_bytes([byte; 16]));
+    let change = PartitionChangeRecord {
+        directories: Some(directories.into()),
+        ..Default::default()
+    };
+    fixture.change(TOPIC, 2, change);
+    let mut model = start(&fixture, 3);
+    model.inject(3, &[StalledOn(0), StalledOn(1)]);
+    assert_obstacle(&mut model, Obstacle::MinIsr(TOPIC.into(), 2));
+}
+
+#[test]
+fn no_broker_is_fenced_while_another_is_in_trouble() {
+    let assignment: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[1, 2, 4]];
+    for fault in [Stalled, Silent] {
+        let mut model = start(&fixture(4, &assignment), 3);
+        model.inject(3, &[Stalled]);
+        model.inject(4, &[fault]);
+        assert_obstacle(&mut model, Obstacle::SeveralBrokers);
+    }
+}
+
+#[test]
+fn one_broker_is_fenced_at_a_time() {
+    let assignment: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 1], &[1, 2, 4], &[2, 1, 4]];
+    let mut model = start(&fixture(4, &assignment), 4);
+    hang(&mut model, 4, &[Stalled]);
+    model.inject(3, &[Stalled]);
+    model.run(LONG_MS);
+    let event = ReplicaEvent::HungNotFenced(BrokerId(3), Obstacle::AlreadyFenced(BrokerId(4)));
+    assert!(!model.broker(3).fenced && model.events.contains(&event));
+    model.repair(4);
+    hang(&mut model, 3, &[]);
+}
+
+#[test]
+fn broker_is_readmitted_once_it_replicates_and_applies_metadata() {
+    for faults in [&[Stalled][..], &[StalledOn(1)], &[Silent], &[MetadataStuck]] {
+        let mut model = with_fenced();
+        model.repair(3);
+        model.inject(3, faults);
+        assert_eq!(until_unfenced(&mut model), None, "{faults:?}");
+        model.repair(3);
+        assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
+        assert!(!model.health(3).is_hung);
+    }
+}
+
+#[test]
+fn hold_doubles_while_a_broker_flaps() {
+    let mut model = loaded();
+    for expected in [STALL_MS, 2 * STALL_MS, 4 * STALL_MS] {
+        hang(&mut model, 3, &[Stalled]);
+        model.repair(3);
+        assert_eq!(until_unfenced(&mut model), Some(expected));
+        let rejoin = (0..2).map(|partition_id| PartitionChangeRecord {
+            topic_id: topic_id(TOPIC),
+            partition_id,
+            isr: Some([1, 2, 3][..].into()),
+            ..Default::default()
+        });
+        model.node.write(rejoin.map(Into::into).collect()).unwrap();
+    }
+}
+
+#[test]
+fn restart_ends_the_hold() {
+    let mut model = with_fenced();
+    let registration = RegisterBrokerRecord {
+        broker_id: 3,
+        broker_epoch: 33,
+        fenced: true,
+        ..Default::default()
+    };
+    model.node.write(vec![registration.into()]).unwrap();
+    assert_eq!(until_unfenced(&mut model), Some(TICK_MS));
+}
+
+#[test]
+fn hold_expires_without_access() {
+    for fault in [Denying, Refusing] {
+        let mut model = with_fenced();
+        model.inject(3, &[fault]);
+        assert!(until_unfenced(&mut model).is_some());
+        assert!(model.health(3).is_inaccessible);
+    }
+}
+
+#[test]
+fn held_broker_is_elected_cleanly_if_its_partition_goes_offline() {
+    let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 2, 3]]);
+    fixture.config(2, TOPIC, "unclean.leader.election.enable", "true");
+    set_isr(&mut fixture, 2, &[1, 3]);
+    let mut model = start(&fixture, 3);
+    model.node.runtime.config.unclean_recovery_timeout = None;
+    model.fail_over();
+    hang(&mut model, 3, &[Stalled]);
+    model.run(LONG_MS);
+    hang(&mut model, 1, &[Down]);
+    assert_eq!(until_unfenced(&mut model), Some(TICK_MS));
+    assert_eq!(model.partition(2).leader(), BrokerId(3));
+}
+
+#[test]
+fn new_controller_holds_only_a_broker_that_is_still_stalled() {
+    let mut model = with_fenced();
+    model.fail_over();
+    assert_eq!(until_unfenced(&mut model), None);
+    assert!(model.health(3).is_hung);
+    model.repair(3);
+    assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
+
+    // A starting broker opens its listeners only after it is unfenced.
+    let mut model = with_fenced();
+    model.inject(3, &[Refusing]);
+    model.fail_over();
+    assert_eq!(until_unfenced(&mut model), Some(2 * TICK_MS));
+}
+
+#[test]
+fn bounded_sample_finds_the_few_partitions_with_writes() {
+    let assignment: Vec<_> = ROTATED.into_iter().cycle().take(3_000).collect();
+    let mut model = start(&fixture(3, &assignment), 0);
+    model.written = vec![2_997, 2_998];
+    model.run(32_000);
+    assert!(hang(&mut model, 3, &[Stalled]) < SESSION_MS);
+    let largest = model.probes.iter().map(|(_, size)| *size).max();
+    assert!(largest <= Some(PER_LEADER + 2), "{largest:?}");
+}
+
+#[test]
+fn probes_of_a_busy_cluster_are_bounded() {
+    let assignment = (1..=8).map(|leader| [leader, 9]).cycle().take(800);
+    let assignment: Vec<_> = assignment.collect();
+    let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
+    let model = start(&fixture(9, &assignment), 800);
+    let largest = model.probes.iter().map(|(_, size)| *size).max();
+    assert_eq!(largest, Some(MAX_FOLLOWERS));
+    assert!(model.probes.len() <= 9 * 4, "{}", model.probes.len());
+}
+
+#[test]
+fn denied_probes_back_off_and_are_reported_once() {
+    let mut model = loaded();
+    model.inject(3, &[Denying]);
+    (model.probes, model.events) = Default::default();
+    model.run(120_000);
+    assert!(model.probes.iter().filter(|(id, _)| *id == 3).count() <= 12);
+    let failure = ProbeFailure::Denied("denied".into());
+    let expected = [ReplicaEvent::AccessLost(BrokerId(3), failure)];
+    assert_eq!(model.events, expected);
+}

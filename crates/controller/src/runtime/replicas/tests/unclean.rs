@@ -1,0 +1,213 @@
+use klamm_protocol::data::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
+use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+
+use super::Fault::*;
+use super::*;
+use crate::ElectLeaders;
+use crate::runtime::replicas::recovery::MAX_LOGS_PER_PROBE;
+
+const UNCLEAN: &str = "unclean.leader.election.enable";
+
+/// Three fenced brokers, and `count` leaderless partitions on all of them.
+fn offline(count: i32, last_known: &[i32]) -> Fixture {
+    let mut fixture = Fixture::new(3);
+    fixture.topic(TOPIC, &vec![&[1, 2, 3][..]; count as usize]);
+    for index in 0..count {
+        let change = PartitionChangeRecord {
+            leader: -1,
+            isr: Some(Default::default()),
+            last_known_elr: Some(last_known.into()),
+            ..Default::default()
+        };
+        fixture.change(TOPIC, index, change);
+    }
+    (1..=3).for_each(|id| fixture.fence(id, true));
+    fixture
+}
+
+/// A new controller whose brokers have these logs, and return except for those with `faults`.
+fn start(fixture: &Fixture, logs: [&[i32]; 3], faults: &[(i32, Fault)]) -> Model {
+    let mut model = Model::new(fixture);
+    let logs = (1..).zip(logs).map(|(id, log)| ((id, 0), log.to_vec()));
+    model.logs.extend(logs);
+    model.faults.extend(faults);
+    model
+}
+
+/// Broker 1 is the last known leader, and has lost records that only broker 3 has.
+fn after_power_failure(faults: &[(i32, Fault)]) -> Model {
+    start(&offline(1, &[1]), [&[0], &[0], &[0, 0]], faults)
+}
+
+/// The next leader of the first partition, and the time until its election.
+fn election(model: &mut Model, millis: u64) -> Option<(i32, u64)> {
+    let has_leader = |it: &Model| it.partition(0).leader().known().is_some();
+    let millis = model.run_until(millis, has_leader)?;
+    Some((model.partition(0).leader().0, millis))
+}
+
+fn prompt_leader(model: &mut Model) -> Option<i32> {
+    election(model, 1_000).map(|(leader, _)| leader)
+}
+
+#[test]
+fn last_known_leader_is_overridden_only_by_a_log_that_extends_its_own() {
+    for (logs, leader) in [
+        ([&[0, 0][..], &[0], &[0, 0]], 1),
+        ([&[0, 0], &[0, 0], &[0, 0]], 2),
+        ([&[0], &[], &[0, 0]], 3),
+        ([&[0, 0, 0], &[0, 0], &[0, 0, 1]], 3),
+        // Broker 3 has diverged, in a later epoch or in an earlier one.
+        ([&[0], &[0, 0], &[0, 1, 1]], 2),
+        ([&[0], &[0, 2], &[0, 1, 1]], 2),
+    ] {
+        let mut model = start(&offline(1, &[2]), logs, &[]);
+        assert_eq!(prompt_leader(&mut model), Some(leader), "{logs:?}");
+    }
+}
+
+#[test]
+fn unclean_election_chooses_the_highest_epoch_and_offset() {
+    let mut fixture = offline(1, &[]);
+    fixture.config(2, TOPIC, UNCLEAN, "true");
+    let mut model = start(&fixture, [&[0, 0, 0, 0], &[0, 1], &[0, 1, 1]], &[]);
+    assert_eq!(prompt_leader(&mut model), Some(3));
+    let Some(ReplicaEvent::LogsCompared(comparison)) = model.events.last() else {
+        panic!("{:?}", model.events);
+    };
+    assert_eq!(comparison.default_leader, BrokerId(1));
+    assert!(comparison.logs.iter().all(|(_, log)| log.is_some()));
+}
+
+#[test]
+fn partition_stays_offline_where_kafka_leaves_it_offline() {
+    let mut model = after_power_failure(&[(1, Down)]);
+    assert_eq!(election(&mut model, 400_000), None);
+    model.repair(1);
+    assert_eq!(prompt_leader(&mut model), Some(3));
+}
+
+#[test]
+fn missing_replica_is_awaited_until_the_timeout() {
+    for fault in [Down, Silent, Refusing] {
+        let mut model = after_power_failure(&[(3, fault)]);
+        let (leader, millis) = election(&mut model, 2 * SESSION_MS).unwrap();
+        assert!(leader == 1 && millis.abs_diff(SESSION_MS) < 500, "{millis}");
+
+        let mut model = after_power_failure(&[(3, fault)]);
+        assert_eq!(election(&mut model, SESSION_MS - 1_000), None);
+        assert_eq!(model.node.runtime.pending_unclean_elections(), 1);
+        model.repair(3);
+        assert_eq!(prompt_leader(&mut model), Some(3));
+    }
+}
+
+#[test]
+fn recovering_replica_is_awaited_for_five_minutes() {
+    let mut model = after_power_failure(&[(3, Starting)]);
+    assert_eq!(election(&mut model, 299_000), None);
+    model.repair(3);
+    // Its listener opens only after it is unfenced.
+    model.inject(3, &[Refusing]);
+    assert_eq!(election(&mut model, 3_000), None);
+    model.repair(3);
+    assert_eq!(prompt_leader(&mut model), Some(3));
+
+    let mut model = after_power_failure(&[(3, Starting)]);
+    assert!(matches!(election(&mut model, 301_000), Some((1, _))));
+}
+
+#[test]
+fn kafkas_rule_applies_without_access() {
+    let mut model = after_power_failure(&[(1, Denying), (3, Down)]);
+    assert_eq!(prompt_leader(&mut model), Some(1));
+
+    // Brokers that have never responded do not delay the election beyond the heartbeat.
+    let mut model = Model::new(&Fixture::new(0));
+    let cluster = offline(1, &[1]).image.snapshot().collect();
+    model.node.write(cluster).unwrap();
+    model.send_heartbeats();
+    assert_eq!(model.partition(0).leader(), BrokerId(1));
+}
+
+#[test]
+fn clean_elections_and_single_replicas_do_not_wait() {
+    let eligible = PartitionChangeRecord {
+        eligible_leader_replicas: Some([1][..].into()),
+        ..Default::default()
+    };
+    let single = PartitionChangeRecord {
+        replicas: Some([1][..].into()),
+        directories: Some(vec![klamm_metadata::directory::UNASSIGNED]),
+        ..Default::default()
+    };
+    for change in [eligible, single] {
+        let mut fixture = offline(1, &[1]);
+        fixture.change(TOPIC, 0, change);
+        let mut model = start(&fixture, [&[]; 3], &[(2, Down), (3, Down)]);
+        model.send_heartbeats();
+        assert_eq!(model.partition(0).leader(), BrokerId(1));
+    }
+}
+
+#[test]
+fn report_of_a_previous_incarnation_does_not_count() {
+    let mut model = after_power_failure(&[(2, Starting)]);
+    assert_eq!(election(&mut model, 1_000), None);
+    model.logs.remove(&(3, 0));
+    let restart = RegisterBrokerRecord {
+        broker_id: 3,
+        broker_epoch: 33,
+        fenced: false,
+        ..Default::default()
+    };
+    model.node.write(vec![restart.into()]).unwrap();
+    model.repair(2);
+    assert_eq!(prompt_leader(&mut model), Some(1));
+}
+
+#[test]
+fn new_controller_resumes_a_deferred_election() {
+    let mut model = after_power_failure(&[(3, Silent)]);
+    assert_eq!(election(&mut model, 1_000), None);
+    model.repair(3);
+    model.fail_over();
+    assert_eq!(prompt_leader(&mut model), Some(3));
+}
+
+#[test]
+fn only_an_explicit_unclean_election_bypasses_the_wait() {
+    let mut model = after_power_failure(&[(3, Starting)]);
+    model.node.runtime.config.rebalance_interval = Some(Duration::from_secs(1));
+    model.fail_over();
+    assert_eq!(election(&mut model, 2 * SESSION_MS), None);
+    for (election_type, leader) in [(0, -1), (1, 1)] {
+        let request = ElectLeadersRequest {
+            election_type,
+            topic_partitions: None,
+            ..Default::default()
+        };
+        let mut active = model.active();
+        let handler = ElectLeaders {
+            request: &request,
+            version: 2,
+            authorized: true,
+            arrived: active.now(),
+        };
+        let decision = handler.decide(&active.view().unwrap(), active.now());
+        let _ = active.write(decision, None).unwrap();
+        assert_eq!(model.partition(0).leader(), BrokerId(leader));
+    }
+}
+
+#[test]
+fn many_logs_are_read_in_batches_and_share_one_wait() {
+    let mut model = start(&offline(12_000, &[1]), [&[]; 3], &[(3, Down)]);
+    model.node.runtime.config.unclean_recovery_timeout = Some(Duration::from_secs(1));
+    model.fail_over();
+    let is_online = |it: &Model| it.node.runtime.image().topics().leaderless_count() == 0;
+    assert!(model.run_until(1_800, is_online).is_some());
+    let largest = model.probes.iter().map(|(_, size)| *size).max();
+    assert!(largest < Some(MAX_LOGS_PER_PROBE + 500), "{largest:?}");
+    assert!(model.probes.len() < 30, "{}", model.probes.len());
+}
