@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_metadata::{Cluster, Image, Loader, Place};
 use klamm_protocol::records::RecordBatch;
-use klamm_protocol::{BrokerId, Offset, PartitionEpoch, Uuid};
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Uuid};
 use klamm_replica::testing::MemoryLog;
 use klamm_replica::{ProposedIsr, Replica, Settings, WaiterId};
 
@@ -39,7 +39,15 @@ pub(crate) struct Incarnation {
     /// The broker epoch, once this incarnation has registered.
     pub(crate) epoch: Option<i64>,
     pub(crate) unfenced: bool,
+    /// Whether the broker has been unfenced at least once.
+    pub(crate) is_listening: bool,
+    /// Whether the broker has responded to a replica probe.
+    pub(crate) was_probed: bool,
     pub(crate) stopping: bool,
+    /// The end of the data disk's stall.
+    pub(crate) stalled_until: Duration,
+    /// Whether stalled writes occupy all request handlers, so that probes wait too.
+    pub(crate) are_handlers_blocked: bool,
     /// In-flight controller requests, by request id.
     pub(crate) open: BTreeMap<u64, RequestKind>,
     pub(crate) next_beat: Duration,
@@ -49,6 +57,11 @@ pub(crate) struct Incarnation {
     pub(crate) proposed: BTreeMap<Place, ProposedIsr>,
     /// The deadline of the in-flight follower fetch to each leader.
     pub(crate) fetching: BTreeMap<BrokerId, Duration>,
+    /// For each leader, when its last fetch response was processed, and when the last long pause
+    /// between two responses ended.
+    pub(crate) fetched: BTreeMap<BrokerId, (Duration, Duration)>,
+    /// Since when the stalled broker has blocked a partition, under one active controller.
+    pub(crate) blocking: BTreeMap<(LeaderEpoch, Place, PartitionEpoch), Duration>,
 }
 
 /// A kind of controller request. At most one of each kind is in flight.

@@ -11,6 +11,8 @@ mod node;
 mod probes;
 mod producers;
 mod recovery;
+mod replica_checks;
+mod replica_probes;
 mod setup;
 mod storage;
 mod voters;
@@ -160,6 +162,7 @@ impl Cluster {
             (self.plan.partition_every, Event::Partition),
             (self.plan.resign_every, Event::Resign),
             (self.plan.stall_every(), Event::Stall),
+            (self.plan.hang_every(), Event::Hang),
             (self.plan.change_voters_every(), Event::ChangeVoters),
             (self.plan.snapshot_every, Event::Snapshot),
             (
@@ -219,6 +222,8 @@ impl Cluster {
             Event::Alarm(Alarm::Broker { node, generation }) => self.broker_tick(node, generation),
             Event::Register(id, request) => self.register_standby(id, &request),
             Event::Probe(result) => self.finish_probe(&result),
+            Event::ReplicaProbe(probe) => self.replica_probe_arrives(*probe),
+            Event::Hang => self.hang_one(),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),

@@ -16,7 +16,8 @@
 //! Each voter drives the production [`klamm_controller::runtime::Runtime`], sometimes with a
 //! request backlog. Each observer is a broker with a [`klamm_replica::Replica`] and an in-memory
 //! log per partition; the code that routes requests to those replicas is the simulator's own.
-//! Brokers shut down, crash with or without power loss, and lose directories and connections.
+//! Brokers shut down, crash with or without power loss, lose directories and connections, and hang
+//! on their data disks. In three of four runs the controller probes their replicas.
 //! Clients change topics, assignments, configs and leaders, and idempotent producers retry.
 //!
 //! The checkers build their own model from the committed records, and verify that:
@@ -26,6 +27,9 @@
 //! - records acknowledged with `acks=all` survive clean elections, without duplicates or gaps;
 //! - replicas agree below their high watermarks, which never move back for a client;
 //! - each leader epoch has one leader;
+//! - only a broker that stopped fetching is fenced as hung, and without other faults a hung broker
+//!   is detected;
+//! - an unclean election that compares logs elects the best one, and only where Kafka would elect;
 //! - after recovery, every partition that can have its preferred leader and a full ISR has them.
 //!
 //! Tests inject a [`Flaw`] or a [`RuntimeFault`] to show that the checkers catch it.

@@ -108,6 +108,18 @@ impl Plan {
         self.partition_every.filter(|_| self.seed.is_multiple_of(3))
     }
 
+    /// Whether controllers probe replicas. Otherwise they follow Apache Kafka's rules.
+    pub(crate) fn has_replica_probes(&self) -> bool {
+        self.seed % 4 != 3
+    }
+
+    /// The average time between stalls of a broker's data disk; `None` if this run has none. They
+    /// occur in a quarter of the runs with brokers.
+    pub(crate) fn hang_every(&self) -> Option<Duration> {
+        let brokers = self.brokers.as_ref();
+        Some(brokers.filter(|_| self.seed.is_multiple_of(4))?.session)
+    }
+
     /// Creates the parameters of a simulation without faults, for liveness tests.
     pub fn calm(seed: u64, voters: usize, observers: usize) -> Self {
         Self {

@@ -24,6 +24,8 @@ pub(crate) struct Asked {
     /// broker id to its broker epoch and a deadline. Until the deadline, automatic unclean
     /// elections must wait for the broker to reconnect.
     pub(crate) uncertain: BTreeMap<i32, (i64, Duration)>,
+    /// Whether the controllers compare logs, and so may override the last known leader.
+    pub(crate) compares_logs: bool,
     /// The current simulated time.
     pub(crate) now: Duration,
 }
@@ -94,6 +96,9 @@ impl Model {
             _ if after.isr == [leader] && (asked.was_unclean() || self.allows_unclean(place)) => {
                 Election::Unclean
             }
+            _ if after.isr == [leader] && asked.compares_logs && self.may_recover(before) => {
+                Election::Unclean
+            }
             _ => return fail("leader violates the election rules"),
         };
         if election == Election::Clean && before.isr.iter().any(|id| self.is_live(after, *id)) {
@@ -129,6 +134,14 @@ impl Model {
             return fail("the ISR expanded without a leader's request");
         }
         Ok(election)
+    }
+
+    /// Whether Apache Kafka would elect the partition's last known leader.
+    fn may_recover(&self, state: &State) -> bool {
+        self.elr_enabled
+            && state.isr.is_empty()
+            && state.elr.is_empty()
+            && matches!(state.last_known[..], [last] if self.is_live(state, last))
     }
 
     /// Whether a broker that was fenced for a lost connection may still reconnect with the same

@@ -103,6 +103,8 @@ impl Cluster {
             self.fetch_all(id);
             self.stop_waiting(id);
             self.look_after_isrs(id);
+            let detected = self.check_detection(id);
+            self.fail_with(detected);
         }
         if self.rng.u8(..8) == 0
             && let Some(broker) = self.brokers.get_mut(&id)

@@ -120,7 +120,9 @@ impl Cluster {
 
     fn create(&mut self, name: String) -> Request {
         let brokers = self.brokers.len() as i32;
-        let factor = self.rng.i16(1..=3.min(brokers as i16));
+        // A hung broker is not fenced while it has the only replica of a partition.
+        let (most, has_hangs) = (3.min(brokers as i16), self.plan.hang_every().is_some());
+        let factor = self.rng.i16(if has_hangs { most } else { 1 }..=most);
         let mut topic = CreatableTopic {
             name: name.as_str().into(),
             num_partitions: self.rng.i32(1..=3),

@@ -82,6 +82,11 @@ impl Cluster {
         }
         let generation = self.nodes[&id].generation;
         let mut config = controller::config(self.broker_plan(), self.plan.seed, id, generation);
+        if self.plan.has_replica_probes() {
+            config.stall_timeout = Some(controller::stall_timeout(self.broker_plan()));
+            config.unclean_recovery_timeout = Some(config.session_timeout);
+            self.truth.asked.compares_logs = true;
+        }
         if self.fault == Some(RuntimeFault::FenceWithHeartbeatQueued) {
             config.fault = Some(Fault::IgnoreQueue);
         }
@@ -297,6 +302,8 @@ impl Cluster {
             Output::Fencing(broker, why) => self.check_fencing(id, broker, why)?,
             Output::EarlyFencingSuspended => self.log(Some(id), "suspends early fencing"),
             Output::Probe(probe) => self.start_probe(id, &probe),
+            Output::ReplicaProbe(probe) => self.start_replica_probe(id, probe),
+            Output::Replicas(event) => self.check_replica_event(id, &event)?,
             Output::FailureDetected(broker, evidence) => {
                 self.check_evidence(id, broker, evidence)?
             }
@@ -344,7 +351,12 @@ impl Cluster {
 
     /// Checks that controller `id` was right to fence `broker`. Fails if the controller expired the
     /// broker's session while a timely heartbeat was still in its request queue.
-    fn check_fencing(&mut self, id: BrokerId, broker: BrokerId, why: Why) -> Result<(), String> {
+    pub(super) fn check_fencing(
+        &mut self,
+        id: BrokerId,
+        broker: BrokerId,
+        why: Why,
+    ) -> Result<(), String> {
         self.report.fenced += 1;
         let session = self.broker_plan().session;
         let registered = self.node(id).runtime().image().cluster().broker(broker);

@@ -8,6 +8,7 @@ use klamm_raft::AppendId;
 use super::mail::Mail;
 use super::network::Delivery;
 use super::probes::ProbeResult;
+use super::replica_probes::ProbeInTransit;
 
 /// A scheduled simulation event. A `generation` field holds the node's start count when the event
 /// was scheduled. The event is ignored if the node has restarted since then.
@@ -28,6 +29,7 @@ pub(super) enum Event {
     /// A standby controller's ControllerRegistration request arrives at the given controller.
     Register(BrokerId, Box<ControllerRegistrationRequest>),
     Probe(ProbeResult),
+    ReplicaProbe(Box<ProbeInTransit>),
     Alarm(Alarm),
     Propose,
     Crash,
@@ -49,6 +51,8 @@ pub(super) enum Event {
     Stop,
     /// A log directory fails.
     DirectoryFails,
+    /// A broker's data disk stops completing writes.
+    Hang,
 }
 
 /// A timer event for one node. A controller's timer ends a simulated request backlog. A broker's

@@ -190,7 +190,7 @@ impl Cluster {
                 batch,
                 acks,
             } => {
-                if self.is_up(to) && self.connects(CLIENT, to) {
+                if self.is_up(to) && self.connects(CLIENT, to) && !self.is_data_disk_stalled(to) {
                     self.produced(to, place, batch, acks);
                 }
             }

@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Whether a firewall rejects all probes of this broker.
-    fn is_firewalled(&self, broker: BrokerId) -> bool {
+    pub(super) fn is_firewalled(&self, broker: BrokerId) -> bool {
         (self.plan.seed ^ broker.0 as u64).is_multiple_of(5)
     }
 

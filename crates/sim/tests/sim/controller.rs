@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_sim::{BrokerPlan, Flaw, Plan, Report, RuntimeFault, run, run_with_fault};
+use klamm_sim::{BrokerPlan, Flaw, Plan, Report, RuntimeFault, run, run_with_fault, trace};
 
 use super::hold;
 
@@ -199,7 +199,8 @@ fn a_partition_without_the_leader_that_it_could_have_is_caught() {
 /// Connection resets alone fence no healthy broker.
 #[test]
 fn a_broker_that_connects_again_is_not_fenced() {
-    for seed in 0..10 {
+    // In every fourth seed, disks hang.
+    for seed in (0..14).filter(|seed| seed % 4 != 0) {
         let mut plan = plan(seed, |brokers| {
             let graces = [Duration::from_millis(300), BrokerPlan::PROBES_ONLY];
             brokers.grace = Some(graces[seed as usize % 2]);
@@ -236,6 +237,44 @@ fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
         total.fenced
     });
     assert!(with_probes >= without + 3, "{with_probes} and {without}");
+}
+
+/// With only hung disks and controller failovers, the checkers require that hangs are detected.
+#[test]
+fn hung_brokers_are_fenced_and_readmitted_across_failovers() {
+    let plans = (0..12).map(|index| Plan {
+        voters: 3,
+        faulty: Duration::from_secs(15),
+        lost: 0,
+        slow: 0,
+        crash_every: None,
+        partition_every: None,
+        resign_every: Some(Duration::from_secs(6)),
+        ..plan(4 * index, |brokers| {
+            brokers.session = Duration::from_secs(3);
+            brokers.lag = Duration::from_secs(30);
+            brokers.request_every = Duration::from_secs(1);
+            brokers.stop_every = None;
+            brokers.directory_every = None;
+        })
+    });
+    let mut events = String::new();
+    for (result, lines) in plans.map(trace) {
+        result.unwrap();
+        events.extend(lines);
+    }
+    assert!(events.contains("HungFenced") && events.contains("CaughtUp"));
+}
+
+#[test]
+fn seeds_exercise_log_comparisons() {
+    let mut missing = vec!["is_last_known_leader: true", "is_last_known_leader: false"];
+    let is_covered = (0..1_000).map(Plan::controller).any(|plan| {
+        let events = trace(plan).1.concat();
+        missing.retain(|event| !events.contains(event));
+        missing.is_empty()
+    });
+    assert!(is_covered, "{missing:?}");
 }
 
 /// Frequent step-downs with slow disks make controllers discard uncommitted records.

@@ -108,6 +108,10 @@ impl Cluster {
         from: BrokerId,
         partitions: Vec<Answered>,
     ) {
+        if self.is_data_disk_stalled(id) {
+            return;
+        }
+        self.note_fetch(id, from);
         if let Some(broker) = self.brokers.get_mut(&id) {
             broker.run.fetching.remove(&from);
         }

@@ -122,6 +122,26 @@ impl Cluster {
         }
     }
 
+    /// Stalls the data disk of a random broker, which keeps sending heartbeats.
+    pub(in crate::cluster) fn hang_one(&mut self) {
+        self.again(self.plan.hang_every(), Event::Hang);
+        let Some(id) = self.any_broker() else {
+            return;
+        };
+        let until = self.now + self.up_to(self.broker_plan().session * 3);
+        self.log(Some(id), &format!("data disk stalls until {until:?}"));
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            broker.run.stalled_until = until;
+            // The controller cannot tell a broker that never responds from one behind a firewall.
+            broker.run.are_handlers_blocked = self.rng.bool() && broker.run.was_probed;
+            broker.run.blocking.clear();
+        }
+    }
+
+    pub(in crate::cluster) fn is_data_disk_stalled(&self, id: BrokerId) -> bool {
+        !self.healed && self.now < self.brokers[&id].run.stalled_until
+    }
+
     /// Picks a random running, registered broker that is not shutting down. Returns `None` once
     /// fault injection has stopped.
     fn any_broker(&mut self) -> Option<BrokerId> {

@@ -161,6 +161,7 @@ impl Cluster {
         broker.run.disowned = 0;
         if response.error_code == 0 {
             broker.run.unfenced = !response.is_fenced;
+            broker.run.is_listening |= broker.run.unfenced;
             if response.should_shut_down && broker.run.stopping {
                 self.broker_stops(id);
             }
