@@ -24,12 +24,12 @@ impl Up {
     }
 
     fn address(&self) -> &str {
-        let url = self.ready["control_url"].as_str().unwrap();
-        url.strip_prefix("http://").unwrap()
+        let url = self.ready["control_url"].as_str().expect("a URL");
+        url.strip_prefix("http://").expect("an HTTP URL")
     }
 
     fn token(&self) -> &str {
-        self.ready["control_token"].as_str().unwrap()
+        self.ready["control_token"].as_str().expect("a token")
     }
 
     /// The header lines of a valid request.
@@ -39,19 +39,27 @@ impl Up {
     }
 
     async fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String) {
-        let mut stream = TcpStream::connect(self.address()).await.unwrap();
+        let mut stream = TcpStream::connect(self.address())
+            .await
+            .expect("the port listens");
         let request = format!("{line} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n{body}");
-        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+            .write_all(request.as_bytes())
+            .await
+            .expect("the request is sent");
         let mut response = String::new();
-        stream.read_to_string(&mut response).await.unwrap();
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        (head[9..12].parse().unwrap(), body.to_owned())
+        stream
+            .read_to_string(&mut response)
+            .await
+            .expect("a response");
+        let (head, body) = response.split_once("\r\n\r\n").expect("a response head");
+        (head[9..12].parse().expect("a status code"), body.to_owned())
     }
 
     async fn call(&self, line: &str, body: &str) -> (u16, Value) {
         let headers = format!("{}content-length: {}\r\n", self.headers(), body.len());
         let (status, body) = self.send(line, &headers, body).await;
-        (status, serde_json::from_str(&body).unwrap())
+        (status, serde_json::from_str(&body).expect("a JSON body"))
     }
 
     async fn ok(&self, line: &str, body: &str) -> Value {
@@ -66,8 +74,8 @@ impl Up {
 
     async fn statuses(&self) -> Vec<String> {
         let state = self.ok("GET /api/state", "").await;
-        let nodes = state["nodes"].as_array().unwrap().iter();
-        let status = |node: &Value| node["status"].as_str().unwrap().to_owned();
+        let nodes = state["nodes"].as_array().expect("a node list").iter();
+        let status = |node: &Value| node["status"].as_str().expect("a status").to_owned();
         nodes.map(status).collect()
     }
 
