@@ -10,6 +10,7 @@ use std::time::Duration;
 use klamm_client::leadership::LeadershipError;
 use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
 use klamm_config::Properties;
+use klamm_protocol::ApiKey;
 
 pub(crate) use args::ConnectionArgs;
 
@@ -149,6 +150,14 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
         _ if needs_security => {
             problem.next("pass a client properties file with these settings to --command-config")
         }
+        // Brokers forward this request, so they do not respond while no controller is active.
+        ClientError::GaveUp {
+            api: ApiKey::LIST_PARTITION_REASSIGNMENTS,
+            ..
+        } => problem.next(
+            "run 'klamm check' to see whether a controller is active; if the cluster is only slow, \
+             give it more time with --timeout",
+        ),
         ClientError::GaveUp {
             out_of_retries: false,
             ..

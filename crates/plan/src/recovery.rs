@@ -146,6 +146,10 @@ fn describe(
 ) -> RecoveryReplica {
     let mut discards = None;
     let state = match logs.get(&broker) {
+        // A mere pause of the broker with the best log must not make a worse log the leader.
+        _ if view.just_fenced.contains(&broker) => ReplicaState::Unreadable(
+            "the broker was fenced during this command, and may return".to_owned(),
+        ),
         _ if !view.cluster.brokers.contains_key(&broker) => ReplicaState::BrokerDown,
         _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
         None => ReplicaState::Unreadable("not read".to_owned()),

@@ -19,6 +19,8 @@ pub struct View {
     pub cluster: Cluster,
     /// The evidence about each broker that [`Self::cluster`] lists as live.
     pub brokers: BTreeMap<BrokerId, BrokerState>,
+    /// The brokers that were still listed as live when the read began, and were fenced during it.
+    pub just_fenced: BTreeSet<BrokerId>,
     /// The state of the controllers.
     pub controllers: Controllers,
     /// The running reassignments.
@@ -122,6 +124,7 @@ impl View {
             controllers: Controllers::Unknown,
             reassignments: BTreeMap::new(),
             min_isr_errors: BTreeMap::new(),
+            just_fenced: BTreeSet::new(),
             unverified: Vec::new(),
         }
     }

@@ -19,6 +19,8 @@ pub(crate) struct Progress<'a> {
     /// The terminal region that holds the progress line, or `None` until the first draw.
     area: Option<Area>,
     is_waiting: bool,
+    /// What the replicas must do to end a wait.
+    goal: &'static str,
     wave: usize,
     waves: usize,
     done: usize,
@@ -31,6 +33,7 @@ impl<'a> Progress<'a> {
             out,
             area: None,
             is_waiting: false,
+            goal: "catch up",
             wave: 0,
             waves: 0,
             done: 0,
@@ -38,13 +41,16 @@ impl<'a> Progress<'a> {
         }
     }
 
+    pub(crate) fn with_goal(mut self, goal: &'static str) -> Self {
+        self.goal = goal;
+        self
+    }
+
     pub(crate) fn update(&mut self, event: Event) {
         match event {
             Event::Waiting(count) => {
-                let line = format!(
-                    "waiting for replicas of {} to catch up",
-                    plural(count, "partition")
-                );
+                let partitions = plural(count, "partition");
+                let line = format!("waiting for replicas of {partitions} to {}", self.goal);
                 if self.out.can_redraw() {
                     self.draw(&line);
                 } else if !std::mem::replace(&mut self.is_waiting, true) {

@@ -47,7 +47,7 @@ async fn hung_disk_fails_the_check() {
     expect![[r#"
         broker 3 is hung
           its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
-          next step: run 'klamm drain 3 --plan drain-3.json', then check its disks and restart it
+          next step: run 'klamm drain 3 --plan drain-3.json', then kill the broker and check its disks
 
         BROKER  STATE       LEADS  OUT OF SYNC  LAG
              1  responding      1            0    0

@@ -27,6 +27,10 @@ impl Fixture {
     /// all 30 records and broker 2 the first 10. In t-1, broker 2 also has 50 unreplicated records
     /// of an older epoch. t-3 is empty.
     async fn offline() -> Self {
+        Self::offline_with(&[]).await
+    }
+
+    async fn offline_with(extra: &[(&str, &str)]) -> Self {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let properties = [
             ("authorizer.class.name", authorizer),
@@ -34,7 +38,7 @@ impl Fixture {
             // With a higher min ISR, broker 3 would remain an eligible leader.
             ("min.insync.replicas", "1"),
         ];
-        let mut f = Self::with(ORDERS, &properties).await;
+        let mut f = Self::with(ORDERS, &[&properties[..], extra].concat()).await;
         f.produce(0..3, 10, Acks::All).await;
         for follower in ids(&[1, 3]) {
             f.cluster.part(BrokerId(2), follower).unwrap();
@@ -148,6 +152,7 @@ async fn recover_elects_the_best_logs_and_restores_the_order() {
         ("--yes --to 7", 1, "unknown node 7"),
         ("--yes --to 1", 1, "broker 1 has no online replica"),
         ("--yes --remove-replica 2", 1, "broker 2 is live"),
+        ("--dry-run --remove-replica 7", 0, "has no effect"),
     ] {
         f.expect(&format!("{RECOVER} {flags}"), status, text).await;
     }
@@ -211,6 +216,21 @@ async fn replicas_are_read_again_after_the_confirmation() {
         "{finished}"
     );
     f.assert_state([1, 1, 1, 2], ORDERS).await;
+}
+
+#[tokio::test]
+async fn broker_that_is_fenced_during_the_command_is_not_left_out() {
+    let mut f = Fixture::offline_with(&[
+        ("broker.session.timeout.ms", "12000"),
+        ("klamm.broker.connection.loss.grace.ms", "0"),
+        ("klamm.broker.silence.timeout.ms", "0"),
+    ])
+    .await;
+    f.cluster.pause_broker(BrokerId(3)).unwrap();
+    // The command waits 15 s for broker 3, whose session expires in the meantime.
+    let command = format!("{RECOVER} --yes --timeout 90s");
+    f.expect(&command, 1, "fenced during this command").await;
+    f.assert_state([-1; 4], ORDERS).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind, View};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind};
 use serde::Serialize;
 
 /// A cause, as the report presents it.
@@ -15,13 +15,8 @@ pub(super) struct Diagnosis {
 
 impl Diagnosis {
     /// `kinds` are those of the cause's problems. With `is_forecast`, they exist only after a stop.
-    pub(super) fn new(
-        cause: &Cause,
-        kinds: &[FindingKind],
-        view: &View,
-        is_forecast: bool,
-    ) -> Self {
-        let (name, node, summary, next) = describe(cause, view);
+    pub(super) fn new(cause: &Cause, kinds: &[FindingKind], is_forecast: bool) -> Self {
+        let (name, node, summary, next) = describe(cause);
         let mut next_steps = vec![next];
         if kinds.contains(&FindingKind::Offline) && !is_forecast && *cause != Cause::MissingListener
         {
@@ -39,7 +34,7 @@ impl Diagnosis {
 }
 
 /// Returns the cause's name, node, summary and next step.
-fn describe(cause: &Cause, view: &View) -> (&'static str, Option<BrokerId>, String, String) {
+fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
     let general = |name, summary: &str, next: &str| (name, None, summary.into(), next.into());
     match *cause {
         Cause::NoQuorum => general(
@@ -61,7 +56,7 @@ fn describe(cause: &Cause, view: &View) -> (&'static str, Option<BrokerId>, Stri
         ),
         Cause::BrokerFaulty(id, status) => {
             let (name, repair) = match status {
-                BrokerStatus::Hung => ("broker_hung", "check its disks and restart it"),
+                BrokerStatus::Hung => ("broker_hung", "kill the broker and check its disks"),
                 BrokerStatus::Stale => ("broker_stale", "check its connection to the controller"),
                 _ => ("broker_silent", "check whether it is running"),
             };
@@ -74,12 +69,10 @@ fn describe(cause: &Cause, view: &View) -> (&'static str, Option<BrokerId>, Stri
             )
         }
         Cause::LogDirFailed(id) => {
-            let dirs = view.brokers.get(&id).and_then(|it| it.log_dirs.as_ref());
-            let failed = dirs.into_iter().flatten().find(|dir| dir.error.is_some());
-            let path = failed.map_or("DIRECTORY", |dir| &dir.path);
+            // A failed directory lists no replicas, so it cannot be drained with --log-dir.
             let next = format!(
-                "run 'klamm drain {id} --log-dir {path} --plan drain-{id}.json', then repair the \
-                 disk and restart the broker"
+                "run 'klamm drain {id} --plan drain-{id}.json' and 'klamm check --stop {id}', then \
+                 stop the broker and repair the disk"
             );
             let summary = format!("a log directory of broker {id} has failed");
             ("log_dir_failed", Some(id), summary, next)

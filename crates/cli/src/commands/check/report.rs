@@ -66,7 +66,7 @@ impl Report {
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
         let causes = kinds.iter();
-        let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, view, !stop.is_empty()));
+        let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, !stop.is_empty()));
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
         let quorum_checked = view.controllers != Controllers::Unknown;
         let warning =

@@ -99,7 +99,7 @@ fn notes_on(row: &Row, dry_run: bool) -> Vec<(Note, String)> {
     } else if row.result == RowResult::Recovered && missing.clone().next().is_some() {
         let text = format!(
             "the loss relative to broker {} is unknown",
-            brokers(missing, " and ")
+            brokers(missing, " and broker ")
         );
         let advice = "copy that log before the broker starts again: it will be truncated";
         add(false, text, advice, row.name());

@@ -226,10 +226,12 @@ impl Replica {
 
 fn advice(obstacle: &RecoveryObstacle) -> &'static str {
     match obstacle {
-        RecoveryObstacle::NoLiveReplica => "start a broker that hosts a replica",
+        RecoveryObstacle::NoLiveReplica => {
+            "start a broker that hosts a replica, or repair its disk"
+        }
         RecoveryObstacle::Unreadable { .. } => {
             "reading a replica needs READ on the topic and a working broker. Fix that and repeat \
-             this command, or choose among the other replicas with --to"
+             this command with --wait, or choose among the other replicas with --to"
         }
         RecoveryObstacle::NotALiveReplica(_) => "start that broker, or pass another one to --to",
         RecoveryObstacle::Overruled(_) => {

@@ -95,6 +95,13 @@ async fn plan<'a>(
 ) -> Result<(Recovery<'a>, GroupsBeyondEnd, PathBuf), Problem> {
     let view = Recovery::read_view(admin).await.map_err(read_problem)?;
     check_arguments(args, &view)?;
+    // This is no error, because a command that has removed the last replica may be repeated.
+    let known = view.cluster.broker_ids();
+    for id in args.remove_replica.iter().filter(|id| !known.contains(id)) {
+        out.warn(&format!(
+            "--remove-replica {id} has no effect: the broker hosts no replica"
+        ));
+    }
     let path = match &args.journal {
         Some(path) => path.clone(),
         None => default_journal(&view.cluster.id)?,
@@ -121,7 +128,7 @@ async fn plan<'a>(
     let mut recovery = recovery.map_err(read_problem)?;
     warn_of_automatic_elections(admin, &recovery, out).await;
     if let Some(wait) = args.execution.wait.filter(|_| !args.execution.dry_run) {
-        let mut progress = Progress::new(out);
+        let mut progress = Progress::new(out).with_goal("return");
         let waited = recovery.wait(wait, |event| progress.update(event)).await;
         waited.map_err(read_problem)?;
     }

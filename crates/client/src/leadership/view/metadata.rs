@@ -183,6 +183,8 @@ impl<'a> MetadataReader<'a> {
 
     fn view(&self, cluster: Cluster) -> View {
         let mut view = View::new(cluster);
+        let faulty = self.faults.keys().copied();
+        view.just_fenced = faulty.filter(|id| !view.brokers.contains_key(id)).collect();
         for (&id, broker) in &mut view.brokers {
             if let Some(fault) = self.faults.get(&id) {
                 broker.clone_from(fault);
