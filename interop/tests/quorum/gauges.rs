@@ -52,11 +52,11 @@ pub(crate) fn match_the_cluster_state(context: &mut Context) {
     let names = rows.filter_map(|row| Some(row.split_once('`')?.0));
     let names: Vec<&str> = names.filter(|name| name.starts_with("kafka_")).collect();
     assert!(names.len() > 20, "the reference has {names:?}");
-    let is_told = |name: &str| {
-        let of_name = |exported_metrics: &String| exported_metrics.split('{').next() == Some(name);
+    let is_exported = |name: &str| {
+        let of_name = |series: &String| series.split('{').next() == Some(name);
         exported_metrics.keys().any(of_name)
     };
-    let missing: Vec<&&str> = names.iter().filter(|name| !is_told(name)).collect();
+    let missing: Vec<&&str> = names.iter().filter(|name| !is_exported(name)).collect();
     assert!(
         missing.is_empty(),
         "{missing:?} are not among {exported_metrics:#?}"
@@ -175,11 +175,11 @@ fn exported(bean: &Value) -> Vec<(String, f64)> {
         if value.is_string() {
             labels.push(format!("{attribute}={value}"));
         }
-        let mut exported_metrics = format!("{domain}_{kind}_{}", parts.join("_"));
+        let mut series = format!("{domain}_{kind}_{}", parts.join("_"));
         if !labels.is_empty() {
-            exported_metrics = format!("{exported_metrics}{{{}}}", labels.join(","));
+            series = format!("{series}{{{}}}", labels.join(","));
         }
-        (exported_metrics, value.as_f64().unwrap_or(1.0))
+        (series, value.as_f64().unwrap_or(1.0))
     });
     numbers.collect()
 }

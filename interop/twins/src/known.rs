@@ -21,8 +21,9 @@ pub(crate) struct KnownDifference {
 
 /// The known differences that histories reach. docs/development/differential-tests.md explains
 /// each.
-pub(crate) const ROWS: [&str; 9] = [
+pub(crate) const ROWS: [&str; 10] = [
     FENCED_STOPS,
+    FENCED_ELECTS,
     LAST_DIR,
     partitions::OFFLINE_NAMED,
     partitions::OFFLINE_COUNTS,
@@ -34,9 +35,14 @@ pub(crate) const ROWS: [&str; 9] = [
 ];
 
 /// The known differences that a run of 200 histories may miss.
-pub(crate) const RARE: [&str; 2] = [partitions::REMOVED_ELIGIBLE, moves::FIRST_COUNTS];
+pub(crate) const RARE: [&str; 3] = [
+    FENCED_ELECTS,
+    partitions::REMOVED_ELIGIBLE,
+    moves::FIRST_COUNTS,
+];
 
 const FENCED_STOPS: &str = "a fenced broker requests shutdown: it is fenced again";
+const FENCED_ELECTS: &str = "a fenced broker requests shutdown: pending unclean elections run";
 const LAST_DIR: &str = "a broker's last directory fails: a no-op record is written";
 
 /// Removes the intentional differences from both outcomes, and returns them. `before` is Apache
@@ -71,7 +77,7 @@ fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<Known
     let stops = request["wantShutDown"] == true && broker.is_some_and(|broker| broker.fenced);
     let fails = request["offlineLogDirs"].is_array();
     let mut met = Vec::new();
-    let mut leave_out = |is_meant: bool, fields: Value, what| {
+    let mut remove_record = |is_meant: bool, fields: Value, what| {
         let is_it = |record: &Value| registration_change(record) == Some(fields.clone());
         let at = apache.records.iter().position(is_it);
         if let Some(at) = at.filter(|_| is_meant && !klamm.records.iter().any(is_it)) {
@@ -79,8 +85,22 @@ fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<Known
             met.push(KnownDifference { what, topic: None });
         }
     };
-    leave_out(stops, json!({ "fenced": 1 }), FENCED_STOPS);
-    leave_out(fails, json!({}), LAST_DIR);
+    remove_record(stops, json!({ "fenced": 1 }), FENCED_STOPS);
+    remove_record(fails, json!({}), LAST_DIR);
+    if stops {
+        // Kafka revisits the leaderless partitions whose last in-sync replica is this broker.
+        let is_pending = |was: &Partition| was.leader() == BrokerId::NONE && was.isr()[..] == [id];
+        let elections = apache.records.extract_if(.., |record| {
+            partition_change(record).is_some_and(|change| {
+                let partition = TopicPartition::of(change);
+                change.get("isr") == Some(&json!([change.get("leader")]))
+                    && partition.partition(before).is_some_and(is_pending)
+                    && partition.change(&klamm.records).is_none()
+            })
+        });
+        let elected = elections.filter_map(|record| TopicPartition::of_change(&record));
+        met.extend(elected.map(|partition| partition.known_difference(FENCED_ELECTS)));
+    }
     met
 }
 
