@@ -40,6 +40,14 @@ impl Cluster {
         Ok((cluster, start.elapsed()))
     }
 
+    /// Starts Apache Kafka tuned for start-up time: small heaps, few threads, the serial collector
+    /// and only the C1 compiler. Also returns the time until it was ready.
+    pub(crate) fn start_tuned_apache() -> (Self, Duration) {
+        let start = Instant::now();
+        let cluster = Self::Apache(Box::new(Spec::combined(3).start()));
+        (cluster, start.elapsed())
+    }
+
     pub(crate) fn is_klamm(&self) -> bool {
         matches!(self, Self::Klamm { .. })
     }

@@ -131,23 +131,27 @@ impl Case<'_> {
         arguments
     }
 
-    /// Runs both tools alternately, and reports their time and peak memory.
+    /// Runs the tools alternately, and reports their time and peak memory.
     fn compare(&self, connection: &[&str], report: &mut Report) -> Result<()> {
-        let tools = [
-            (true, process::klamm_tool()),
-            (false, process::apache_tool()),
-        ];
-        let [mut time, mut memory]: [Samples; 2] = Default::default();
+        let run = |tool: Vec<String>| {
+            (self.before_each)()?;
+            process::sample(&tool, &self.arguments(connection))
+        };
+        let [mut time, mut tuned, mut memory]: [Samples; 3] = Default::default();
         for _ in 0..self.samples {
-            for (is_klamm, tool) in &tools {
-                (self.before_each)()?;
-                let sample = process::sample(tool, &self.arguments(connection))?;
-                time.add(*is_klamm, sample.milliseconds);
-                memory.add(*is_klamm, sample.mebibytes);
+            let (klamm, apache) = (run(process::klamm_tool())?, run(process::apache_tool())?);
+            for (is_klamm, sample) in [(true, klamm), (false, apache)] {
+                time.add(is_klamm, sample.milliseconds);
+                memory.add(is_klamm, sample.mebibytes);
             }
+            tuned.add(true, klamm.milliseconds);
+            tuned.add(false, run(process::tuned_apache_tool())?.milliseconds);
         }
         let time = time.row(&self.name, Unit::Milliseconds, self.time_target);
         report.add(time.with_ratio_of_medians());
+        let name = format!("{} (peer: tuned)", self.name);
+        let tuned = tuned.row(name, Unit::Milliseconds, Target::NONE);
+        report.add(tuned.with_ratio_of_medians());
         let name = format!("{}: memory", self.name);
         report.add(memory.row(name, Unit::MiB, Target::most(self.max_mib)));
         Ok(())

@@ -21,15 +21,23 @@ pub(crate) fn run(comparison: Comparison, report: &mut Report) -> Result<()> {
 }
 
 async fn measure(comparison: Comparison, report: &mut Report) -> Result<()> {
-    let [mut consumed, mut visible, mut first_write, mut all_writes]: [Samples; 4] =
-        Default::default();
+    let [mut consumed, mut tuned]: [Samples; 2] = Default::default();
+    let [mut visible, mut first_write, mut all_writes]: [Samples; 3] = Default::default();
     for program in &comparison.programs() {
         let is_klamm = program.is_klamm();
         let mut running = None;
         for _ in 0..STARTS {
             drop(running.take());
+            if !is_klamm {
+                let (cluster, ready) = Cluster::start_tuned_apache();
+                tuned.add_time(false, ready + consume_in_group(&cluster).await?);
+            }
             let (cluster, ready) = Cluster::start(program)?;
-            consumed.add_time(is_klamm, ready + consume_in_group(&cluster).await?);
+            let time = ready + consume_in_group(&cluster).await?;
+            consumed.add_time(is_klamm, time);
+            if is_klamm {
+                tuned.add_time(true, time);
+            }
             running = Some(cluster);
         }
         let cluster = running.ok_or("no cluster was started")?;
@@ -50,6 +58,7 @@ async fn measure(comparison: Comparison, report: &mut Report) -> Result<()> {
             time,
             Target::ratio(20.0),
         ),
+        tuned.row("the same (peer: tuned)", time, Target::NONE),
         visible.row(
             "1,000 elections visible on every broker",
             time,

@@ -13,6 +13,7 @@ use crate::Result;
 
 /// The first argument of the process that measures one sample.
 const MARKER: &str = "--measure-one";
+const APACHE_TOOL: &str = "org.apache.kafka.tools.LeaderElectionCommand";
 
 /// The cost of one run.
 #[derive(Clone, Copy, Debug)]
@@ -82,8 +83,15 @@ pub(crate) fn klamm_tool() -> Vec<String> {
 
 /// Apache Kafka's tool with the options of its own start script.
 pub(crate) fn apache_tool() -> Vec<String> {
-    let class = "org.apache.kafka.tools.LeaderElectionCommand";
-    let command = Java::prepared().command_with_script_options(class, &["-Xmx256M"]);
+    words(&Java::prepared().command_with_script_options(APACHE_TOOL, &["-Xmx256M"]))
+}
+
+/// Apache Kafka's tool on a JVM that is tuned for start-up time.
+pub(crate) fn tuned_apache_tool() -> Vec<String> {
+    words(&Java::prepared().command(APACHE_TOOL, 256, &[]))
+}
+
+fn words(command: &Command) -> Vec<String> {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words
         .map(|word| word.to_string_lossy().into_owned())
