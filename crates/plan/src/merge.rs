@@ -5,15 +5,23 @@
 //! reordering does not bump them, the majority decides, and the ISR is the conservative one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, LeaderEpoch, SmallString};
 
 use crate::{Cluster, Partition, Topic};
 
-/// The metadata that several brokers reported. Equal snapshots are stored once.
+/// The metadata that several brokers reported.
+///
+/// In a large cluster that is changing, no two responses are equal, but most of their topics are.
+/// Memory and the cost of a merge therefore depend only on the topics that differ.
 #[derive(Clone, Debug, Default)]
-pub struct Snapshots(Vec<Snapshot>);
+pub struct Snapshots {
+    /// The topics that are the same in all snapshots.
+    common: BTreeMap<SmallString, Topic>,
+    /// The distinct snapshots, without the common topics.
+    distinct: Vec<Snapshot>,
+}
 
 /// An item on which a broker's metadata differs from the merged metadata.
 ///
@@ -41,13 +49,18 @@ struct Snapshot {
 
 impl Snapshots {
     /// Adds the metadata that `source` reported. `None` is a server whose id is unknown.
-    pub fn add(&mut self, source: Option<BrokerId>, cluster: Cluster) {
+    pub fn add(&mut self, source: Option<BrokerId>, mut cluster: Cluster) {
+        if self.distinct.is_empty() {
+            self.common = std::mem::take(&mut cluster.topics);
+        } else {
+            self.remove_common_topics(&mut cluster);
+        }
         let is_equal = |known: &&mut Snapshot| {
             known.cluster == cluster && epochs(&known.cluster).eq(epochs(&cluster))
         };
-        match self.0.iter_mut().find(is_equal) {
+        match self.distinct.iter_mut().find(is_equal) {
             Some(known) => known.sources.extend(source),
-            None => self.0.push(Snapshot {
+            None => self.distinct.push(Snapshot {
                 sources: source.into_iter().collect(),
                 cluster,
             }),
@@ -58,34 +71,47 @@ impl Snapshots {
     /// `lagging` are the brokers that are behind on the metadata log. Returns `None` if no
     /// snapshot was added.
     pub fn merge(&self, lagging: &BTreeSet<BrokerId>) -> Option<(Cluster, BTreeSet<Difference>)> {
-        let reference = self.0.iter().max_by_key(|snapshot| {
+        let reference = self.distinct.iter().max_by_key(|snapshot| {
             let Snapshot { sources, cluster } = snapshot;
             let is_behind = |other: &Snapshot| has_older_epoch(cluster, &other.cluster);
             // A broker that does not list itself is fenced, or has no metadata yet.
             let counts = |id: &&BrokerId| !lagging.contains(id) && cluster.brokers.contains_key(id);
             (
-                self.0.len() == 1 || !self.0.iter().any(is_behind),
+                !self.distinct.iter().any(is_behind),
                 sources.iter().filter(counts).count(),
                 cluster.partitions().count(),
                 Reverse(cluster.brokers.len()),
             )
         })?;
         let mut merged = reference.cluster.clone();
-        if self.0.len() == 1 {
-            return Some((merged, BTreeSet::new()));
-        }
-        for other in &self.0 {
+        for other in &self.distinct {
             other.correct(&mut merged, lagging);
         }
         let mut differences = BTreeSet::new();
-        for Snapshot { sources, cluster } in &self.0 {
+        for Snapshot { sources, cluster } in &self.distinct {
             let items = differing_items(cluster, &merged);
             for &broker in sources.iter().filter(|id| merged.brokers.contains_key(id)) {
                 let items = items.iter().cloned();
                 differences.extend(items.map(|item| Difference { broker, item }));
             }
         }
+        merged.topics.extend(self.common.clone());
         Some((merged, differences))
+    }
+
+    /// Removes the common topics from `cluster`. Those on which it differs are no longer common.
+    fn remove_common_topics(&mut self, cluster: &mut Cluster) {
+        self.common.retain(|name, topic| {
+            let is_common = (cluster.topics.get(name)).is_some_and(|own| is_identical(own, topic));
+            if is_common {
+                cluster.topics.remove(name);
+            } else {
+                for known in &mut self.distinct {
+                    known.cluster.topics.insert(name.clone(), topic.clone());
+                }
+            }
+            is_common
+        });
     }
 }
 
@@ -134,6 +160,16 @@ impl Difference {
             Item::Broker(id) => format!("broker {id}"),
         }
     }
+}
+
+/// Unlike `==`, this also compares the fields that only record what a Metadata response reported.
+fn is_identical(a: &Topic, b: &Topic) -> bool {
+    let mut pairs = a.partitions.iter().zip(&b.partitions);
+    a == b
+        && pairs.all(|(a, b)| {
+            (a.leader_epoch, a.error, &a.reported_isr, &a.offline)
+                == (b.leader_epoch, b.error, &b.reported_isr, &b.offline)
+        })
 }
 
 fn epochs(cluster: &Cluster) -> impl Iterator<Item = Option<LeaderEpoch>> {

@@ -68,3 +68,17 @@ fn epochs_of_a_deleted_topic_do_not_apply_to_its_successor() {
     assert_eq!(partition(&merged), partition(&created));
     assert_eq!(differing, [BrokerId(3)]);
 }
+
+#[test]
+fn topic_on_which_all_brokers_agree_is_stored_once() {
+    let mut snapshots = Snapshots::default();
+    let mut latest = Cluster::new("test");
+    for id in 1..=3 {
+        latest = snapshot(id, id, &[id]);
+        let unchanged = snapshot(1, 1, &[1]).topics["t"].clone();
+        latest.topics.insert("unchanged".into(), unchanged);
+        snapshots.add(Some(BrokerId(id)), latest.clone());
+    }
+    assert_eq!(format!("{snapshots:?}").matches("unchanged").count(), 1);
+    assert_eq!(snapshots.merge(&ids(&[])).unwrap().0, latest);
+}
