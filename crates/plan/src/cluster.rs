@@ -132,6 +132,16 @@ impl Cluster {
         ids
     }
 
+    /// Returns the brokers that are live although [`Self::brokers`] omits them, because they lack
+    /// the listener to which the client is connected. Only the ISRs reveal them.
+    pub fn unlisted_brokers(&self) -> BTreeSet<BrokerId> {
+        let led = self.partitions().filter(|(_, _, it)| !it.is_offline());
+        let in_sync = led.flat_map(|(_, _, it)| it.reported_isr.iter().copied());
+        in_sync
+            .filter(|id| !self.brokers.contains_key(id))
+            .collect()
+    }
+
     /// Whether a replica's broker is live and its log directory is online.
     pub fn is_online(&self, partition: &Partition, replica: BrokerId) -> bool {
         self.brokers.contains_key(&replica) && !partition.offline.contains(&replica)

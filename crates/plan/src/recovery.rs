@@ -150,10 +150,11 @@ fn describe(
         _ if view.just_fenced.contains(&broker) => ReplicaState::Unreadable(
             "the broker was fenced during this command, and may return".to_owned(),
         ),
+        // This includes a live broker that the metadata does not list.
+        Some(Err(reason)) => ReplicaState::Unreadable(reason.clone()),
         _ if !view.cluster.brokers.contains_key(&broker) => ReplicaState::BrokerDown,
         _ if partition.offline.contains(&broker) => ReplicaState::LogDirOffline,
         None => ReplicaState::Unreadable("not read".to_owned()),
-        Some(Err(reason)) => ReplicaState::Unreadable(reason.clone()),
         Some(Ok(leader)) => {
             discards = logs.values().flatten().try_fold(0, |most: u64, log| {
                 Some(most.max(log.discarded_by(leader).ok()?))
@@ -215,8 +216,11 @@ impl RecoveryPlan {
             Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
             None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
         };
+        // The forecast omits a broker that lacks the client's listener, but the controller does not.
+        let mut earlier = self.replicas.iter().take_while(|it| it.broker != leader);
+        let is_preceded = earlier.any(|it| matches!(it.state, ReplicaState::Unreadable(_)));
         // After an interrupted run, the metadata may not show the current order yet.
-        if self.kafka_choice == Some(leader) && journal.is_none() {
+        if self.kafka_choice == Some(leader) && !is_preceded && journal.is_none() {
             let order = None;
             return Ok(RecoveryElection { leader, order });
         }
@@ -236,8 +240,11 @@ impl RecoveryPlan {
         }
         let mut order = reordered.replicas;
         order.retain(|&id| {
-            let is_removed = options.remove.contains(&id) && view.status(id).is_none();
-            !is_removed && journal.is_none_or(|entry| entry.original.contains(&id))
+            let is_removed = options.remove.contains(&id)
+                || journal.is_some_and(|entry| !entry.original.contains(&id));
+            // A broker that has returned since an interrupted removal may have the best log.
+            let is_down = (self.replica(id)).is_some_and(|it| it.state == ReplicaState::BrokerDown);
+            !(is_removed && is_down)
         });
         let order = Some(order);
         Ok(RecoveryElection { leader, order })

@@ -135,8 +135,10 @@ impl View {
     pub fn check_stop(&self, nodes: &BTreeSet<BrokerId>) -> Assessment {
         let mut problems = Vec::from_iter(self.quorum_problem(nodes));
         let (mut needed, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        let unlisted = &self.cluster.unlisted_brokers() & nodes;
         for (name, topic, partition) in self.cluster.partitions() {
-            if is_exposed(partition, nodes) {
+            let mut reported_isr = partition.reported_isr.iter();
+            if is_exposed(partition, nodes) || reported_isr.any(|id| unlisted.contains(id)) {
                 topics.insert(name);
                 needed.extend(partition.in_sync().filter(|id| !nodes.contains(id)));
                 problems.extend(self.stop_problem(name, topic, partition, nodes));
@@ -153,7 +155,13 @@ impl View {
         }
         problems.extend(self.unreadable(|name| topics.contains(name)));
         let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
-        Assessment::new(problems, self.unverified_about(matters))
+        let mut unverified = self.unverified_about(matters);
+        unverified.extend(unlisted.into_iter().map(|id| {
+            let subject = format!("that broker {id} has no hidden partition");
+            let reason = "it lacks the listener to which this client is connected";
+            Unverified::new(Some(id), subject, reason)
+        }));
+        Assessment::new(problems, unverified)
     }
 
     fn stop_problem(

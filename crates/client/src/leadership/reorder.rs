@@ -30,24 +30,18 @@ impl Rejections {
     /// Finds the unregistered brokers in `cluster`'s replica lists. Only Kafka 4.0 and later tell
     /// them from fenced ones. A failure is ignored, because it affects only the prediction.
     pub(super) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
-        let mut unlisted = cluster.broker_ids();
-        unlisted.retain(|id| !cluster.brokers.contains_key(id));
-        // A broker that lacks this client's listener is unlisted too, but can be in an ISR.
-        for (_, _, partition) in cluster.partitions() {
-            if cluster.possible_leaders(partition).next().is_some() {
-                unlisted.retain(|id| !partition.reported_isr.contains(id));
-            }
-        }
+        let mut down = &cluster.broker_ids() - &cluster.unlisted_brokers();
+        down.retain(|id| !cluster.brokers.contains_key(id));
         let options = DescribeClusterOptions {
             include_fenced: true,
             ..Default::default()
         };
-        if !unlisted.is_empty()
+        if !down.is_empty()
             && let Ok(described) = admin.describe_cluster(options).await
             && described.brokers.iter().any(|b| b.fenced.is_some())
         {
-            unlisted.retain(|id| described.brokers.iter().all(|broker| broker.id != *id));
-            self.unregistered = unlisted;
+            down.retain(|id| described.brokers.iter().all(|broker| broker.id != *id));
+            self.unregistered = down;
         }
     }
 

@@ -132,6 +132,9 @@ async fn read_brokers<'a>(
         let state = BrokerState::new(broker.status, &broker.reason);
         reader.faults.insert(id, state);
     }
+    for (&id, broker) in previous.into_iter().flat_map(|view| &view.brokers) {
+        (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
+    }
     let mut view = reader.read().await?;
     if replication {
         let findings = replication::check(admin, &view).await;

@@ -1,11 +1,13 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use klamm_client::leadership::plan::BrokerStatus::{Hung, Responding, Silent, Stale, Unreachable};
 use klamm_client::leadership::plan::{BrokerStatus, Controllers, Verdict, View};
 use klamm_client::leadership::{
-    ViewOptions, observe_merged, probe_brokers, read_cluster, read_quorum, read_view,
+    ViewOptions, compare_replicas, observe_merged, probe_brokers, read_cluster, read_quorum,
+    read_view,
 };
 use klamm_client::{Admin, ApiKey, BrokerId, ErrorCode, TopicSelection, VersionRange};
 use klamm_net::testing::Reply;
@@ -299,6 +301,71 @@ async fn failure_to_respond_is_judged_by_the_quorum() {
         let probed = probe_brokers(&admin, &view.cluster, &[BrokerId(2)].into()).await;
         assert_eq!(probed[&BrokerId(2)].status, status);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_broker_that_does_not_listen_yet_is_not_counted_on() {
+    let cluster = healthy(&modern(), 1);
+    cluster.network.remove(&broker(2));
+    let fence = async {
+        tokio::time::sleep(9 * SECOND).await;
+        let mut metadata = cluster.metadata();
+        metadata.brokers.remove(1);
+        metadata.topics[0].partitions[0].isr_nodes = [1].into_iter().collect();
+    };
+    let (view, ()) = tokio::join!(view(&cluster), fence);
+    assert_eq!(stop(&view, 1), Verdict::Unsafe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_rounds_do_not_make_a_broker_stale() {
+    let cluster = healthy(&modern(), 1);
+    freeze_metadata(&cluster, 1, 8 * SECOND);
+    elect_second_replica(&cluster);
+    let metadata = cluster.metadata().clone();
+    cluster.broker(3).on(move |_, request: MetadataRequest| {
+        let delay = SECOND * if request.topics.is_none() { 3 } else { 0 };
+        Reply::After(delay, metadata.clone())
+    });
+    assert_eq!(statuses(&view(&cluster).await), [Responding; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_cluster_is_read_in_turns_that_silent_brokers_do_not_delay() {
+    let cluster = Cluster::new(56);
+    let arrivals = Arc::new(Mutex::new(Vec::new()));
+    for (index, server) in cluster.brokers.iter().enumerate() {
+        let (metadata, arrivals) = (cluster.metadata().clone(), arrivals.clone());
+        server.on(move |_, request: MetadataRequest| match request.topics {
+            _ if index >= 16 => Reply::Silence,
+            Some(_) => Reply::Answer(metadata.clone()),
+            None => {
+                arrivals.lock().unwrap().push(Instant::now());
+                Reply::After(SECOND, metadata.clone())
+            }
+        });
+    }
+    let (admin, start) = (cluster.admin().await, Instant::now());
+    let (_, unverified) = observe_merged(&admin, &TopicSelection::All).await.unwrap();
+    assert_eq!(unverified.len(), 40);
+    assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
+    let arrivals = arrivals.lock().unwrap();
+    assert_eq!(
+        arrivals.iter().filter(|&&it| it < start + SECOND).count(),
+        8
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_on_a_broker_without_the_clients_listener_blocks_a_recovery() {
+    let cluster = healthy(&modern(), 1);
+    cluster.add_topic("offline", [-1]);
+    cluster.metadata().brokers.remove(1);
+    let admin = cluster.admin().await;
+    let id = ("offline".into(), 0);
+    let plans = compare_replicas(&admin, &view(&cluster).await, std::slice::from_ref(&id)).await;
+    let replica = plans[&id].replica(BrokerId(2)).unwrap();
+    assert_eq!(replica.state.name(), "unreadable");
 }
 
 #[tokio::test(start_paused = true)]

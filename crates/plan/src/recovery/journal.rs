@@ -48,6 +48,17 @@ impl RecoveryJournal {
             .then_some(entry)
     }
 
+    /// Returns the replica list that a partition must get back, if it has an [entry](Self::entry).
+    /// A broker that has returned before its removal began keeps its replica, in the last position.
+    pub fn order_to_restore(&self, cluster: &Cluster, id: &PartitionId) -> Option<Vec<BrokerId>> {
+        let original = &self.entry(cluster, id)?.original;
+        let partition = cluster.partition(&id.0, id.1)?;
+        let returned = partition.replicas.iter().filter(|id| {
+            !partition.reassigning && !original.contains(id) && cluster.brokers.contains_key(id)
+        });
+        Some(original.iter().chain(returned).copied().collect())
+    }
+
     /// Records that a partition is about to get the replica list `order`.
     pub fn record(&mut self, cluster: &Cluster, id: &PartitionId, order: &[BrokerId]) {
         let Some(partition) = cluster.partition(&id.0, id.1) else {

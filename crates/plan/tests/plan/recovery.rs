@@ -157,6 +157,38 @@ fn journal_keeps_the_first_order_across_interrupted_runs() {
 }
 
 #[test]
+fn broker_that_returns_during_an_interrupted_removal_can_win() {
+    let mut case = Case::new();
+    case.partition().reported_isr.clear();
+    case.reorder(&[3, 2]);
+    case.partition().replicas = ids(&[3, 2, 1]);
+    case.partition().reassigning = true;
+    case.cluster.brokers.insert(BrokerId(1), None);
+    case.logs.insert(BrokerId(1), log(0, 2000));
+    assert_eq!(case.election(), Ok((1, Some(ids(&[1, 3, 2])))));
+}
+
+#[test]
+fn broker_that_returns_before_its_removal_began_keeps_its_replica() {
+    let mut case = Case::new();
+    case.reorder(&[3, 2]);
+    case.partition().replicas = ids(&[1, 2, 3]);
+    let order = |case: &Case| case.journal.order_to_restore(&case.cluster, &id());
+    assert_eq!(order(&case), Some(ids(&[2, 3])));
+    case.cluster.brokers.insert(BrokerId(1), None);
+    assert_eq!(order(&case), Some(ids(&[2, 3, 1])));
+}
+
+#[test]
+fn unlisted_broker_is_ordered_behind_an_explicit_choice() {
+    let mut case = Case::new();
+    case.cluster.brokers.remove(&BrokerId(2));
+    case.logs.insert(BrokerId(2), Err("no listener".to_owned()));
+    case.options.to = Some(BrokerId(3));
+    assert_eq!(case.election(), Ok((3, Some(ids(&[3, 1, 2])))));
+}
+
+#[test]
 fn journal_does_not_undo_other_changes() {
     let changes: [fn(&mut Case); 3] = [
         |case| case.partition().replicas = ids(&[2, 1, 3]),

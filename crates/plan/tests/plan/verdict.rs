@@ -126,3 +126,13 @@ fn missing_replicas_are_attributed_to_their_cause() {
     let after_stop = causes(view.check_stop(&ids(&[1])));
     assert_eq!(after_stop.last(), Some(&Cause::TooFewReplicas));
 }
+
+#[test]
+fn follower_without_the_clients_listener_still_counts_towards_min_isr() {
+    let mut cluster = cluster(1, &[&[1, 2]]);
+    cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
+    let mut view = View::new(cluster);
+    assert_eq!(stop(&view, 2), Verdict::Unverified);
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    assert_eq!(stop(&view, 2), Verdict::Unsafe);
+}

@@ -29,10 +29,16 @@ pub(super) async fn read_logs(
     partitions: &[(&PartitionId, &Partition)],
 ) -> BTreeMap<PartitionId, ReplicaLogs> {
     let mut hosted: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
-    for (id, partition) in partitions {
+    let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
+    let unlisted = view.cluster.unlisted_brokers();
+    for &(id, partition) in partitions {
         for &broker in &partition.replicas {
             if view.cluster.is_online(partition, broker) {
                 hosted.entry(broker).or_default().push(topic_partition(id));
+            } else if unlisted.contains(&broker) {
+                let reason = "the broker lacks the listener to which this client is connected";
+                let replicas = logs.entry(id.clone()).or_default();
+                replicas.insert(broker, Err(reason.to_owned()));
             }
         }
     }
@@ -52,7 +58,6 @@ pub(super) async fn read_logs(
             (broker, logs)
         });
     }
-    let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
     for (broker, results) in reads.join_all().await {
         for (id, result) in results {
             let partition = view.cluster.partition(&id.topic, id.partition.0);

@@ -182,8 +182,8 @@ impl Recovery<'_> {
             !self.options.remove.contains(id) || self.view.cluster.brokers.contains_key(id)
         };
         let orders = led.iter().filter_map(|id| {
-            let order = self.unrestored_order(id)?.iter().copied();
-            Some((id.clone(), order.filter(is_kept).collect()))
+            let order = (self.file.journal()).order_to_restore(&self.view.cluster, id)?;
+            Some((id.clone(), order.into_iter().filter(is_kept).collect()))
         });
         let mut orders: Orders = orders.collect();
         self.record(&orders)?;

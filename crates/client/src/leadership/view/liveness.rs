@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_net::{Cause, NetError};
 use klamm_plan::{BrokerState, BrokerStatus, Cluster};
 use klamm_protocol::BrokerId;
+use tokio::time::Instant;
 
 use super::brokers::Brokers;
 use super::quorum::{describe, fetch_age, find_replica};
@@ -35,7 +36,7 @@ pub async fn probe_brokers(
     states
 }
 
-async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
+pub(super) async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
     observe(admin, &TopicSelection::Named(Vec::new())).await
 }
 
@@ -108,23 +109,36 @@ pub(super) async fn diagnose(
     }
     let forwarder = brokers.forwarder();
     let quorum = describe(&forwarder).await.and_then(Result::ok);
-    classify(&forwarder, brokers.timeout, quorum.as_ref(), failures).await
+    classify(
+        &forwarder,
+        brokers.timeout,
+        quorum.as_ref(),
+        failures,
+        |_| true,
+    )
+    .await
 }
 
 /// Watches the quorum until each failed broker has fetched the metadata log again, which shows it
 /// to be alive, has not done so for `timeout`, or is fenced. `earlier` is a recent state of the quorum.
+///
+/// A broker that has crashed and restarted also fetches, but refuses connections and stays in its
+/// ISRs until its previous session expires. If a broker `may_be_restarting`, a refusal is therefore
+/// watched for twice the timeout, which exceeds Kafka's default session timeout.
 pub(super) async fn classify(
     forwarder: &Admin,
     timeout: Duration,
     earlier: Option<&QuorumDescription>,
     mut failures: BTreeMap<BrokerId, Failure>,
+    may_be_restarting: impl Fn(BrokerId) -> bool,
 ) -> BTreeMap<BrokerId, BrokerState> {
     let mut states = BTreeMap::new();
     // Before Kafka 3.3, DescribeQuorum has no timestamps.
     let mut can_tell = earlier.is_some_and(|quorum| quorum.time_ms().is_some());
-    let mut poller = Poller::new(timeout);
+    let (started, mut poller) = (Instant::now(), Poller::new(2 * timeout));
     // The leader's epoch and time when the watch began. Another leader has another clock.
     let mut start = None;
+    let mut fetching = BTreeSet::new();
     while can_tell && !failures.is_empty() && poller.tick().await {
         let Some(Ok(quorum)) = describe(forwarder).await else {
             can_tell = false;
@@ -140,17 +154,26 @@ pub(super) async fn classify(
             let is_fenced = listed
                 .as_ref()
                 .is_ok_and(|it| !it.brokers.contains_key(&id));
-            let is_alive = !is_fenced && replica.is_some_and(|it| it.last_fetch_ms > since);
-            let is_overdue = replica.and_then(|it| fetch_age(&quorum, it)) >= Some(timeout);
-            if is_alive || is_fenced || is_overdue {
-                states.insert(id, failure.into_state(Some(is_alive)));
+            if replica.is_some_and(|it| it.last_fetch_ms > since) {
+                fetching.insert(id);
+            }
+            let age = replica.and_then(|it| fetch_age(&quorum, it));
+            let is_watched = failure.symptom == Symptom::Refused && may_be_restarting(id);
+            if is_fenced || age.unwrap_or_else(|| started.elapsed()) >= timeout {
+                states.insert(id, failure.into_state(Some(false)));
+            } else if fetching.contains(&id) && !is_watched {
+                states.insert(id, failure.into_state(Some(true)));
             } else {
                 failures.insert(id, failure);
             }
         }
     }
-    let is_alive = can_tell.then_some(false);
-    let undecided = failures.into_iter();
-    states.extend(undecided.map(|(id, failure)| (id, failure.into_state(is_alive))));
+    for (id, failure) in failures {
+        let is_alive = fetching.contains(&id);
+        states.insert(
+            id,
+            failure.into_state((can_tell || is_alive).then_some(is_alive)),
+        );
+    }
     states
 }

@@ -1,14 +1,16 @@
 //! Reads the metadata of every broker until transient disagreements are resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Snapshots, Unverified, View};
 use klamm_protocol::BrokerId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
 
 use super::brokers::{Brokers, addresses, evidence_timeout};
-use super::liveness::{Failure, classify};
+use super::liveness::{Failure, classify, list_brokers};
 use super::quorum::{describe, fetch_age, find_replica, is_lagging};
 use crate::client::Route;
 use crate::leadership::observe::observe;
@@ -21,6 +23,14 @@ const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the metadata is read again. It doubles up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often a broker must disagree before it is stale. In a large cluster, one round can take the
+/// whole timeout, and an ISR that keeps changing can differ twice by chance.
+const MIN_ROUNDS: usize = 4;
+
+/// The number of full Metadata responses that are read at once. Each takes memory, and takes time
+/// to decode that counts against the timeouts of the others.
+const MAX_CONCURRENT_READS: usize = 8;
 
 /// Like [`observe`], but merges the metadata of all brokers, so that a stale one cannot distort the
 /// result. It needs no permission. The second value says what is missing from the result.
@@ -65,6 +75,8 @@ pub(super) struct MetadataReader<'a> {
     admin: &'a Admin,
     /// The brokers that are not asked again.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
+    /// The brokers that an earlier view has shown to be unreachable rather than restarting.
+    pub(super) unreachable: BTreeSet<BrokerId>,
     /// The latest state of the quorum. `None` in ZooKeeper mode, and before the first read.
     pub(super) quorum: Option<Result<QuorumDescription, ClientError>>,
 }
@@ -74,6 +86,7 @@ impl<'a> MetadataReader<'a> {
         Self {
             admin,
             faults: BTreeMap::new(),
+            unreachable: BTreeSet::new(),
             quorum: None,
         }
     }
@@ -89,17 +102,21 @@ impl<'a> MetadataReader<'a> {
         let mut behind = self.lagging(&cluster, committed);
         let deadline = Deadline::after(timeout);
         let mut pause = FIRST_PAUSE;
-        loop {
+        for rounds in 1.. {
             let mut failures = round.failures;
             failures.retain(|id, _| cluster.brokers.contains_key(id));
             // A failure took time to establish, during which the broker may have been fenced.
             let is_settled = failures.is_empty()
                 && (differences.is_empty() && behind.iter().all(|id| self.is_faulty(*id))
-                    || deadline.is_over());
+                    || deadline.is_over() && rounds >= MIN_ROUNDS);
             if is_settled {
                 break;
             }
-            let states = classify(&forwarder, timeout, self.description(), failures).await;
+            // If only the bootstrap address works, the network is the cause.
+            let may_be_restarting =
+                |id| !round.responded.is_empty() && !self.unreachable.contains(&id);
+            let quorum = self.description();
+            let states = classify(&forwarder, timeout, quorum, failures, may_be_restarting).await;
             self.faults.extend(states);
             self.record_cut_off(&behind, timeout);
             sleep_until(deadline.within(pause)).await;
@@ -209,6 +226,23 @@ fn lagging(
         .collect()
 }
 
+/// Reads a broker's metadata once one of the `slots`, if any, is free. A small request comes first,
+/// so that the brokers that do not respond time out together instead of occupying the slots.
+async fn observe_in_turn(
+    broker: Admin,
+    topics: TopicSelection,
+    slots: Option<Arc<Semaphore>>,
+) -> (Result<Cluster, ClientError>, Option<OwnedSemaphorePermit>) {
+    let mut slot = None;
+    if let Some(slots) = slots {
+        if let Err(error) = list_brokers(&broker).await {
+            return (Err(error), None);
+        }
+        slot = slots.acquire_owned().await.ok();
+    }
+    (observe(&broker, &topics).await, slot)
+}
+
 /// One Metadata response from each broker.
 struct Round {
     /// The server that listed the brokers.
@@ -254,13 +288,12 @@ impl Round {
             }
             let mut brokers = Brokers::new(admin, std::mem::take(&mut listed));
             brokers.timeout = timeout;
-            let mut responses = brokers.spawn(|_, broker| {
-                let topics = topics.clone();
-                async move { observe(&broker, &topics).await }
-            });
-            // Handling responses one by one keeps a single copy of equal snapshots in memory.
+            let slots = (brokers.addresses.len() > MAX_CONCURRENT_READS)
+                .then(|| Arc::new(Semaphore::new(MAX_CONCURRENT_READS)));
+            let mut responses =
+                brokers.spawn(|_, broker| observe_in_turn(broker, topics.clone(), slots.clone()));
             while let Some(joined) = responses.join_next().await {
-                let (id, response) = joined.map_err(|_| ClientError::Stopped)?;
+                let (id, (response, _slot)) = joined.map_err(|_| ClientError::Stopped)?;
                 match Failure::check(response, cluster_id.as_deref().unwrap_or_default()) {
                     Ok(cluster) => {
                         listed.extend(addresses(&cluster));
