@@ -145,14 +145,15 @@ async fn prepare(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Resul
 
 async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
     let view = read_view(admin, Default::default()).await;
-    let view = view.map_err(read_problem)?;
-    args.strict.enforce(&view.unverified, out)?;
+    let mut view = view.map_err(read_problem)?;
     let mut rows = select(&view, args)?;
     if args.cancel {
+        cancel::read_min_isrs(admin, &mut view, &rows).await;
         for row in &mut rows {
             row.outcome = Some(cancel::forecast(&view, row));
         }
     }
+    args.strict.enforce(&view.unverified, out)?;
     Ok(Report {
         cancel: args.cancel,
         dry_run: args.cancel,

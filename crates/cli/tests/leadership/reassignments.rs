@@ -52,3 +52,18 @@ async fn stuck_reassignments_are_explained_and_cancelled() {
             .all(|p| p.replicas == ids(&[1, 2]))
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancellation_does_not_take_a_partition_under_min_isr() {
+    let builder = EmbeddedCluster::builder().brokers(4);
+    let cluster = builder.property("min.insync.replicas", "2").start();
+    let mut f = Fixture::on(cluster.await.unwrap(), &[&[1, 2]]).await;
+    f.kill(2).await;
+    f.kill(4).await;
+    f.reassign(0, &[1, 2, 3, 4]).await;
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().isr == ids(&[1, 3]))
+        .await;
+    f.expect("reassignments --cancel --stuck --yes", 1, "under min ISR 2")
+        .await;
+    assert!(f.partitions().await[0].reassigning);
+}

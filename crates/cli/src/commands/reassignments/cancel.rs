@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::leadership::{Poller, observe};
+use klamm_client::leadership::{Poller, observe, read_min_isr};
 use klamm_client::{
     Admin, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicSelection,
 };
-use klamm_plan::{BrokerId, Cluster, View};
+use klamm_plan::{BrokerId, Cluster, Unverified, View};
 use serde::Serialize;
 
 use super::progress::{Progress, fault};
@@ -34,10 +34,32 @@ pub(super) enum Outcome {
     Cancelled,
 }
 
+/// Reads the min ISR of the topics whose ISRs would shrink if `rows` were cancelled.
+pub(super) async fn read_min_isrs(admin: &Admin, view: &mut View, rows: &[Progress]) {
+    let shrinks = |row: &&Progress| row.adding.iter().any(|new| new.in_sync == Some(true));
+    let names = BTreeSet::from_iter(rows.iter().filter(shrinks).map(|row| row.topic.as_str()));
+    if names.is_empty() {
+        return;
+    }
+    let mut cluster = view.cluster.clone();
+    cluster
+        .topics
+        .retain(|name, _| names.contains(name.as_str()));
+    cluster.brokers.retain(|&id, _| view.is_usable(id));
+    match read_min_isr(admin, &mut cluster).await {
+        Ok(()) => view.cluster.topics.extend(cluster.topics),
+        Err(error) => {
+            let subject = "that cancelling leaves enough replicas in sync";
+            view.unverified.push(Unverified::new(None, subject, error));
+        }
+    }
+}
+
 /// Decides whether a reassignment can be cancelled safely.
 ///
-/// A cancellation deletes the new replicas even if they are the only ones in sync. Kafka refuses
+/// A cancellation deletes the new replicas even if they have the best surviving logs. Kafka refuses
 /// that only if unclean elections are disabled, and only once the other brokers have left the ISR.
+/// If they are enabled, cancelling also runs one on an offline partition.
 pub(super) fn forecast(view: &View, row: &Progress) -> Outcome {
     let Some(partition) = view.cluster.partition(&row.topic, row.partition) else {
         return Outcome::Skipped(
@@ -48,16 +70,25 @@ pub(super) fn forecast(view: &View, row: &Progress) -> Outcome {
     let is_kept = |id: &BrokerId| !is_new(id) && partition.reported_isr.contains(id);
     let kept = partition.replicas.iter().copied().filter(is_kept);
     let faults: Vec<_> = kept.map(|id| fault(view, partition, id)).collect();
+    let working = faults.iter().filter(|fault| fault.is_none()).count();
+    let original = partition.replicas.iter().filter(|id| !is_new(id)).count();
+    let min_isr = view.cluster.topics[row.topic.as_str()]
+        .min_isr
+        .min(original);
     let hazard = match &faults[..] {
         [] => "no original replica is in sync, so cancelling could lose records".to_owned(),
+        _ if partition.is_offline() => {
+            "the partition is offline, so cancelling could lose records; run 'klamm recover'".into()
+        }
         // The first of these replicas succeeds a leader that is removed.
         [Some(fault), ..] if partition.leader.as_ref().is_some_and(is_new) => {
             format!("{fault}, and would become the leader")
         }
-        [Some(fault), ..]
-            if faults.iter().all(Option::is_some) && partition.reported_isr.iter().any(is_new) =>
-        {
-            format!("{fault}, and only new replicas are both in sync and working")
+        [Some(fault), ..] if working == 0 => {
+            format!("{fault}, and only new replicas may have a working copy of its records")
+        }
+        _ if working < min_isr && partition.reported_isr.iter().any(is_new) => {
+            format!("without the new replicas, the partition would be under min ISR {min_isr}")
         }
         _ => return Outcome::Pending,
     };
@@ -177,12 +208,23 @@ mod tests {
             }
         };
         assert_eq!(hazard((1, &[1]), &[]), "");
-        assert_eq!(hazard((1, &[1]), &[1]), "");
         assert_eq!(hazard((1, &[1, 2, 3]), &[1]), "");
         assert_eq!(hazard((3, &[1, 2, 3]), &[2]), "");
         assert!(hazard((3, &[3]), &[]).contains("could lose records"));
         assert!(hazard((-1, &[]), &[]).contains("could lose records"));
         assert!(hazard((3, &[1, 2, 3]), &[1]).contains("would become the leader"));
         assert!(hazard((1, &[1, 3]), &[1]).contains("only new replicas"));
+        assert!(hazard((1, &[1]), &[1]).contains("only new replicas"));
+    }
+
+    #[test]
+    fn offline_partition_keeps_its_new_replicas() {
+        // Without eligible leader replicas, the last leader stays in the ISR.
+        let (view, row) = running((&[3], &[]), (-1, &[4]), &[]);
+        let outcome = forecast(&view, &row);
+        assert!(
+            matches!(&outcome, Outcome::Skipped(hazard) if hazard.contains("klamm recover")),
+            "{outcome:?}"
+        );
     }
 }
