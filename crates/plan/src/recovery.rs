@@ -216,7 +216,7 @@ impl RecoveryPlan {
             Some(to) => return Err(RecoveryObstacle::NotALiveReplica(to)),
             None => *ranking.first().ok_or(RecoveryObstacle::NoLiveReplica)?,
         };
-        // The forecast omits a broker that lacks the client's listener, but the controller does not.
+        // Unlike the controller, the forecast omits a broker that lacks the client's listener.
         let mut earlier = self.replicas.iter().take_while(|it| it.broker != leader);
         let is_preceded = earlier.any(|it| matches!(it.state, ReplicaState::Unreadable(_)));
         // After an interrupted run, the metadata may not show the current order yet.
