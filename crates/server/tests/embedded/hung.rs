@@ -48,17 +48,15 @@ async fn hung_broker_is_fenced_and_readmitted() {
     let producer = client.producer(Default::default()).await.unwrap();
     let send = async |index: i32| {
         let record = ProducerRecord::new(TOPIC).partition(index).value("value");
-        producer.send(record).await.unwrap()
+        producer.send(record).await.unwrap().await.unwrap();
     };
     for index in 0..3 {
-        send(index).await.await.unwrap();
+        send(index).await;
     }
 
     let hung = BrokerId(3);
     cluster.stall_disk(hung).unwrap();
-    for delivery in [send(0).await, send(1).await] {
-        delivery.await.unwrap();
-    }
+    tokio::join!(send(0), send(1));
     let moved = partition(&cluster, 2, |it| it.leader() != hung).await;
     assert_eq!(moved.isr()[..], [1, 2].map(BrokerId));
     assert!(!cluster.metadata().latest().cluster().is_active(hung));
