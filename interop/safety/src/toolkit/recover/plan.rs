@@ -69,6 +69,11 @@ impl Plan {
             rng.shuffle(&mut replicas);
             replicas.truncate(surviving_replicas[kind as usize]);
             replicas.insert(rng.usize(..=replicas.len()), lost);
+            // Logs diverge only if a leader fails before one of its followers.
+            if rng.u8(..3) != 0 {
+                replicas.sort_by_key(|id| phases.iter().rposition(|it| it.contains(id)));
+                rng.shuffle(&mut replicas[1..]);
+            }
             History {
                 kind,
                 index: number / LogKind::ALL.len(),
@@ -139,7 +144,7 @@ fn writes(kind: LogKind, phases: usize, rng: &mut Rng) -> Vec<Writes> {
         1.. if rng.u8(..4) == 0 => Writes::default(),
         _ => Writes {
             replicated: rng.u32(1..100),
-            unreplicated: rng.u32(..400).saturating_sub(100),
+            unreplicated: rng.u32(..350).saturating_sub(50),
         },
     };
     (0..phases).map(writes).collect()
