@@ -7,7 +7,7 @@ use klamm_harness::{Cluster, is_full};
 
 use crate::{BROKERS, CONTROLLERS, Logs, firewall, wait_for_full_isrs};
 
-fn assert_no_fencing(cluster: &Cluster, what: &str, disturb: impl FnOnce()) {
+pub(crate) fn assert_no_fencing(cluster: &Cluster, what: &str, disturb: impl FnOnce()) {
     wait_for_full_isrs(cluster);
     let logs = Logs::from_now(cluster);
     disturb();

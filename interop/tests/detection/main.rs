@@ -8,25 +8,28 @@
 mod failures;
 mod firewall;
 mod healthy;
+mod hung;
 mod secured;
 
 use std::process::ExitCode;
 
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Nodes, Program, Spec, Test};
+use klamm_harness::{Cluster, Nodes, Program, Spec, Test, is_full};
 
 const BROKERS: [u32; 3] = [1, 2, 3];
 const CONTROLLERS: [u32; 3] = [101, 102, 103];
 const TOPIC: &str = "orders";
+const ROTATED: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
 
 fn klamm() -> Program {
     Program::Klamm(klamm_harness::binary().to_owned())
 }
 
 fn start() -> Cluster {
-    let cluster = Spec::separate(3, 3).controllers(klamm()).linked().start();
-    cluster.create_topic(TOPIC, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[]);
-    cluster.admin("produce_start", json!({ "topic": TOPIC, "pause_ms": 50 }));
+    let spec = Spec::separate(3, 3).controllers(klamm());
+    let cluster = spec.linked().stallable_disks().start();
+    cluster.create_topic(TOPIC, &ROTATED, &[]);
+    start_producer(&cluster, TOPIC);
     let logs = Logs {
         nodes: &cluster,
         starts: [0; 3],
@@ -35,6 +38,10 @@ fn start() -> Cluster {
         .into_iter()
         .for_each(|id| logs.wait_for_validation(id));
     cluster
+}
+
+fn start_producer(cluster: &Cluster, topic: &str) {
+    cluster.admin("produce_start", json!({ "topic": topic, "pause_ms": 50 }));
 }
 
 fn wait_for_full_isrs(cluster: &Cluster) {
@@ -75,16 +82,23 @@ impl<'a> Logs<'a> {
 }
 
 fn main() -> ExitCode {
-    let tests = [
+    let mut tests = vec![
         Test("healthy::proxy_restarts", healthy::proxy_restarts),
         Test("healthy::controller_pause", healthy::controller_pause),
         Test("healthy::rolling_restart", healthy::rolling_restart),
         Test("healthy::saturated_cpu", healthy::saturated_cpu),
+        Test("hung::one_producer", hung::one_producer),
+    ];
+    if is_full() {
+        tests.push(Test("hung::twelve_producers", hung::twelve_producers));
+        tests.push(Test("hung::lookalikes", hung::lookalikes));
+    }
+    tests.extend([
         Test("failures::frozen_broker", failures::frozen_broker),
         Test("failures::killed_broker", failures::killed_broker),
         // These leave the cluster unfit for the tests above.
         Test("healthy::firewall", healthy::firewall),
         Test("secured::probes_are_quiet", secured::probes_are_quiet),
-    ];
+    ]);
     klamm_harness::run("detection", &tests, start)
 }
