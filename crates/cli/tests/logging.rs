@@ -93,6 +93,21 @@ async fn cluster_survives_blocked_closed_or_full_stdout() {
 }
 
 #[tokio::test]
+async fn forwarded_administrative_change_is_logged_with_its_client() {
+    let mut child = up("", Stdio::piped(), Stdio::piped());
+    create_topic(child.stdout.take().unwrap(), "bootstrap servers ").await;
+    signal(&child, Signal::TERM);
+    let output = timeout(TIMEOUT, child.wait_with_output()).await.unwrap();
+    let log = String::from_utf8(output.unwrap().stderr).unwrap();
+    let changes = Vec::from_iter(log.lines().filter(|line| line.contains("klamm::admin")));
+    let created = changes.iter().filter(|line| {
+        line.contains(r#"created topic "orders""#)
+            && line.ends_with(r#"partitions=1 by="User:ANONYMOUS" host=127.0.0.1"#)
+    });
+    assert_eq!((changes.len(), created.count()), (1, 1), "{log}");
+}
+
+#[tokio::test]
 async fn failed_start_exits_although_stderr_is_blocked() {
     let (stderr, _reader) = blocked();
     let child = up(

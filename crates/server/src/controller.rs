@@ -7,6 +7,7 @@
 
 mod accounts;
 mod active;
+mod admin_log;
 mod apis;
 mod decisions;
 mod fatal;
@@ -104,6 +105,7 @@ impl Controller {
             clock,
             runtime: Runtime::new(node.runtime_config(), snapshots),
             quotas: Arc::new(MutationQuotas::new(node.settings.mutation_quota_window())),
+            metrics: MetricsRecorder::new(clock.elapsed(), node.settings.heartbeat_deadline()),
             node,
             quorum,
             transport,
@@ -113,7 +115,6 @@ impl Controller {
             prober,
             replica_prober,
             local_log,
-            metrics: MetricsRecorder::new(clock.elapsed()),
             rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),
         }
     }
@@ -250,6 +251,7 @@ impl Controller {
         let now = self.clock.now();
         Some(Active {
             runtime: self.runtime.active(&mut self.quorum.raft, now.into())?,
+            metrics: &mut self.metrics,
             rejected_registrations: &mut self.rejected_registrations,
             now,
             by: None,

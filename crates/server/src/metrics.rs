@@ -4,8 +4,10 @@
 
 mod broker;
 mod controller;
+mod disk;
 mod log_limiter;
 mod node;
+mod requests;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -14,7 +16,9 @@ mod window;
 
 pub(crate) use broker::BrokerScrape;
 pub(crate) use controller::MetricsRecorder;
+pub(crate) use disk::DiskMetrics;
 pub(crate) use log_limiter::LogLimiter;
+pub(crate) use requests::{ApiMetrics, RequestMetrics};
 pub(crate) use window::Summary;
 
 use std::sync::Arc;
@@ -50,8 +54,9 @@ pub(crate) struct ControllerMetrics {
     pub(crate) ignores_static_voters: bool,
     /// The offset after the last applied record.
     pub(crate) applied_end: i64,
-    pub(crate) last_append_ms: i64,
-    pub(crate) now_ms: i64,
+    /// When the last applied record was appended, or 0 if none has been applied.
+    pub(crate) last_applied_ms: i64,
+    pub(crate) last_applied_lag_ms: i64,
     pub(crate) metadata_version: i16,
     /// Finalized feature levels by name.
     pub(crate) features: Vec<(String, i16)>,
@@ -71,6 +76,10 @@ pub(crate) struct ControllerMetrics {
     pub(crate) queue_time: Summary,
     pub(crate) processing_time: Summary,
     pub(crate) commit_latency: Summary,
+    pub(crate) election_latency: Summary,
+    pub(crate) flush_time: Summary,
+    pub(crate) log_bytes: u64,
+    pub(crate) late_heartbeats: u64,
     pub(crate) idle_ratio: f64,
     pub(crate) pending_responses: usize,
     pub(crate) snapshot_bytes: u64,
@@ -106,6 +115,7 @@ pub(crate) struct ListenerStats {
     pub(crate) accepted: u64,
     /// Connections closed immediately because of a limit.
     pub(crate) refused: u64,
+    pub(crate) failed_authentications: u64,
     /// The bytes reserved for requests across all listeners of this listener's role (broker or
     /// controller).
     pub(crate) request_bytes: usize,
@@ -117,6 +127,7 @@ pub(crate) struct Scrape {
     pub(crate) controller: ControllerMetrics,
     /// The length of the controller's queue.
     pub(crate) queued: usize,
+    pub(crate) requests: Vec<ApiMetrics>,
 }
 
 /// The values from which one `/metrics` response is rendered.

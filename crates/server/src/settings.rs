@@ -136,14 +136,20 @@ impl ControllerSettings {
 
     /// How much unused `controller_mutation_rate` a client can save up for a burst.
     pub(crate) fn mutation_quota_window(&self) -> Duration {
-        let value = |name: &str| {
-            let set = self.controller.properties.get(name);
-            let value = set.and_then(|it| it.parse::<u32>().ok());
-            let value = value.or_else(|| broker_key(name)?.default?.parse().ok());
-            u64::from(value.expect("the config key is an int with a default"))
-        };
-        let windows = value("controller.quota.window.num");
-        Duration::from_secs(windows * value("controller.quota.window.size.seconds"))
+        let windows = self.int_property("controller.quota.window.num");
+        Duration::from_secs(windows * self.int_property("controller.quota.window.size.seconds"))
+    }
+
+    /// How long a broker heartbeat may wait in Apache Kafka's controller before it times out.
+    pub(crate) fn heartbeat_deadline(&self) -> Duration {
+        Duration::from_millis(self.int_property("broker.heartbeat.interval.ms") / 2)
+    }
+
+    fn int_property(&self, name: &str) -> u64 {
+        let set = self.controller.properties.get(name);
+        let value = set.and_then(|it| it.parse::<u32>().ok());
+        let value = value.or_else(|| broker_key(name)?.default?.parse().ok());
+        u64::from(value.expect("the config key is an int with a default"))
     }
 }
 

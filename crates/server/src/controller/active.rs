@@ -6,7 +6,7 @@ use klamm_raft::UpgradeError;
 use thiserror::Error;
 
 use super::Responder;
-use crate::metrics::LogLimiter;
+use crate::metrics::{LogLimiter, MetricsRecorder};
 use crate::os::Now;
 use crate::rpc::Client;
 
@@ -14,6 +14,7 @@ use crate::rpc::Client;
 #[derive(Debug)]
 pub(crate) struct Active<'a> {
     pub(crate) runtime: runtime::Active<'a, Responder>,
+    pub(crate) metrics: &'a mut MetricsRecorder,
     pub(crate) rejected_registrations: &'a mut LogLimiter<BrokerId, (Uuid, ErrorCode)>,
     pub(crate) now: Now,
     /// The client whose request is being handled.

@@ -17,12 +17,14 @@ mod topics;
 
 use bytes::Bytes;
 use klamm_metadata::Operation::{Alter, AlterConfigs, ClusterAction, Describe};
+use klamm_protocol::frame::peek_request;
 use klamm_protocol::messages::*;
 
 use super::Handle;
 use crate::rpc::Authorization::{Cluster, InHandler, Open};
 use crate::rpc::{
-    Account, AccountQuery, Origin, RequestResult, Route, Service, dispatch, reject_sasl,
+    Account, AccountQuery, Authorization, Origin, RequestResult, Route, Service, dispatch,
+    reject_sasl,
 };
 use call::{Call, active, read};
 use deadline::timed;
@@ -91,7 +93,7 @@ impl Service for ControllerService {
             arrived: self.0.now().into(),
             controller: self.0.clone(),
         };
-        dispatch(ROUTES, frame, call).await
+        route(&self.0, frame, call).await
     }
 
     async fn account(&self, query: AccountQuery) -> Option<Account> {
@@ -107,6 +109,24 @@ impl Service for ControllerService {
     fn closed(&self, origin: &Origin) {
         self.0.closed(&origin.peer);
     }
+}
+
+/// Dispatches a request, and records its metrics. They count only the APIs and versions in
+/// [`ROUTES`], so that a client cannot add label values.
+async fn route(
+    controller: &Handle,
+    frame: Bytes,
+    call: impl FnOnce(i16, Authorization) -> Call,
+) -> RequestResult {
+    let api = peek_request(&frame).ok().filter(|api| {
+        Route::find(ROUTES, api.key).is_some_and(|route| route.versions.contains(api.version))
+    });
+    let started = controller.now().elapsed;
+    let result = dispatch(ROUTES, frame, call).await;
+    if let Some(api) = api {
+        (controller.requests).record(api, started, controller.now().elapsed);
+    }
+    result
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use klamm_metadata::{Image, MetadataVersion, Record};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use super::admin_log::AdminChanges;
 use super::handle::Stopped;
 use super::{CommitError, Controller, Handle, NodeInfo, Pending};
 use crate::os::Now;
@@ -39,6 +40,7 @@ pub(crate) struct Proposal<T> {
     pub(super) decision: Decision<T>,
     pub(super) quota: Option<MutationQuota>,
     pub(super) kraft_upgrade: Option<KRaftUpgrade>,
+    pub(super) admin_changes: Option<AdminChanges>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +58,7 @@ impl<T> From<Decision<T>> for Proposal<T> {
             decision,
             quota: None,
             kraft_upgrade: None,
+            admin_changes: None,
         }
     }
 }
@@ -71,6 +74,7 @@ impl<T> Proposal<T> {
             },
             quota: self.quota,
             kraft_upgrade: self.kraft_upgrade,
+            admin_changes: self.admin_changes,
         }
     }
 }
@@ -140,7 +144,7 @@ impl Controller {
     fn end_decision<T: Send + 'static>(
         &mut self,
         revision: Revision,
-        decided: Result<Proposal<T>, CommitError>,
+        mut decided: Result<Proposal<T>, CommitError>,
         principal: &str,
         sender: ResultSender<T>,
     ) {
@@ -152,12 +156,16 @@ impl Controller {
         if !self.runtime.is_active() {
             return send(Some(decided.map(|proposal| proposal.decision.response)));
         }
+        let changes = decided.as_mut().ok().and_then(|it| it.admin_changes.take());
         match decided.and_then(|proposal| self.write(proposal, principal)) {
             Ok(Pending { response, at, .. }) => self.respond_after(at, move |is_committed| {
                 send(Some(match is_committed {
                     true => Ok(response),
                     false => Err(CommitError::NotController),
                 }));
+                if let Some(changes) = changes {
+                    changes.log(is_committed);
+                }
             }),
             Err(error) => send(Some(Err(error))),
         }

@@ -8,6 +8,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Controller;
+use crate::metrics::RequestMetrics;
 use crate::os::{Clock, Now};
 use crate::quorum::{DiskEvent, Outcome};
 use crate::rpc::{ConnectionId, Peer};
@@ -54,6 +55,7 @@ pub(crate) struct Handle {
     decisions: mpsc::Sender<Attempt>,
     closed: mpsc::UnboundedSender<ConnectionId>,
     clock: Clock,
+    pub(crate) requests: RequestMetrics,
 }
 
 /// The controller has stopped.
@@ -164,6 +166,7 @@ pub(crate) fn channels(
         decisions,
         closed,
         clock,
+        requests: RequestMetrics::default(),
     };
     let inputs = Inputs {
         work: queue,

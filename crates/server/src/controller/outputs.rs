@@ -139,7 +139,11 @@ impl Controller {
     fn handle_raft_effect(&mut self, effect: Effect, now: Now) {
         match self.quorum.dispatch(effect, now.into()) {
             Some(Effect::Leadership(leadership)) => {
-                self.metrics.new_active_controllers += u64::from(leadership.leader.is_some());
+                if leadership.leader.is_some() {
+                    self.metrics.quorum_leader_elected(now.elapsed);
+                } else if self.quorum.raft().state() == "candidate" {
+                    self.metrics.became_candidate(now.elapsed);
+                }
                 self.metrics.stepped_down();
                 self.replica_prober.disconnect();
             }

@@ -42,7 +42,14 @@ impl Controller {
     /// The current metrics. Partition counts come from the image's indexes, without a scan.
     pub(crate) fn metrics(&mut self) -> ControllerMetrics {
         let now = self.clock.now();
-        let [queue_time, processing_time, commit_latency] = self.metrics.summaries(now.elapsed);
+        let [
+            queue_time,
+            processing_time,
+            commit_latency,
+            election_latency,
+        ] = self.metrics.summaries(now.elapsed);
+        let (log_bytes, flush_time) = self.quorum.store().metrics.snapshot();
+        let last_applied_ms = (self.metrics.last_append_ms()).max(self.quorum.storage.replayed_ms);
         let (snapshot_bytes, snapshot_age) = self.metrics.snapshot(now.elapsed);
         let image = self.image();
         let topics = image.topics();
@@ -66,8 +73,12 @@ impl Controller {
             ignores_static_voters: !static_voters.is_empty()
                 && raft.kraft_version().has_dynamic_voters(),
             applied_end: self.end().0,
-            last_append_ms: self.metrics.last_append_ms(),
-            now_ms: now.timestamp_ms,
+            last_applied_ms,
+            last_applied_lag_ms: match last_applied_ms {
+                0 => i64::try_from(now.elapsed.as_millis()).unwrap_or(i64::MAX),
+                // The leader's clock may be ahead.
+                at => (now.timestamp_ms - at).max(0),
+            },
             metadata_version,
             features: [kraft_version, (MetadataVersion::FEATURE, metadata_version)]
                 .into_iter()
@@ -94,6 +105,10 @@ impl Controller {
             queue_time,
             processing_time,
             commit_latency,
+            election_latency,
+            flush_time,
+            log_bytes,
+            late_heartbeats: self.metrics.late_heartbeats,
             idle_ratio: self.metrics.idle_ratio(now.elapsed),
             pending_responses: self.runtime.pending_responses(),
             snapshot_bytes,

@@ -17,6 +17,12 @@ pub(crate) struct MetricsRecorder {
     processing_time: Window,
     /// The time from appending metadata records until they are committed.
     commit_latency: Window,
+    /// The time from becoming a candidate until a leader is known.
+    election_latency: Window,
+    candidate_since: Option<Duration>,
+    /// How long a broker heartbeat may wait in the queue before it counts as late.
+    heartbeat_deadline: Duration,
+    pub(crate) late_heartbeats: u64,
     idle: Idle,
     /// The number of partition leader changes, by reason.
     leader_changes: BTreeMap<&'static str, u64>,
@@ -34,11 +40,15 @@ pub(crate) struct MetricsRecorder {
 }
 
 impl MetricsRecorder {
-    pub(crate) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Duration, heartbeat_deadline: Duration) -> Self {
         Self {
             queue_time: Window::new(now),
             processing_time: Window::new(now),
             commit_latency: Window::new(now),
+            election_latency: Window::new(now),
+            candidate_since: None,
+            heartbeat_deadline,
+            late_heartbeats: 0,
             idle: Idle::new(now),
             leader_changes: Reason::all().map(|it| (it.name(), 0)).collect(),
             unclean_elections: 0,
@@ -63,6 +73,23 @@ impl MetricsRecorder {
         self.queue_time.record(started.saturating_sub(queued), now);
         self.processing_time
             .record(now.saturating_sub(started), now);
+    }
+
+    /// Records how long a broker heartbeat waited for the controller.
+    pub(crate) fn record_heartbeat(&mut self, waited: Duration) {
+        self.late_heartbeats += u64::from(waited > self.heartbeat_deadline);
+    }
+
+    pub(crate) fn became_candidate(&mut self, now: Duration) {
+        self.candidate_since = Some(now);
+    }
+
+    /// Records that the quorum has a new leader.
+    pub(crate) fn quorum_leader_elected(&mut self, now: Duration) {
+        self.new_active_controllers += 1;
+        if let Some(since) = self.candidate_since.take() {
+            self.election_latency.record(now.saturating_sub(since), now);
+        }
     }
 
     pub(crate) fn leader_changed(&mut self, change: &LeaderChange, reason: Reason) {
@@ -108,12 +135,13 @@ impl MetricsRecorder {
             .collect()
     }
 
-    /// Returns the statistics of queue time, processing time and commit latency, in that order.
-    pub(crate) fn summaries(&mut self, now: Duration) -> [Summary; 3] {
+    /// Returns the statistics of queue time, processing time, commit latency and election latency.
+    pub(crate) fn summaries(&mut self, now: Duration) -> [Summary; 4] {
         [
             self.queue_time.summary(now),
             self.processing_time.summary(now),
             self.commit_latency.summary(now),
+            self.election_latency.summary(now),
         ]
     }
 

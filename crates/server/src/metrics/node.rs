@@ -8,6 +8,17 @@ use super::{DROPPED_LOG_LINES, NodeScrape};
 
 pub(super) const METRICS: &[Metric<NodeScrape>] = &[
     labelled(
+        "kafka_server_socketservermetrics_failed_authentication_total",
+        Kind::Counter,
+        "listener",
+        "Connections closed for a failed TLS handshake or SASL login, or an expired SASL session.",
+        |scrape, out| {
+            for (listener, stats) in &scrape.listeners {
+                out.labelled(listener, stats.failed_authentications);
+            }
+        },
+    ),
+    labelled(
         "klamm_connections",
         Kind::Gauge,
         "listener",

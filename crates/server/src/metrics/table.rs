@@ -1,6 +1,7 @@
 //! The `Metric` type, which defines one metric, and the list of the controller's metrics.
 
 use klamm_controller::runtime::BrokerHealth;
+use klamm_raft::METADATA_TOPIC;
 
 use super::text::{Descriptor, Kind, Samples};
 use super::{BrokerMetrics, BrokerState, Scrape};
@@ -108,13 +109,18 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_lastappliedrecordtimestamp",
-        "When this node last appended records, in milliseconds since 1970; 0 before the first.",
-        |scrape, out| out.value(scrape.controller.last_append_ms),
+        "When the last applied record was appended, in milliseconds since 1970, or 0.",
+        |scrape, out| out.value(scrape.controller.last_applied_ms),
     ),
     gauge(
         "kafka_controller_kafkacontroller_lastappliedrecordlagms",
-        "Time since this node last appended records.",
-        |scrape, out| out.value(scrape.controller.now_ms - scrape.controller.last_append_ms),
+        "Time since the last applied record was appended, or since startup before the first.",
+        |scrape, out| out.value(scrape.controller.last_applied_lag_ms),
+    ),
+    gauge(
+        "kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount",
+        "Broker heartbeats that waited in the queue for over half of broker.heartbeat.interval.ms.",
+        |scrape, out| out.value(scrape.controller.late_heartbeats),
     ),
     gauge(
         "kafka_controller_kafkacontroller_newactivecontrollerscount",
@@ -238,6 +244,54 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
         "kafka_server_raftmetrics_commit_latency_max",
         "Maximum commit latency in milliseconds, over the last 2.5 to 5 minutes.",
         |scrape, out| out.value(scrape.controller.commit_latency.max_ms),
+    ),
+    gauge(
+        "kafka_server_raftmetrics_election_latency_avg",
+        "Mean milliseconds from this node's candidacy to a new leader; NaN without a recent one.",
+        |scrape, out| out.value(scrape.controller.election_latency.mean_ms),
+    ),
+    gauge(
+        "kafka_server_raftmetrics_election_latency_max",
+        "Maximum election latency in milliseconds, over the last 2.5 to 5 minutes.",
+        |scrape, out| out.value(scrape.controller.election_latency.max_ms),
+    ),
+    labelled(
+        "kafka_log_log_size",
+        Kind::Gauge,
+        "topic,partition",
+        "The size of the metadata log's segments in bytes, as of its last flush.",
+        |scrape, out| out.with_labels(&[&METADATA_TOPIC, &0], scrape.controller.log_bytes),
+    ),
+    labelled(
+        "kafka_log_logflushstats_logflushrateandtimems",
+        Kind::Summary,
+        "quantile",
+        "Time spent flushing the metadata log, over the last 2.5 to 5 minutes.",
+        |scrape, out| out.summary(&scrape.controller.flush_time),
+    ),
+    labelled(
+        "kafka_network_requestmetrics_requests_total",
+        Kind::Counter,
+        "request,version",
+        "Requests that the controller has completed, directly or in an Envelope.",
+        |scrape, out| {
+            for api in &scrape.requests {
+                for (version, count) in &api.by_version {
+                    out.with_labels(&[&api.name, version], count);
+                }
+            }
+        },
+    ),
+    labelled(
+        "kafka_network_requestmetrics_totaltimems",
+        Kind::Summary,
+        "request,quantile",
+        "Time from a request's dispatch until its response is ready, including the commit.",
+        |scrape, out| {
+            for api in &scrape.requests {
+                out.summary_with_labels(&[&api.name], &api.total_time);
+            }
+        },
     ),
     labelled(
         "klamm_quorum_voter_lag",

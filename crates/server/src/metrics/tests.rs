@@ -47,6 +47,15 @@ fn docs_list_exactly_the_defined_metrics() {
 }
 
 #[test]
+fn alert_rules_use_only_defined_metrics() {
+    let rules = include_str!("../../../../monitoring/alerts.yml");
+    let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    for name in words.filter(|word| word.starts_with("kafka_") || word.starts_with("klamm_")) {
+        assert!(descriptors().any(|it| it.name == name), "{name}");
+    }
+}
+
+#[test]
 fn names_are_valid_and_unique() {
     let mut names = BTreeSet::new();
     for descriptor in descriptors() {

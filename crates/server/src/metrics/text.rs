@@ -30,7 +30,7 @@ impl Kind {
 pub(crate) struct Descriptor {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The label name, or empty for a metric with one sample.
+    /// The label names, separated by commas, or empty for a metric with one sample.
     pub(crate) label: &'static str,
     pub(crate) help: &'static str,
 }
@@ -57,30 +57,45 @@ impl<'a> Samples<'a> {
 
     /// Writes an unlabelled sample.
     pub(crate) fn value(&mut self, value: impl Display) {
-        write_to(
-            self.text,
-            format_args!("{} {value}\n", self.descriptor.name),
-        );
+        self.write("", &[], value);
     }
 
     /// Writes a labelled sample: `name{label="<of>"} <value>`.
     pub(crate) fn labelled(&mut self, of: impl Display, value: impl Display) {
-        let of = escaped(&of.to_string());
-        let Descriptor { name, label, .. } = self.descriptor;
-        write_to(
-            self.text,
-            format_args!("{name}{{{label}=\"{of}\"}} {value}\n"),
-        );
+        self.write("", &[&of], value);
+    }
+
+    /// Writes a sample with one value for each of the descriptor's labels.
+    pub(crate) fn with_labels(&mut self, labels: &[&dyn Display], value: impl Display) {
+        self.write("", labels, value);
     }
 
     pub(crate) fn summary(&mut self, summary: &Summary) {
+        self.summary_with_labels(&[], summary);
+    }
+
+    /// Writes a summary. `labels` has a value for each label but the last, which is `quantile`.
+    pub(crate) fn summary_with_labels(&mut self, labels: &[&dyn Display], summary: &Summary) {
         for ((quantile, _), value) in QUANTILES.iter().zip(summary.quantiles_ms) {
-            self.labelled(quantile, value);
+            self.write("", &[labels, &[quantile]].concat(), value);
         }
-        let (name, count, sum) = (self.descriptor.name, summary.count, summary.sum_ms);
+        self.write("_sum", labels, summary.sum_ms);
+        self.write("_count", labels, summary.count);
+    }
+
+    fn write(&mut self, suffix: &str, labels: &[&dyn Display], value: impl Display) {
+        let Descriptor { name, label, .. } = self.descriptor;
+        let pairs = label.split(',').zip(labels);
+        let pairs = pairs.map(|(label, of)| format!("{label}=\"{}\"", escaped(&of.to_string())));
+        let pairs = Vec::from_iter(pairs).join(",");
+        let (open, close) = if labels.is_empty() {
+            ("", "")
+        } else {
+            ("{", "}")
+        };
         write_to(
             self.text,
-            format_args!("{name}_sum {sum}\n{name}_count {count}\n"),
+            format_args!("{name}{suffix}{open}{pairs}{close} {value}\n"),
         );
     }
 }

@@ -169,8 +169,13 @@ impl Endpoint {
             Ok(metrics) => metrics,
             Err(unhealthy) => return unhealthy.response(),
         };
+        let controller = metrics.zip(self.controller.as_ref());
         let scrape = NodeScrape {
-            controller: metrics.map(|controller| Scrape { controller, queued }),
+            controller: controller.map(|(controller, handle)| Scrape {
+                controller,
+                queued,
+                requests: handle.requests.snapshot(handle.now().elapsed),
+            }),
             broker: self.broker.as_ref().map(|broker| broker.metrics()),
             listeners: self.listener_registry.all(),
             started_ms: self.started_ms,

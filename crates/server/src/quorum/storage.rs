@@ -37,6 +37,8 @@ pub(crate) struct LogStorage {
     /// The thread that validates a snapshot that another node is fetching.
     validation: Option<JoinHandle<()>>,
     events: UnboundedSender<DiskEvent>,
+    /// The latest timestamp of the records that the controller has replayed, or 0.
+    pub(crate) replayed_ms: i64,
 }
 
 impl LogStorage {
@@ -52,6 +54,7 @@ impl LogStorage {
             download: None,
             validation: None,
             events,
+            replayed_ms: 0,
         })
     }
 
@@ -237,11 +240,13 @@ impl MetadataStorage for LogStorage {
     }
 
     fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, StoreError> {
-        let mut bytes = 0;
+        let (mut bytes, mut replayed_ms) = (0, self.replayed_ms);
         self.visit(range.start, range.end, &mut |batch| {
             bytes += batch.bytes().len() as u64;
+            replayed_ms = replayed_ms.max(batch.header().max_timestamp);
             self.store.apply(loader, batch)
         })?;
+        self.replayed_ms = replayed_ms;
         Ok(bytes)
     }
 

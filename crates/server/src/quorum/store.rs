@@ -9,6 +9,7 @@ mod voter_checkpoint;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Instant;
 
 use bytes::Bytes;
 use klamm_log::{Dir, Log, LogError, QuorumState, SnapshotId, SnapshotWriter, Snapshots, Vote};
@@ -22,6 +23,7 @@ use thiserror::Error;
 
 use super::replay::{self, ReplayError};
 use crate::format::METADATA_DIR;
+use crate::metrics::DiskMetrics;
 use voter_checkpoint::VoterCheckpoint;
 
 pub(crate) use recovery::Opened;
@@ -103,6 +105,7 @@ pub(crate) struct Store {
     is_controller: bool,
     /// Its flushed offset changes only while the log's write lock is held.
     checkpoint: VoterCheckpoint,
+    pub(crate) metrics: DiskMetrics,
 }
 
 /// The result of [`Store::load`].
@@ -133,11 +136,14 @@ impl Store {
 
     /// Flushes the log. The lock is not held during the fsync, so reads continue.
     pub(super) fn flush(&self) -> Result<(), StoreError> {
+        let started = Instant::now();
         let to_flush = self.log().unflushed()?;
         let flushed = to_flush.flush();
         let mut log = self.log_mut();
         let flushed = log.note_flushed(flushed)?;
-        Ok(self.checkpoint.set_flushed(flushed)?)
+        self.checkpoint.set_flushed(flushed)?;
+        self.metrics.record_flush(started, log.len());
+        Ok(())
     }
 
     /// Removes the records at or after `end`.

@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::limits::ConnectionPermit;
 use super::memory::{Account, HOLD_TIMEOUT, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, WriteError};
 use super::sasl::{Authenticator, Failure};
@@ -68,12 +69,15 @@ enum CloseReason {
 
 impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and logs why it did.
-    pub(super) async fn accept(&mut self, socket: TcpStream) {
+    pub(super) async fn accept(&mut self, socket: TcpStream, permit: &ConnectionPermit) {
         tracing::debug!(address = %self.address, listener = %self.origin.listener, "connected");
         let reason = match with_authentication_timeout(self.open_transport(socket)).await {
             Ok((read, write)) => self.serve(read, write).await,
             Err(reason) => reason,
         };
+        if let CloseReason::Unauthenticated(_) = reason {
+            permit.record_failed_authentication();
+        }
         self.log_close(reason);
     }
 

@@ -35,6 +35,7 @@ struct Counts {
     all: usize,
     accepted: u64,
     refused: u64,
+    failed_authentications: u64,
     by_ip: HashMap<IpAddr, usize>,
 }
 
@@ -71,6 +72,15 @@ pub(crate) struct ConnectionPermit {
     limits: Arc<Limits>,
     ip: IpAddr,
     _permit: OwnedSemaphorePermit,
+}
+
+impl ConnectionPermit {
+    pub(super) fn record_failed_authentication(&self) {
+        let counts = self.limits.counts.lock();
+        counts
+            .unwrap_or_else(PoisonError::into_inner)
+            .failed_authentications += 1;
+    }
 }
 
 impl Limits {
@@ -131,6 +141,7 @@ impl Limits {
             open: counts.all,
             accepted: counts.accepted,
             refused: counts.refused,
+            failed_authentications: counts.failed_authentications,
             request_bytes: self.memory.reserved_bytes(),
         }
     }
@@ -234,6 +245,7 @@ mod tests {
             open,
             accepted,
             refused,
+            failed_authentications: 0,
             request_bytes: 0,
         };
         assert_eq!(limits.stats(), stats(3, 3, 2));

@@ -168,7 +168,7 @@ impl BoundListener {
             let mut closing = closing.clone();
             tokio::spawn(async move {
                 tokio::select! {
-                    () = connection.accept(stream) => {}
+                    () = connection.accept(stream, &permit) => {}
                     _ = closing.wait_for(|closing| *closing) => {}
                 }
                 connection.service.closed(&connection.origin);

@@ -25,6 +25,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::fixture::CLUSTER_ID;
+use crate::fixture::http::http_get;
 
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const TLS: usize = 0;
@@ -404,4 +405,29 @@ async fn principal_name_must_fit_in_a_forwarded_request() {
     };
     let response = connect("alice").await.unwrap().call(&forwarded).await;
     assert_eq!(response.results[0].error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_authentications_are_counted_by_listener() {
+    let files = Files::new();
+    let node = files.start("klamm.http.listener=127.0.0.1:0").await;
+    let wrong_password = login("carol", "wrong", false);
+    for (listener, client) in [(TLS, ""), (SASL, &wrong_password), (SASL, &wrong_password)] {
+        assert!(files.connect(port(&node, listener), client).await.is_err());
+    }
+    eventually("the failures to be counted", async || {
+        let (_, text) = http_get(node.http_address().unwrap(), "/metrics").await;
+        let is_counted = |(listener, count)| {
+            text.contains(&format!(
+                "failed_authentication_total{{listener=\"{listener}\"}} {count}\n"
+            ))
+        };
+        let expected = [("TLS", 1), ("SASL", 2), ("CONTROLLER", 0)];
+        expected
+            .into_iter()
+            .all(is_counted)
+            .then_some(())
+            .ok_or(text)
+    })
+    .await;
 }

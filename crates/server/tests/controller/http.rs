@@ -1,6 +1,7 @@
 //! The controller's health and metrics endpoint.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
@@ -11,8 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::fixture::http::{http_get, http_request};
-use crate::fixture::requests::{ControllerClient, envelope, preferred, topic};
-use crate::fixture::{CONTROLLER, Cluster, file_names};
+use crate::fixture::requests::{ControllerClient, envelope, forward, preferred, topic};
+use crate::fixture::{CONTROLLER, Cluster, Role, file_names};
 
 fn prepare() -> Cluster {
     let mut cluster = Cluster::controller();
@@ -33,7 +34,11 @@ async fn get(cluster: &Cluster, path: &str) -> (u16, String) {
 
 /// The samples of a scrape by name and label.
 async fn scrape(cluster: &Cluster) -> BTreeMap<String, f64> {
-    let (status, text) = get(cluster, "/metrics").await;
+    scrape_node(cluster, CONTROLLER).await
+}
+
+async fn scrape_node(cluster: &Cluster, id: i32) -> BTreeMap<String, f64> {
+    let (status, text) = http_get(cluster.http_address(id), "/metrics").await;
     assert_eq!(status, 200, "{text}");
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| {
@@ -259,6 +264,84 @@ async fn connections_are_counted_by_listener() {
         all["klamm_connections{listener=\"CONTROLLER\"}"] == 0.0
     })
     .await;
+}
+
+#[tokio::test]
+async fn requests_late_heartbeats_and_the_log_are_measured() {
+    let mut cluster = prepare();
+    // Half of this interval is 0 ms, so every heartbeat is late.
+    cluster.set("broker.heartbeat.interval.ms", "1");
+    cluster.set("metadata.max.idle.interval.ms", "0");
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
+    client.create(&topic("direct", &[&[1]])).await;
+    forward(&client, "alice", &topic("forwarded", &[&[1]])).await;
+    let all = scrape(&cluster).await;
+    let requests = |series: &str| all[&format!("kafka_network_requestmetrics_{series}")];
+    assert_eq!(
+        requests(r#"requests_total{request="CreateTopics",version="7"}"#),
+        2.0
+    );
+    assert_eq!(
+        requests(r#"totaltimems_count{request="CreateTopics"}"#),
+        2.0
+    );
+    assert!(requests(r#"totaltimems{request="CreateTopics",quantile="0.99"}"#) > 0.0);
+    assert!(all["kafka_controller_kafkacontroller_timedoutbrokerheartbeatcount"] > 0.0);
+    assert!(all["kafka_log_logflushstats_logflushrateandtimems_count"] >= 2.0);
+    let segment = cluster
+        .metadata_dir(CONTROLLER)
+        .join("00000000000000000000.log");
+    let size = r#"kafka_log_log_size{topic="__cluster_metadata",partition="0"}"#;
+    eventually("the size of the segment", async || {
+        scrape(&cluster).await[size] == segment.metadata().unwrap().len() as f64
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unsupported_requests_add_no_series() {
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let address = cluster.controller_address(CONTROLLER).to_string();
+    // Produce, and a version of CreateTopics that does not exist.
+    for (key, version) in [(0, 9), (19, 99)] {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        let frame = [0, 0, 0, 10, 0, key, 0, version, 0, 0, 0, 1, 0, 0];
+        stream.write_all(&frame).await.unwrap();
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+    }
+    let (_, text) = get(&cluster, "/metrics").await;
+    assert!(
+        !text.contains("Produce") && !text.contains("CreateTopics"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn quorum_reports_election_latency_and_the_lag_of_standbys() {
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    cluster.set("klamm.http.listener", "127.0.0.1:0");
+    let started = SystemTime::now();
+    cluster.start_dynamic(3).await;
+    cluster.commit_write().await;
+    let mut election_latencies = Vec::new();
+    for id in 1..=3 {
+        let applied = "kafka_controller_kafkacontroller_lastappliedrecord";
+        let all = eventually("an applied record", async || {
+            Some(scrape_node(&cluster, id).await)
+                .filter(|it| it[&format!("{applied}timestamp")] > 0.0)
+        })
+        .await;
+        let uptime_ms = started.elapsed().unwrap().as_millis() + 1;
+        assert!(all[&format!("{applied}lagms")] <= uptime_ms as f64);
+        election_latencies.push(all["kafka_server_raftmetrics_election_latency_max"]);
+    }
+    assert!(
+        election_latencies.iter().any(|it| *it > 0.0),
+        "{election_latencies:?}"
+    );
 }
 
 /// Every metric has a sample, unless its subject does not exist.

@@ -48,6 +48,8 @@ impl ActiveHandler for BrokerRegistrationRequest {
 impl ActiveHandler for BrokerHeartbeatRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
         let id = BrokerId(self.broker_id);
+        let waited = active.now.elapsed.saturating_sub(call.arrived.0);
+        active.metrics.record_heartbeat(waited);
         let was_fenced = broker_is_fenced(active, id);
         let pending =
             active
@@ -81,6 +83,11 @@ impl ActiveHandler for UnregisterBrokerRequest {
                 self.error_response(call.version, error, Some(&text))
             }
         }))
+    }
+
+    fn admin_change(&self, response: &UnregisterBrokerResponse) -> Option<String> {
+        let is_unregistered = ErrorCode(response.error_code).is_ok();
+        is_unregistered.then(|| format!("unregistered broker {}", self.broker_id))
     }
 }
 

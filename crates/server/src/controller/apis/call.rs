@@ -16,6 +16,7 @@ use klamm_protocol::{ErrorCode, Request};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use crate::controller::admin_log::AdminChanges;
 use crate::controller::{Active, CommitError, Controller, Handle, NodeInfo, Pending};
 use crate::rpc::{
     Access, Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route,
@@ -48,6 +49,11 @@ pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitErr
 /// A broker lifecycle API, which only the active controller serves.
 pub(super) trait ActiveHandler: ErrorResponse {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self>;
+
+    /// Describes the administrative change that led to `response`, if any.
+    fn admin_change(&self, _response: &Self::Response) -> Option<String> {
+        None
+    }
 }
 
 /// A cheap read-only API that standby controllers serve too.
@@ -205,6 +211,10 @@ fn run_active<R: ActiveHandler>(
     active.by = Some(&call.origin.client);
     match request.handle(&call, &mut active) {
         Ok(Pending { response, at, .. }) => controller.respond_after(at, move |is_committed| {
+            let change = request.admin_change(&response);
+            if let Some(changes) = AdminChanges::new(&call.origin.client, change) {
+                changes.log(is_committed);
+            }
             reply.send(match is_committed {
                 true => Ok(response),
                 false => call.fail(&request, ErrorCode::NOT_CONTROLLER, None),

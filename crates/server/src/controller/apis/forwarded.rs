@@ -11,10 +11,10 @@ use klamm_protocol::data::clients::DefaultPrincipalData;
 use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::{ErrorCode, Message, decode as decode_message, frame};
 
-use super::ROUTES;
 use super::call::{Call, with_frame};
+use super::route;
 use crate::rpc::{
-    Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode, dispatch,
+    Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode,
     is_forwardable, respond,
 };
 
@@ -63,7 +63,8 @@ async fn serve_inner(
     }
     let broker = std::mem::replace(&mut call.origin.client, client);
     call.envelope = Some((broker, call.authorization));
-    dispatch(ROUTES, frame, |version, authorization| Call {
+    let controller = call.controller.clone();
+    route(&controller, frame, |version, authorization| Call {
         version,
         authorization,
         ..call

@@ -7,11 +7,12 @@
 
 use bytes::Bytes;
 use klamm_controller::{Decision, MutationQuota, View};
-use klamm_metadata::Image;
+use klamm_metadata::{Feature, Image};
 use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::{ErrorCode, Request};
 
 use super::call::{Call, with_frame};
+use crate::controller::admin_log::{AdminChanges, describe, feature_level};
 use crate::controller::decisions::{DecisionInput, Proposal};
 use crate::controller::{CommitError, NodeInfo};
 use crate::os::Now;
@@ -55,10 +56,10 @@ impl Context<'_> {
     ) -> Proposal<T> {
         let (quotas, principal) = (&self.input.quotas, &self.call.origin.client.principal);
         let mut quota = quotas.quota(&self.view, principal, self.header, self.now.into());
+        let decision = decide(&mut quota);
         Proposal {
-            decision: decide(&mut quota),
             quota: Some(quota),
-            kraft_upgrade: None,
+            ..decision.into()
         }
     }
 }
@@ -118,7 +119,7 @@ fn decide<R: Handler>(
     }
     let view = input.basis.view(&node.settings.controller);
     let view = view.filter(|_| R::ON_STANDBY || input.basis.is_active());
-    let proposal = request.decide(&Context {
+    let mut proposal = request.decide(&Context {
         call,
         view: view.ok_or(CommitError::NotController)?,
         access: Access::new(node.authorizer.as_ref(), &call.origin.client, || image),
@@ -127,6 +128,10 @@ fn decide<R: Handler>(
         header: &header,
         input,
     })?;
+    let upgrade = proposal.kraft_upgrade.filter(|it| !it.validate_only);
+    let upgrade = upgrade.map(|it| feature_level(Feature::KRAFT_VERSION.name, it.level));
+    let changes = describe(R::KEY, &proposal.decision.records, image).chain(upgrade);
+    proposal.admin_changes = AdminChanges::new(&call.origin.client, changes);
     let quota = proposal.quota.as_ref();
     let throttle_time_ms = quota.map_or(0, MutationQuota::throttle_time_ms);
     Ok(proposal.map(|response| {

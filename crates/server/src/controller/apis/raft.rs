@@ -6,6 +6,7 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::sync::oneshot;
 
 use super::call::Call;
+use crate::controller::admin_log::AdminChanges;
 use crate::quorum::{RaftResponse, Records};
 use crate::rpc::{Authorization, ErrorResponse, RequestError, RequestResult, Route, respond};
 
@@ -22,6 +23,16 @@ pub(super) trait RaftHandler: ErrorResponse {
     /// The broker that sent the request, if the request names one.
     fn broker(&self) -> Option<BrokerId> {
         None
+    }
+
+    /// Describes the administrative change that the request makes if it succeeds.
+    fn admin_change(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the change of [`RaftHandler::admin_change`] was made.
+    fn is_changed(_response: &Self::Response) -> bool {
+        false
     }
 }
 
@@ -47,11 +58,27 @@ macro_rules! raft_handlers {
 }
 
 raft_handlers! {
-    add_raft_voter::AddRaftVoterRequest => AddRaftVoter,
+    add_raft_voter::AddRaftVoterRequest => AddRaftVoter {
+        fn admin_change(&self) -> Option<String> {
+            Some(format!("added voter {} directory={}", self.voter_id, self.voter_directory_id))
+        }
+
+        fn is_changed(response: &Self::Response) -> bool {
+            ErrorCode(response.error_code).is_ok()
+        }
+    },
     begin_quorum_epoch::BeginQuorumEpochRequest => BeginQuorumEpoch,
     describe_quorum::DescribeQuorumRequest => DescribeQuorum,
     end_quorum_epoch::EndQuorumEpochRequest => EndQuorumEpoch,
-    remove_raft_voter::RemoveRaftVoterRequest => RemoveRaftVoter,
+    remove_raft_voter::RemoveRaftVoterRequest => RemoveRaftVoter {
+        fn admin_change(&self) -> Option<String> {
+            Some(format!("removed voter {} directory={}", self.voter_id, self.voter_directory_id))
+        }
+
+        fn is_changed(response: &Self::Response) -> bool {
+            ErrorCode(response.error_code).is_ok()
+        }
+    },
     update_raft_voter::UpdateRaftVoterRequest => UpdateRaftVoter,
     vote::VoteRequest => Vote,
     fetch::FetchRequest => Fetch {
@@ -90,6 +117,7 @@ pub(super) const fn raft<R: RaftHandler>(authorization: Authorization) -> Route<
 async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     let (header, request) = call.decode_small::<R>(&frame)?;
     let is_forwarded = call.is_forwarded();
+    let changes = AdminChanges::new(&call.origin.client, request.admin_change());
     let (sender, receiver) = oneshot::channel();
     let denial = call.submit(request, Some, |controller, request, call, reply| {
         if let Some(broker) = request.broker() {
@@ -113,6 +141,9 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     }
     let mut response =
         R::from_raft(response).expect("a Raft response has the same API as its request");
+    if let Some(changes) = changes.filter(|_| R::is_changed(&response)) {
+        changes.log(true);
+    }
     R::put_records(&mut response, read(records).await);
     respond::<R>(&header, &response)
 }

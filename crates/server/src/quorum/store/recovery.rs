@@ -19,6 +19,7 @@ use super::{
     Defect, OLD_BOOTSTRAP, Store, StoreError, damaged, log_truncation, offset_and_epoch, validate,
 };
 use crate::format::METADATA_DIR;
+use crate::metrics::DiskMetrics;
 use crate::quorum::identity::voters;
 
 /// The maximum number of metadata log files that are kept open.
@@ -92,6 +93,7 @@ impl Store {
         let shape = shape(&log, &snapshots)?;
         let store = Self {
             dir,
+            metrics: DiskMetrics::new(log.len()),
             log: RwLock::new(log),
             snapshots,
             is_controller,
