@@ -101,3 +101,39 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "A broker is fenced. Start it, or unregister it if it is gone for good."
+  - interval: 1m
+    input_series:
+      - series: klamm_hung_broker{job="klamm",instance="c1",broker="4"}
+        values: 0x4 1x15
+    alert_rule_test:
+      - { alertname: BrokerHung, eval_time: 4m }
+      - alertname: BrokerHung
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, broker: "4" }
+            exp_annotations:
+              summary: "Broker 4 is hung. Run klamm check, and see the incident guide."
+  - interval: 1m
+    input_series:
+      - series: klamm_slow_broker{job="klamm",instance="c1",broker="4"}
+        values: 0x4 1x15
+    alert_rule_test:
+      - { alertname: BrokerSlow, eval_time: 9m }
+      - alertname: BrokerSlow
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, broker: "4" }
+            exp_annotations:
+              summary: "Broker 4 lags behind other followers. Run klamm check."
+  - interval: 1m
+    input_series:
+      - series: klamm_inaccessible_broker{job="klamm",instance="c1",broker="4"}
+        values: 0x4 1x15
+    alert_rule_test:
+      - { alertname: BrokerInaccessible, eval_time: 14m }
+      - alertname: BrokerInaccessible
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, broker: "4" }
+            exp_annotations:
+              summary: "The controller cannot read the replicas of broker 4. Run klamm controller --check."

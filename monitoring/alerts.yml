@@ -48,3 +48,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A broker is fenced. Start it, or unregister it if it is gone for good."
+      - alert: BrokerHung
+        expr: max by (broker) (klamm_hung_broker) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Broker {{ $labels.broker }} is hung. Run klamm check, and see the incident guide."
+      - alert: BrokerSlow
+        expr: max by (broker) (klamm_slow_broker) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.broker }} lags behind other followers. Run klamm check."
+      - alert: BrokerInaccessible
+        expr: max by (broker) (klamm_inaccessible_broker) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The controller cannot read the replicas of broker {{ $labels.broker }}. Run klamm controller --check."

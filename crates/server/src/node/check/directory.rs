@@ -124,7 +124,10 @@ impl Recovery {
         for name in segments.iter().filter(|name| !remaining.contains(name)) {
             let path = dir.file(name);
             let path = path.display();
-            self.repairs.push(format!("klamm would delete {path}, which a snapshot covers, during recovery; check the disk"));
+            self.repairs.push(format!(
+                "klamm would delete {path}, which a snapshot covers, during recovery; check the \
+                 disk"
+            ));
         }
 
         // A real start-up generates a missing directory id.
