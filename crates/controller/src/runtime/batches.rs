@@ -71,6 +71,13 @@ pub(super) fn batches(
     Ok(build(&values, limit, target)?)
 }
 
+/// Whether an atomic write of `count` partition changes is sure to be one batch.
+pub(super) fn changes_fit_one_batch(count: usize, atomic_batch_bytes: usize) -> bool {
+    /// Enough for the ISR, ELR and last known ELR of 30 replicas.
+    const MAX_CHANGE_BYTES: usize = 512;
+    count <= MAX_BATCH_RECORDS.min(atomic_batch_bytes / MAX_CHANGE_BYTES)
+}
+
 pub(super) fn is_transaction_marker(record: &Record) -> bool {
     matches!(
         record,

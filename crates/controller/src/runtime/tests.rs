@@ -166,6 +166,13 @@ impl Node {
         self.drain();
     }
 
+    /// The records of each batch in the log.
+    pub(super) fn batches(&self) -> impl Iterator<Item = Vec<Record>> {
+        let appends = self.storage.log.iter();
+        let batches = appends.flat_map(|append| decode(append.batches.clone()));
+        batches.map(|(_, records)| records)
+    }
+
     fn poll(&mut self) -> Result<Option<Output<&'static str>>, Error<&'static str>> {
         self.runtime
             .poll(&mut self.raft, &mut self.storage, self.now)
@@ -417,12 +424,7 @@ fn bootstrap_is_one_transaction_at_any_batch_size() {
         let mut node = Node::new(1, &Fixture::new(2));
         node.runtime.config.atomic_batch_bytes = batch_bytes;
         node.drain();
-        let batches = node
-            .storage
-            .log
-            .iter()
-            .flat_map(|append| decode(append.batches.clone()));
-        let records = batches.flat_map(|(_, records)| records);
+        let records = node.batches().flatten();
         assert_eq!(records.filter(batches::is_transaction_marker).count(), 2);
     }
 }

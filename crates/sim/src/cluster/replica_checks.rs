@@ -173,6 +173,9 @@ impl Cluster {
             ));
         }
         let rank = |log| (position(log).last_epoch, position(log).end);
+        if rank(elected) < rank(default) {
+            return Err(format!("Kafka's choice has a better log: {comparison:?}"));
+        }
         for (id, reported) in &comparison.logs {
             let Some((log, reported)) = log(*id).zip(*reported) else {
                 continue;
@@ -181,10 +184,10 @@ impl Cluster {
                 return Err(format!("the report of {id} is outdated: {comparison:?}"));
             }
             // A later epoch needs a lookup, which may not finish in time.
-            let is_known_to_extend = is_read(comparison.default_leader)
-                && extends_default(log)
-                && rank(log).0 == rank(default).0;
-            if (!must_extend || is_known_to_extend) && rank(log) > rank(elected) {
+            let is_known_to_extend = extends_default(log) && rank(log).0 == rank(default).0;
+            let may_override =
+                is_read(comparison.default_leader) && (!must_extend || is_known_to_extend);
+            if may_override && rank(log) > rank(elected) {
                 return Err(format!("{id} has a better log: {comparison:?}"));
             }
         }

@@ -13,6 +13,7 @@ use super::{
     MAX_ROUND_INTERVAL, Obstacle, ProbeFailure, ReplicaEvent, ReplicaMonitor, ReplicaProbe,
     ReplicaQuery, ReplicaReading, STEP_INTERVAL, round_interval,
 };
+use crate::runtime::batches::changes_fit_one_batch;
 use crate::runtime::output::Outbox;
 use crate::runtime::{Active, Output, WriteError};
 use crate::{Now, Reason, View, Why, fence};
@@ -159,7 +160,12 @@ impl<T> Active<'_, T> {
         };
         // The broker is alive, as it may be after a lost connection: only clean elections run.
         let (mut decision, epoch) = (fence(&view, broker, Why::ConnectionLost), broker.epoch);
-        if view.metadata_version().allows_transactions() {
+        // A failover could abort a transaction that spans batches, and an Apache Kafka broker that
+        // is catching up may apply the aborted records.
+        let fits =
+            changes_fit_one_batch(decision.records.len() + 2, self.config.atomic_batch_bytes);
+        if fits && view.metadata_version().allows_transactions() {
+            decision.atomic = true;
             let begin = BeginTransactionRecord {
                 name: Some(HUNG_BROKER_TRANSACTION.into()),
                 ..Default::default()

@@ -62,7 +62,7 @@ impl fmt::Display for Obstacle {
 pub enum Readmission {
     /// Its stalled replicas have caught up with their leaders.
     CaughtUp,
-    /// An offline partition needs it as its leader.
+    /// An offline partition may need it as its leader.
     OfflinePartition,
     /// The controller cannot tell whether it is hung.
     Expired,

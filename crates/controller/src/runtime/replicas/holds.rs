@@ -158,10 +158,8 @@ impl Holds {
     ) -> Option<Readmission> {
         let hold = self.holds.get(&broker)?;
         let topics = view.image().topics();
-        let may_lead = |(_, partition): (_, &Partition)| {
-            let lists = [partition.isr(), partition.elr(), partition.last_known_elr()];
-            lists.iter().any(|list| list.contains(&broker))
-        };
+        // An unclean election may need any replica, also one outside the ISR and ELR.
+        let may_lead = |(_, partition): (_, &Partition)| partition.replicas().contains(&broker);
         let follows = |(_, partition)| can_follow(view, links, broker, partition);
         let reason = match &hold.stalled {
             _ if topics.leaderless().any(may_lead) => Readmission::OfflinePartition,

@@ -266,6 +266,8 @@ impl<'a> Election<'a> {
     }
 
     fn best_replica(&self, pending: &Pending) -> Option<BrokerId> {
+        // Kafka's choice is overridden only by a log that is known to be better.
+        pending.report(self.default_leader)?;
         let reports = self.replicas().filter_map(|id| pending.report(id));
         if !self.is_last_known_leader {
             return LogPosition::best(reports.map(|report| (report.broker, report.position)));

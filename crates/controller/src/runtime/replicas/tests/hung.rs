@@ -3,6 +3,7 @@ use klamm_protocol::data::metadata::{PartitionChangeRecord, RegisterBrokerRecord
 
 use super::Fault::*;
 use super::*;
+use crate::runtime::batches::is_transaction_marker;
 use crate::runtime::replicas::sample::{MAX_FOLLOWERS, PER_LEADER};
 
 const ROTATED: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
@@ -82,6 +83,20 @@ fn hung_broker_is_fenced_within_a_session() {
         assert_eq!(model.partition(2).leader(), BrokerId(1));
         assert_eq!(model.reasons, ["broker-hung"].into());
         assert!(model.health(3).is_hung);
+    }
+}
+
+#[test]
+fn fencing_transaction_never_spans_batches() {
+    for (atomic_batch_bytes, expected) in [(8 << 20, &[2][..]), (100, &[])] {
+        let mut model = loaded();
+        let config = &mut model.node.runtime.config;
+        (config.batch_bytes, config.atomic_batch_bytes) = (100, atomic_batch_bytes);
+        let earlier = model.node.batches().count();
+        hang(&mut model, 3, &[Stalled]);
+        let batches = model.node.batches().skip(earlier);
+        let markers = batches.map(|it| it.into_iter().filter(is_transaction_marker).count());
+        assert_eq!(Vec::from_iter(markers.filter(|&n| n > 0)), expected);
     }
 }
 
@@ -289,6 +304,18 @@ fn held_broker_is_elected_cleanly_if_its_partition_goes_offline() {
     hang(&mut model, 1, &[Down]);
     assert_eq!(until_unfenced(&mut model), Some(TICK_MS));
     assert_eq!(model.partition(2).leader(), BrokerId(3));
+}
+
+#[test]
+fn held_broker_is_available_for_an_unclean_election() {
+    let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 3]]);
+    fixture.config(2, TOPIC, "unclean.leader.election.enable", "true");
+    set_isr(&mut fixture, 2, &[1]);
+    let mut model = start(&fixture, 2);
+    hang(&mut model, 3, &[Stalled]);
+    hang(&mut model, 1, &[Down]);
+    let elected = model.run_until(LONG_MS, |it| it.partition(2).leader() == BrokerId(3));
+    assert!(elected.is_some(), "{:?}", model.events);
 }
 
 #[test]

@@ -80,6 +80,17 @@ fn unclean_election_chooses_the_highest_epoch_and_offset() {
 }
 
 #[test]
+fn unread_log_does_not_lose_to_another() {
+    for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
+        let mut fixture = offline(1, last_known);
+        fixture.config(2, TOPIC, UNCLEAN, "true");
+        let mut model = start(&fixture, [&[0, 0], &[], &[]], &[(1, fault)]);
+        let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
+        assert_eq!(leader, Some(1), "{fault:?}");
+    }
+}
+
+#[test]
 fn partition_stays_offline_where_kafka_leaves_it_offline() {
     let mut model = after_power_failure(&[(1, Down)]);
     assert_eq!(election(&mut model, 400_000), None);
