@@ -101,6 +101,11 @@ async fn last_known_leader_that_lost_records_is_not_elected() {
     let half = segment.metadata().unwrap().len() / 2;
     segment.set_len(half).unwrap();
 
+    // The controller may not have probed the brokers before they were killed, and would then apply
+    // Kafka's rule. A restarted controller presumes access, as it must after a power failure.
+    cluster.kill(CONTROLLER).await;
+    cluster.start(CONTROLLER).await;
+
     // Kafka would elect the last known leader as soon as the other broker has registered.
     let other = 3 - last;
     cluster.start(last).await;
