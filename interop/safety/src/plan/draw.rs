@@ -99,10 +99,10 @@ fn steps(rng: &mut Rng, lossy_broker: Option<u32>) -> Vec<Step> {
     let mut active_faults: Vec<Action> = Vec::new();
     let mut at = rng.u64(100..500);
     while at < end {
-        let mends = !active_faults.is_empty() && (active_faults.len() >= most || rng.bool());
+        let heals = !active_faults.is_empty() && (active_faults.len() >= most || rng.bool());
         let action = match () {
             () if rng.u8(..8) == 0 => Action::Elect,
-            () if mends => pick_heal(rng, &active_faults),
+            () if heals => pick_heal(rng, &active_faults),
             () => pick_fault(rng, &active_faults, lossy_broker),
         };
         action.note(&mut active_faults);
