@@ -69,7 +69,7 @@ pub use runner::{Test, is_full, run};
 pub use spec::Spec;
 pub use topics::Partition;
 pub use up::Up;
-pub use wire::Wire;
+pub use wire::{Wire, describe_quorum_request};
 
 /// Polls every 50 ms until the timeout. Many conditions cost a request to a JVM.
 pub const fn poll(timeout: Duration) -> Poll {

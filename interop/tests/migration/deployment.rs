@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use klamm_harness::java::parse;
-use klamm_harness::{Cluster, Program, Role, Spec, directory_id};
+use klamm_harness::{Cluster, Program, Role, Spec, Wire, describe_quorum_request, directory_id};
 use tempfile::TempDir;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -148,6 +148,7 @@ impl Deployment {
                         cluster.data_dir(id).join("meta.properties").exists()
                     });
                     self.via_brokers(Tool::Klamm, &format!("{add} --dry-run"));
+                    self.redirect_brokers_to_leader();
                     self.via_brokers(tool, &format!("--command-config {config} add-controller"));
                 }
             }
@@ -155,6 +156,21 @@ impl Deployment {
         self.wait_until_healthy();
         let log_start = self.file_offsets(id, ".log").min();
         assert!(log_start > Some(0), "controller {id} fetched no snapshot");
+    }
+
+    /// Makes every broker forward requests to the current leader.
+    ///
+    /// An Apache Kafka broker keeps forwarding to a former leader until it gets NOT_CONTROLLER. An
+    /// Apache Kafka follower returns that for DescribeQuorum, but fails AddRaftVoter instead.
+    fn redirect_brokers_to_leader(&self) {
+        for id in self.cluster.broker_ids() {
+            let mut broker = Wire::connect(&self.cluster.broker(id));
+            let response = broker.call(2, &describe_quorum_request());
+            assert_eq!(
+                response.topics[0].partitions[0].error_code, 0,
+                "{response:?}"
+            );
+        }
     }
 
     /// Converts the static quorum to a dynamic one.

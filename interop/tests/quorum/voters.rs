@@ -4,11 +4,8 @@
 use std::fmt::Write;
 
 use expect_test::{Expect, expect};
-use klamm_harness::{Cluster, Program, Spec, Wire, directory_id};
+use klamm_harness::{Cluster, Program, Spec, Wire, describe_quorum_request, directory_id};
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
-use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
-};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::messages::update_raft_voter::{
@@ -60,15 +57,7 @@ impl<'a> Quorum<'a> {
     }
 
     fn describe(&mut self) {
-        let request = DescribeQuorumRequest {
-            topics: vec![RequestTopicData {
-                topic_name: "__cluster_metadata".into(),
-                partitions: vec![RequestPartitionData::default()],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let response = self.wire.call(2, &request);
+        let response = self.wire.call(2, &describe_quorum_request());
         let partition = &response.topics[0].partitions[0];
         assert_eq!(partition.current_voters.len(), 1, "{response:?}");
         self.epoch = partition.leader_epoch;

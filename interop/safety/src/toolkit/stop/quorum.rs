@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::TopicPartition;
-use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, RequestPartitionData, RequestTopicData, ResponsePartitionData,
-};
+use klamm_protocol::messages::describe_quorum::ResponsePartitionData;
 use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -116,14 +114,7 @@ pub(super) async fn set_broker_config(
 
 /// Returns the response of the running leader with the highest epoch.
 async fn describe(cluster: &Cluster) -> Attempt<ResponsePartitionData> {
-    let request = DescribeQuorumRequest {
-        topics: vec![RequestTopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![RequestPartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let request = klamm_harness::describe_quorum_request();
     let mut responses = Vec::new();
     for voter in CONTROLLERS.into_iter().filter(|id| cluster.is_running(*id)) {
         let response = call(&cluster.nodes.controller(voter), 1, &request).await;
