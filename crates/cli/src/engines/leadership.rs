@@ -7,7 +7,8 @@ mod render;
 mod scope;
 mod session;
 
-use klamm_client::ErrorCode;
+use klamm_client::leadership::LeadershipError;
+use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
@@ -35,6 +36,21 @@ pub(crate) fn select(cluster: &Cluster, topics: &[TopicArg]) -> Result<Cluster, 
 pub(crate) fn no_topic_matches(arg: &TopicArg) -> Problem {
     Problem::failure(format!("no topic matches {arg}"))
         .next("list topics with 'klamm leaders --partitions'")
+}
+
+/// Explains an error that stopped a command while it changed the cluster.
+pub(crate) fn execution_problem(what: &str, next: &str, error: LeadershipError) -> Problem {
+    match error {
+        LeadershipError::Client(ClientError::NotAuthorized {
+            api: ApiKey::ALTER_PARTITION_REASSIGNMENTS,
+            code,
+            ..
+        })
+        | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }) => {
+            not_authorized(what, code)
+        }
+        error => Problem::failure(what).because(error.to_string()).next(next),
+    }
 }
 
 /// Explains a request for a change that the cluster did not authorize.

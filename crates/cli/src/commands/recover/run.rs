@@ -5,14 +5,14 @@ use klamm_client::leadership::{
     ExecuteOptions, GroupsBeyondEnd, JournalFile, LeadershipError, PlanFileError, Recovery,
     WaveOptions,
 };
-use klamm_client::{Admin, ClientError, ConfigResource, DescribeConfigsOptions, ElectLeadersError};
+use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions};
 use klamm_plan::{PlanError, RecoveryOptions, View};
 
 use super::args::RecoverArgs;
 use super::render;
 use super::report::Report;
 use crate::connect::{Target, block_on, broker_target, read_problem};
-use crate::engines::leadership::{not_authorized, select};
+use crate::engines::leadership::{execution_problem, select};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
@@ -72,13 +72,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
                 .because(error.to_string())
                 .next("repeat this command with --journal and a writable path")
         }
-        Ok(Err(
-            LeadershipError::Client(ClientError::NotAuthorized { code, .. })
-            | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }),
-        )) => not_authorized(what, code),
-        Ok(Err(error)) => Problem::failure(what)
-            .because(error.to_string())
-            .next(repeat),
+        Ok(Err(error)) => execution_problem(what, repeat, error),
         Err(by) => Problem::interrupted(by, what).next(repeat),
     };
     if let Err(problem) = shown {

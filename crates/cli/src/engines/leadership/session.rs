@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use klamm_client::leadership::{ExecuteOptions, Execution, Executor, LeadershipError, read_view};
-use klamm_client::{Admin, ApiKey, ClientError, ElectLeadersError};
+use klamm_client::Admin;
+use klamm_client::leadership::{ExecuteOptions, Execution, Executor, read_view};
 use klamm_plan::{Operation, Plan, State, Unverified, View};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
-use super::{Scope, not_authorized};
+use super::{Scope, execution_problem};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -234,17 +234,7 @@ impl<'a> Session<'a> {
         let stopped = match result {
             Ok(Ok(())) if report.is_complete() => return written.map(|()| Exit::Done),
             Ok(Ok(())) => return written.map(|()| Exit::Failed),
-            Ok(Err(
-                LeadershipError::Client(ClientError::NotAuthorized {
-                    api: ApiKey::ALTER_PARTITION_REASSIGNMENTS,
-                    code,
-                    ..
-                })
-                | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }),
-            )) => not_authorized(what, code),
-            Ok(Err(error)) => Problem::failure(what)
-                .because(error.to_string())
-                .next(repeat),
+            Ok(Err(error)) => execution_problem(what, repeat, error),
             Err(by) => Problem::interrupted(by, what).next(repeat),
         };
         if let Err(problem) = written {
