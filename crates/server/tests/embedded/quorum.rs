@@ -183,6 +183,45 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
     cluster.commit_write().await;
 }
 
+#[tokio::test]
+async fn voter_change_that_loses_leadership_is_logged_with_its_client() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // With a single dispatcher, tracing lets other tests' threads disable a call site for good.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let format = tracing_subscriber::fmt().with_ansi(false);
+    let _guard =
+        tracing::subscriber::set_default(format.with_writer(log.reopen().unwrap()).finish());
+
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    cluster.start_dynamic(3).await;
+    cluster.wait_for_voters(3).await;
+    cluster.kill(3).await;
+    let warning = eventually("the warning", async || {
+        // The remaining voters, the leader and controller 3, cannot commit this removal.
+        let status = cluster.quorum_status(|_| true).await;
+        let mut voters = status.current_voters.iter();
+        let follower = voters.find(|it| ![status.leader_id, 3].contains(&it.replica_id))?;
+        let removal = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: follower.replica_id,
+            voter_directory_id: follower.replica_directory_id,
+            ..Default::default()
+        };
+        call(&cluster.controller_address(status.leader_id), &removal).await;
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        let line = log.lines().find(|line| line.contains("klamm::admin"));
+        line.map(str::to_owned)
+    })
+    .await;
+    for text in [
+        "WARN",
+        "may not take effect: removed voter",
+        "User:ANONYMOUS",
+    ] {
+        assert!(warning.contains(text), "{warning}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);

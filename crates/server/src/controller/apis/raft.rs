@@ -119,25 +119,33 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     let is_forwarded = call.is_forwarded();
     let changes = AdminChanges::new(&call.origin.client, request.admin_change());
     let (sender, receiver) = oneshot::channel();
-    let denial = call.submit(request, Some, |controller, request, call, reply| {
+    let submitted = call.submit(request, Err, |controller, request, call, reply| {
         if let Some(broker) = request.broker() {
             controller.broker_fetched(&call.origin.peer, broker);
         }
+        let is_leader = controller.quorum().raft().is_leader();
         controller.submit_to_raft(
             &call.origin.listener,
             call.version,
             request.into_raft(),
             sender,
         );
-        reply.send(Ok(None));
+        reply.send(Ok(Ok(is_leader)));
     });
-    if let Some(response) = denial.await? {
-        return respond::<R>(&header, &response);
-    }
+    let was_leader = match submitted.await? {
+        Ok(was_leader) => was_leader,
+        Err(denial) => return respond::<R>(&header, &denial),
+    };
     let RaftResponse { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
-    if is_forwarded && is_not_leader(&response) {
-        // The broker retries at the new leader.
-        return Err(RequestError::Envelope(ErrorCode::NOT_CONTROLLER));
+    if is_not_leader(&response) {
+        // The next leader commits a voter set that this one has replicated to it.
+        if let Some(changes) = changes.as_ref().filter(|_| was_leader) {
+            changes.log(false);
+        }
+        if is_forwarded {
+            // The broker retries at the new leader.
+            return Err(RequestError::Envelope(ErrorCode::NOT_CONTROLLER));
+        }
     }
     let mut response =
         R::from_raft(response).expect("a Raft response has the same API as its request");
