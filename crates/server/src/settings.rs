@@ -170,7 +170,7 @@ impl Checked {
         let authorizer = authorization::authorizer(reading);
         refuse_plugins(reading);
         check_heartbeats(reading);
-        let http_listener = http_listener(reading);
+        let http_listener = checked_http_listener(&node, reading);
         effects::check_file(&node, &keys::KEYS, reading);
         Self {
             node,
@@ -224,9 +224,24 @@ fn refuse_plugins(reading: &mut Reading<'_>) {
     }
 }
 
+const HTTP_LISTENER: &str = "klamm.http.listener";
+
+/// Parses `klamm.http.listener`, and rejects an address that a Kafka listener binds.
+fn checked_http_listener(node: &NodeSettings, reading: &mut Reading<'_>) -> Option<ServerAddress> {
+    let address = http_listener(reading)?;
+    let mut listeners = node
+        .controller_listeners
+        .iter()
+        .chain(&node.broker_listeners);
+    if let Some(listener) = listeners.find(|listener| listener.overlaps(&address)) {
+        let what = format!("listener {} has this port; choose another", listener.name);
+        reading.wrong(HTTP_LISTENER, what);
+    }
+    Some(address)
+}
+
 fn http_listener(reading: &mut Reading<'_>) -> Option<ServerAddress> {
-    const KEY: &str = "klamm.http.listener";
-    let address = reading.values().string(KEY).unwrap_or_default();
+    let address = reading.values().string(HTTP_LISTENER).unwrap_or_default();
     if address.is_empty() {
         return None;
     }
@@ -241,7 +256,7 @@ fn http_listener(reading: &mut Reading<'_>) -> Option<ServerAddress> {
         Ok(address) => Some(address),
         Err(error) => {
             let what = format!("{error}; give HOST:PORT, such as 127.0.0.1:9101");
-            reading.wrong(KEY, what);
+            reading.wrong(HTTP_LISTENER, what);
             None
         }
     }

@@ -12,7 +12,8 @@ use super::auto_creation::AutoCreationSettings;
 use super::keys::BROKER_KEYS;
 use super::{
     ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
-    check_heartbeats, controller_config, effects, flag, http_listener, millis, refuse_plugins,
+    check_heartbeats, checked_http_listener, controller_config, effects, flag, http_listener,
+    millis, refuse_plugins,
 };
 
 /// A broker's configuration, with defaults applied.
@@ -58,7 +59,7 @@ impl BrokerSettings {
         authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
-        http_listener(&mut reading);
+        checked_http_listener(&node, &mut reading);
         super::groups::parse(&mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;

@@ -32,6 +32,15 @@ impl Listener {
         self.security_protocol == "PLAINTEXT"
     }
 
+    /// Whether this listener and a socket at `address` certainly cannot both be bound.
+    pub(super) fn overlaps(&self, address: &ServerAddress) -> bool {
+        let (own, other) = (self.host.as_deref().unwrap_or("0.0.0.0"), address.host());
+        // Only IPv6 addresses contain colons.
+        let is_same_family = own.contains(':') == other.contains(':');
+        let has_wildcard = is_same_family && (is_wildcard(own) || is_wildcard(other));
+        self.port != 0 && self.port == address.port() && (own == other || has_wildcard)
+    }
+
     /// The security protocol's ID in a node's registration, or -1 for an unknown name.
     pub(crate) fn security_protocol_id(&self) -> i16 {
         let id = PROTOCOLS

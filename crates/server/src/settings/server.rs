@@ -9,7 +9,7 @@ use super::broker::{self, inter_broker_listener};
 use super::keys::BROKER_KEYS;
 use super::{
     BrokerSettings, Checked, ConnectionSettings, ControllerSettings, NodeSettings, Role,
-    check_heartbeats, effects, http_listener, keys, refuse_plugins,
+    check_heartbeats, checked_http_listener, effects, keys, refuse_plugins,
 };
 
 /// The configuration of a node with any roles, with defaults applied.
@@ -61,7 +61,7 @@ impl ServerSettings {
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         super::groups::parse(&mut reading);
-        let http_listener = http_listener(&mut reading);
+        let http_listener = checked_http_listener(&node, &mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;
         let checked = broker::Checked {

@@ -329,6 +329,26 @@ fn unused_and_unknown_keys_are_reported() {
 }
 
 #[test]
+fn http_listener_must_not_overlap_a_kafka_listener() {
+    for (listener, http, is_rejected) in [
+        ("localhost:9093", "localhost:9093", true),
+        (":9093", "127.0.0.1:9093", true),
+        ("127.0.0.1:9093", "0.0.0.0:9093", true),
+        ("127.0.0.1:9093", "127.0.0.2:9093", false),
+        ("0.0.0.0:9093", "[::1]:9093", false),
+        ("localhost:9093", "localhost:9094", false),
+    ] {
+        let text = format!(
+            "{CONTROLLER}listeners=CONTROLLER://{listener}\nklamm.http.listener={http}\n\
+             advertised.listeners=CONTROLLER://localhost:9093\n"
+        );
+        let error = ControllerSettings::read(&properties(&text)).err();
+        let overlaps = error.map(|error| error.to_string().contains("CONTROLLER has this port"));
+        assert_eq!(overlaps, is_rejected.then_some(true), "{listener} {http}");
+    }
+}
+
+#[test]
 fn http_listener_is_optional() {
     let address = |value: &str| read(&format!("klamm.http.listener={value}\n")).http_listener;
     assert_eq!(read("").http_listener, None);
