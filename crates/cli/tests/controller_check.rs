@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use klamm_client::BrokerId;
 use klamm_metadata::Record;
 use klamm_protocol::Offset;
-use klamm_protocol::data::metadata::{ConfigRecord, FeatureLevelRecord};
+use klamm_protocol::data::metadata::{ConfigRecord, FeatureLevelRecord, RegisterControllerRecord};
 use klamm_protocol::records::{Batch, BatchBuilder, BatchOptions, Batches, NewRecord};
 use klamm_server::{EmbeddedCluster, EmbeddedClusterBuilder};
 use klamm_testkit::eventually;
@@ -289,6 +289,51 @@ async fn each_security_problem_is_reported() {
     ];
     assert_rows(&report["problems"], &problems);
     assert!(report["end_offset"].as_i64() > Some(0), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn custom_principal_builder_of_a_plaintext_listener_is_a_problem() {
+    const KEY: &str = "principal.builder.class";
+    const DEFAULT: &str =
+        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+    let problem = [("plugin", "com.example.Builder")];
+    let mut cluster = start(idle(), "").await;
+    cluster.stop_controller().await.unwrap();
+    let custom = |prefix: &str| format!("--override {prefix}{KEY}=com.example.Builder");
+    let replaced = format!(
+        "{} --override listener.name.controller.{KEY}={DEFAULT}",
+        custom("")
+    );
+    for (flags, expected) in [
+        (custom(""), &problem[..]),
+        (custom("listener.name.controller."), &problem),
+        (custom("listener.name.external."), &[]),
+        (replaced, &[]),
+    ] {
+        assert_rows(&check(&cluster, &flags).await["problems"], expected);
+    }
+
+    let id = EmbeddedCluster::CONTROLLER.to_string();
+    append(&cluster, &[config(4, &id, KEY, "com.example.Builder")]);
+    assert_rows(&check(&cluster, "").await["problems"], &problem);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn registration_blocks_a_migration_only_for_a_voter() {
+    let mut cluster = start(idle(), "").await;
+    cluster.stop_controller().await.unwrap();
+    for (controller_id, expected) in [
+        (77, &[][..]),
+        (EmbeddedCluster::CONTROLLER.0, &[("feature", "ZooKeeper")]),
+    ] {
+        let registration = RegisterControllerRecord {
+            controller_id,
+            zk_migration_ready: true,
+            ..RegisterControllerRecord::default()
+        };
+        append(&cluster, &[registration.into()]);
+        assert_rows(&check(&cluster, "").await["problems"], expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

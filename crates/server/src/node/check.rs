@@ -59,10 +59,12 @@ fn check_files(properties: &Properties) -> (CheckReport, Review, Option<Metadata
         report.change(CheckKind::Fencing, detail);
     }
     let metadata = directory::check(&review, &mut report);
-    if let Some(Metadata { image, .. }) = &metadata {
-        features::check(image, &mut report);
-        configs::check(&review, image, &mut report);
+    if let Some(metadata) = &metadata {
+        features::check(metadata, &mut report);
+        configs::check(&review, &metadata.image, &mut report);
     }
+    let image = metadata.as_ref().map(|metadata| &metadata.image);
+    configs::check_principal_builders(&review.settings.node, properties, image, &mut report);
     report.recommendations.push(BROKER_SETTINGS.to_owned());
     if review.settings.http_listener.is_none() {
         report.recommendations.push(HTTP_LISTENER.to_owned());

@@ -1,15 +1,18 @@
-//! Checks the configs in the metadata log.
+//! Checks the configs in the metadata log, and those that they can override.
 
 use std::collections::BTreeMap;
 
+use klamm_config::Properties;
 use klamm_controller::View;
 use klamm_metadata::config_keys::{
-    ConfigError, config_key, validate_client_metrics, validate_group, validate_topic,
+    ConfigError, broker_key, config_key, validate_client_metrics, validate_group, validate_topic,
 };
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Image};
 
 use super::report::{CheckFinding, CheckKind, CheckReport};
-use crate::settings::{DynamicConfigs, Review};
+use crate::settings::{DynamicConfigs, NodeSettings, Review};
+
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
 pub(super) fn check(review: &Review, image: &Image, report: &mut CheckReport) {
     check_node(review, image, report);
@@ -38,6 +41,39 @@ fn check_node(review: &Review, image: &Image, report: &mut CheckReport) {
         && let Err(error) = dynamic.apply_at_startup(image.configs())
     {
         report.problem(CheckKind::StoredConfig, error);
+    }
+}
+
+/// A node refuses a custom principal builder on a secured listener, but starts with one on a
+/// PLAINTEXT listener. Kafka uses it there too, so a migration would change the principals.
+pub(super) fn check_principal_builders(
+    node: &NodeSettings,
+    file: &Properties,
+    image: Option<&Image>,
+    report: &mut CheckReport,
+) {
+    let default = broker_key(PRINCIPAL_BUILDER).and_then(|key| key.default);
+    let value = |key: &str| {
+        let stored = image.and_then(|image| image.configs().node_value(node.id, key));
+        stored.or_else(|| Some(&*file.get(key)?.value))
+    };
+    for listener in node
+        .controller_listeners
+        .iter()
+        .filter(|it| it.is_plaintext())
+    {
+        let name = &listener.name;
+        let own = format!("listener.name.{}.{PRINCIPAL_BUILDER}", name.to_lowercase());
+        let class = value(&own).or_else(|| value(PRINCIPAL_BUILDER));
+        let is_custom = |class: &&str| !class.is_empty() && Some(*class) != default;
+        if let Some(class) = class.map(str::trim).filter(is_custom) {
+            let detail = format!(
+                "listener {name} has the {PRINCIPAL_BUILDER} {class:?}, which klamm cannot run: \
+                 its peers would be User:ANONYMOUS, and forwarded principals must have Kafka's \
+                 format; use the default builder on all nodes first"
+            );
+            report.problem(CheckKind::Plugin, detail);
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! Checks the finalized feature levels, and the releases that the controllers run.
 
-use klamm_metadata::{Features, Image, MetadataVersion};
+use klamm_metadata::{Controller, Features, MetadataVersion};
 use klamm_protocol::data::metadata::FeatureLevelRecord;
 
+use super::directory::Metadata;
 use super::report::{CheckFinding, CheckKind, CheckReport};
 
 /// The highest `metadata.version` of Apache Kafka 3.9, the oldest supported source of a migration.
 const OLDEST_SOURCE: i16 = 21;
 
-pub(super) fn check(image: &Image, report: &mut CheckReport) {
+pub(super) fn check(metadata: &Metadata, report: &mut CheckReport) {
+    let Metadata { image, voters, .. } = metadata;
     let Some(version) = image.features().metadata_version() else {
         return;
     };
@@ -34,26 +36,29 @@ pub(super) fn check(image: &Image, report: &mut CheckReport) {
         report.problem(CheckKind::Feature, detail);
     }
     let cluster = image.cluster();
+    // A retired controller stays registered, and cannot be unregistered before Kafka 4.4.
+    let is_voter = |controller: &&Controller| voters.voter(controller.id).is_some();
+    let controllers = Vec::from_iter(cluster.controllers().filter(is_voter));
     if cluster.brokers().any(|broker| broker.migrating_from_zk)
-        || cluster.controllers().any(|it| it.zk_migration_ready)
+        || controllers.iter().any(|it| it.zk_migration_ready)
     {
         let detail = "a node is registered for a migration from ZooKeeper, which klamm cannot \
                       continue; finalize that migration first";
         report.problem(CheckKind::Feature, detail);
     }
-    check_releases(image, report);
+    check_releases(&controllers, report);
 }
 
 /// The log does not name releases. A registration's highest `metadata.version` identifies one.
-fn check_releases(image: &Image, report: &mut CheckReport) {
+fn check_releases(controllers: &[&Controller], report: &mut CheckReport) {
     let own = MetadataVersion::LATEST_PRODUCTION.level();
-    if image.cluster().controllers().next().is_none() {
+    if controllers.is_empty() {
         report.unverified(
             "that the controllers run Apache Kafka 3.9 or later",
-            "no controller is registered, which requires metadata.version 3.7",
+            "no voter is registered, which requires metadata.version 3.7",
         );
     }
-    for controller in image.cluster().controllers() {
+    for controller in controllers {
         let id = controller.id;
         let Some(range) = controller.features.get(MetadataVersion::FEATURE) else {
             continue;
