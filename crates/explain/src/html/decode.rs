@@ -111,7 +111,8 @@ fn form(html: &mut Html) {
         });
     });
     html.element("div", &[("class", "actions")], |html| {
-        html.leaf("button", &[("type", "submit")], "Decode");
+        let attributes = [("type", "submit"), ("class", "button primary")];
+        html.leaf("button", &attributes, "Decode");
         // Hidden by default, because file uploads need JavaScript.
         html.element("label", &[("class", "file"), ("hidden", "")], |html| {
             html.leaf("span", &[], "or choose or drop a file");

@@ -114,6 +114,7 @@ function drawHealth(state, partitions) {
   const offline = partitions.filter(isOffline).length;
   const lagging = partitions.filter(isUnhealthy).length - offline;
   const problems = [
+    state.is_stale && "stale metadata (no broker reaches the controllers)",
     offline && `${number(offline)} offline`,
     lagging && `${number(lagging)} under-replicated`,
     state.active_controller === null && "no active controller",
@@ -129,7 +130,7 @@ function createCard({ id, role }) {
   const swatch = element("i", role === "broker" ? colour(id) : "controller");
   const detail = element("p", "quiet");
   const buttons = BUTTONS.filter((it) => !it.role || it.role === role).map((kind) => {
-    const button = element("button");
+    const button = element("button", "button");
     button.addEventListener("click", async () => {
       if (root.ariaBusy === "true") return;
       root.ariaBusy = "true";
@@ -164,7 +165,8 @@ function drawNode(node, state, partitions) {
     button.value = action;
     button.ariaLabel = `${label}: ${node.role} ${node.id}`;
     button.disabled = !node.actions.includes(action);
-    button.className = action === repair ? "repair" : action === "kill" ? "danger" : "";
+    button.classList.toggle("primary", action === repair);
+    button.classList.toggle("danger", action === "kill");
   }
 }
 
