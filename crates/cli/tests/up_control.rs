@@ -150,6 +150,28 @@ async fn faults_are_in_effect_on_return_and_do_not_block_shutdown() {
 }
 
 #[tokio::test]
+async fn metadata_is_stale_until_a_broker_has_caught_up() {
+    let up = Up::start("--brokers 1 --topic orders:1").await;
+    let is_stale = async || {
+        let topic = up.ok("GET /api/topics/orders", "").await;
+        topic["is_stale"].as_bool().unwrap()
+    };
+    assert!(!is_stale().await);
+    for (id, fault, repair) in [
+        (100, "isolate", "heal"),
+        (100, "kill", "start"),
+        (1, "pause", "resume"),
+    ] {
+        up.node(id, fault).await;
+        assert!(is_stale().await, "{fault}");
+        assert_eq!(up.ok("GET /api/state", "").await["is_stale"], true);
+        up.node(id, repair).await;
+        eventually("current metadata", async || !is_stale().await).await;
+    }
+    up.stop().await;
+}
+
+#[tokio::test]
 async fn invalid_requests_name_the_cause_and_change_nothing() {
     let up = Up::start("--brokers 2 --topic orders:1").await;
     let rejects = async |line: &str, body: &str, status: u16, cause: &str| {

@@ -55,4 +55,4 @@ pub use state::{
     CleanShutdown, CleanerCheckpoint, DirLock, LockError, MetaProperties, OffsetCheckpoint,
     PartitionMetadata, PartitionOffset, QuorumState, Vote,
 };
-pub use storage::{Dir, File, OpenMode, OsDir};
+pub use storage::{Dir, File, NoFsync, OpenMode, OsDir};

@@ -10,7 +10,7 @@ mod descriptors;
 mod os;
 
 pub(crate) use descriptors::with_descriptor;
-pub use os::OsDir;
+pub use os::{NoFsync, OsDir};
 
 /// The directory operations that this crate needs. [`OsDir`] is the real implementation; tests use
 /// one that injects faults and crashes.

@@ -2,6 +2,7 @@
 
 mod builder;
 mod controllers;
+mod data_dir;
 mod elections;
 mod error;
 mod faults;
@@ -20,13 +21,13 @@ use std::task::Poll;
 
 use klamm_config::{ConfigError, Properties, Warning};
 use klamm_protocol::BrokerId;
-use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::node::{BrokerNode, Network, Workers};
 use crate::settings::BrokerSettings;
 use crate::settings::effects::is_for_other_role;
 use controllers::Controller;
+use data_dir::DataDir;
 use hosts::Hosts;
 use links::Links;
 use security::Credentials;
@@ -123,13 +124,6 @@ pub struct EmbeddedCluster {
     data_dir: DataDir,
 }
 
-/// The parent of the nodes' directories.
-#[derive(Debug)]
-enum DataDir {
-    Temporary(TempDir),
-    Given(PathBuf),
-}
-
 #[derive(Debug)]
 struct Broker {
     /// The broker's listener port. If 0, a free port is chosen at the first start and kept across
@@ -172,15 +166,12 @@ impl EmbeddedCluster {
 
     /// The parent of the nodes' directories: `controller`, `controller-101`, `broker-1` and so on.
     pub fn dir(&self) -> &Path {
-        match &self.data_dir {
-            DataDir::Temporary(dir) => dir.path(),
-            DataDir::Given(dir) => dir,
-        }
+        self.data_dir.path()
     }
 
     /// Whether the directory is deleted with the cluster.
     pub fn is_temporary(&self) -> bool {
-        matches!(self.data_dir, DataDir::Temporary(_))
+        self.data_dir.is_temporary()
     }
 
     /// Restarts a stopped broker on its previous port and waits until it serves requests.
@@ -192,14 +183,16 @@ impl EmbeddedCluster {
     /// Stops a broker with a controlled shutdown, which first moves leadership of its partitions to
     /// other brokers.
     pub async fn stop_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.set_paused(id, false)?;
         let stopped = self.take_broker(id)?.stop().await;
         stopped.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
     /// Stops a broker as a crash would: without a controlled shutdown, and without flushing its
-    /// logs.
+    /// logs. A paused broker never handles the requests that arrived during the pause.
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
+        self.mark_paused(id, false);
         Ok(())
     }
 
@@ -275,10 +268,8 @@ impl EmbeddedCluster {
         outcome
     }
 
-    /// Takes ownership of a running broker's `BrokerNode`, so that the caller can stop it. A paused
-    /// broker is resumed first.
+    /// Takes ownership of a running broker's `BrokerNode`, so that the caller can stop it.
     fn take_broker(&mut self, id: BrokerId) -> Result<BrokerNode, EmbeddedError> {
-        self.set_paused(id, false)?;
         let broker = self.brokers.get_mut(&id);
         let broker = broker.ok_or(EmbeddedError::Unknown(id))?;
         broker.node.take().ok_or(EmbeddedError::RunsNot(id))

@@ -140,9 +140,11 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     if let Some(count) = args.controllers {
         builder = builder.controllers(count);
     }
-    if let Some(dir) = &args.dir {
-        builder = builder.dir(dir);
-    }
+    builder = match &args.dir {
+        Some(dir) => builder.dir(dir),
+        // Temporary data is never read after a crash of the machine.
+        None => builder.skip_fsync(),
+    };
     if args.secure {
         builder = builder.secure();
     }

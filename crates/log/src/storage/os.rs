@@ -6,10 +6,42 @@ use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::UNIX_EPOCH;
 
 use super::{Dir, File, OpenMode, with_descriptor};
+
+/// The root of each [`NoFsync`] that exists.
+static NO_FSYNC_ROOTS: RwLock<Vec<PathBuf>> = RwLock::new(Vec::new());
+
+/// Disables fsync for the files and directories that are opened below a root while this value
+/// exists. Their data survives a crash of the process, but not of the machine.
+#[derive(Debug)]
+pub struct NoFsync(PathBuf);
+
+impl NoFsync {
+    /// Disables fsync below `root`. Paths are compared as given, without resolving links.
+    pub fn below(root: &Path) -> Self {
+        let roots = NO_FSYNC_ROOTS.write();
+        let mut roots = roots.unwrap_or_else(PoisonError::into_inner);
+        roots.push(root.to_owned());
+        Self(root.to_owned())
+    }
+}
+
+impl Drop for NoFsync {
+    fn drop(&mut self) {
+        let roots = NO_FSYNC_ROOTS.write();
+        let mut roots = roots.unwrap_or_else(PoisonError::into_inner);
+        roots.retain(|root| *root != self.0);
+    }
+}
+
+fn needs_fsync(path: &Path) -> bool {
+    let roots = NO_FSYNC_ROOTS.read();
+    let roots = roots.unwrap_or_else(PoisonError::into_inner);
+    !roots.iter().any(|root| path.starts_with(root))
+}
 
 /// A directory in the real file system.
 #[derive(Debug)]
@@ -36,9 +68,17 @@ impl OsDir {
         }
         Self::open(path)
     }
+
+    fn file(&self, file: fs::File) -> Arc<dyn File> {
+        let needs_fsync = needs_fsync(&self.path);
+        Arc::new(OsFile { file, needs_fsync })
+    }
 }
 
 fn sync_dir(path: &Path) -> io::Result<()> {
+    if !needs_fsync(path) {
+        return Ok(());
+    }
     let path = if path.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -67,7 +107,7 @@ impl Dir for OsDir {
             }
             opened => opened?,
         };
-        Ok(Arc::new(OsFile { file }))
+        Ok(self.file(file))
     }
 
     fn create_private(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -75,7 +115,7 @@ impl Dir for OsDir {
         let mut options = fs::File::options();
         options.read(true).write(true).create_new(true).mode(0o400);
         let file = with_descriptor(|| options.open(self.path.join(name)))?;
-        Ok(Arc::new(OsFile { file }))
+        Ok(self.file(file))
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
@@ -109,6 +149,7 @@ impl Dir for OsDir {
 #[derive(Debug)]
 struct OsFile {
     file: fs::File,
+    needs_fsync: bool,
 }
 
 impl File for OsFile {
@@ -149,7 +190,10 @@ impl File for OsFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        match self.needs_fsync {
+            true => self.file.sync_data(),
+            false => Ok(()),
+        }
     }
 
     #[cfg(target_os = "linux")]
@@ -165,5 +209,32 @@ impl File for OsFile {
             Some(&mut at),
             max,
         )?)
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    /// Linux rejects fsync on `/dev/null` and on `/proc`, which shows whether it was called.
+    #[test]
+    fn fsync_is_skipped_only_below_the_root_and_while_it_is_disabled() {
+        let temporary = tempfile::tempdir().unwrap();
+        let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
+        for path in [&root, &sibling] {
+            fs::create_dir(path).unwrap();
+            std::os::unix::fs::symlink("/dev/null", path.join("file")).unwrap();
+            std::os::unix::fs::symlink("/proc", path.join("dir")).unwrap();
+        }
+        let calls_fsync = |path: &Path| {
+            let file = Dir::open(&*OsDir::open(path).unwrap(), "file", OpenMode::Existing);
+            let dir = OsDir::open(&path.join("dir")).unwrap();
+            [file.unwrap().sync().is_err(), dir.sync().is_err()]
+        };
+        let disabled = NoFsync::below(&root);
+        assert_eq!(calls_fsync(&root), [false; 2]);
+        assert_eq!(calls_fsync(&sibling), [true; 2]);
+        drop(disabled);
+        assert_eq!(calls_fsync(&root), [true; 2]);
     }
 }

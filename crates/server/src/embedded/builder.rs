@@ -44,6 +44,7 @@ pub struct EmbeddedClusterBuilder {
     first_port: u16,
     is_secure: bool,
     dir: Option<PathBuf>,
+    skips_fsync: bool,
     properties: Vec<(String, String)>,
 }
 
@@ -56,6 +57,7 @@ impl Default for EmbeddedClusterBuilder {
             first_port: 0,
             is_secure: false,
             dir: None,
+            skips_fsync: false,
             properties: Vec::new(),
         }
     }
@@ -117,6 +119,14 @@ impl EmbeddedClusterBuilder {
         self
     }
 
+    /// Disables fsync, which takes much of a short test's time. Killed nodes keep their data, but
+    /// a crash of the machine can corrupt it.
+    #[must_use]
+    pub fn skip_fsync(mut self) -> Self {
+        self.skips_fsync = true;
+        self
+    }
+
     /// Sets a Kafka configuration property on all nodes. Starting fails if the key configures node
     /// IDs, roles, listeners, quorum addresses or log directories, which the cluster sets itself.
     #[must_use]
@@ -145,7 +155,7 @@ impl EmbeddedClusterBuilder {
             .collect();
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
-            data_dir: self.data_dir()?,
+            data_dir: DataDir::new(self.dir.as_deref(), self.skips_fsync)?,
             properties: lines(&self.properties_with_defaults())?,
             controllers: BTreeMap::new(),
             brokers,
@@ -249,19 +259,6 @@ impl EmbeddedClusterBuilder {
     fn ports(&self) -> impl Iterator<Item = u16> {
         let first = self.first_port;
         (0..self.brokers).map(move |index| if first == 0 { 0 } else { first + index })
-    }
-
-    fn data_dir(&self) -> Result<DataDir, EmbeddedError> {
-        match &self.dir {
-            None => match tempfile::Builder::new().prefix("klamm-").tempdir() {
-                Ok(dir) => Ok(DataDir::Temporary(dir)),
-                Err(source) => Err(EmbeddedError::Dir {
-                    path: std::env::temp_dir(),
-                    source,
-                }),
-            },
-            Some(dir) => Ok(DataDir::Given(dir.clone())),
-        }
     }
 
     /// Fails if `dir` holds a cluster with more brokers than requested, because partitions would

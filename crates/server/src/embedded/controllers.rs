@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use klamm_config::Properties;
 use klamm_net::ServerAddress;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 use tokio::net::TcpSocket;
 
 use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, log_warnings};
@@ -66,17 +66,23 @@ impl EmbeddedCluster {
         self.controllers.values().find_map(Controller::address)
     }
 
-    /// The ID of the active controller; `None` during an election. If several controllers consider
-    /// themselves active, as can happen during a network partition, returns the one with the
-    /// highest leader epoch.
+    /// The ID of the active controller; `None` during an election. A controller that has lost its
+    /// majority does not count, although it takes a timeout to resign. If several controllers
+    /// consider themselves active, returns the one with the highest leader epoch.
     pub async fn active_controller(&self) -> Option<BrokerId> {
+        self.active_position().await.map(|(id, _)| id)
+    }
+
+    /// The active controller and its high watermark.
+    pub(super) async fn active_position(&self) -> Option<(BrokerId, Offset)> {
         let mut latest = None;
-        for (id, controller) in &self.controllers {
-            if let Some(node) = &controller.node {
-                latest = latest.max(node.active_epoch().await.map(|epoch| (epoch, *id)));
+        for (&id, controller) in &self.controllers {
+            if let Some(node) = controller.node.as_ref().filter(|_| self.reaches_quorum(id)) {
+                let position = node.active_position().await;
+                latest = latest.max(position.map(|position| (position, id)));
             }
         }
-        latest.map(|(_, id)| id)
+        latest.map(|((_, high_watermark), id)| (id, high_watermark))
     }
 
     /// Restarts the first controller, [`EmbeddedCluster::CONTROLLER`].
@@ -131,11 +137,11 @@ impl EmbeddedCluster {
     }
 
     /// Whether a majority of the controllers is running, and no pause or network partition
-    /// separates it from a broker. A broker needs that to start, and for a controlled shutdown.
-    pub fn reaches_quorum(&self, broker: BrokerId) -> bool {
+    /// separates it from a node. A broker needs that to start, and for a controlled shutdown.
+    pub fn reaches_quorum(&self, node: BrokerId) -> bool {
         let reached = self.controllers.iter().filter(|(id, controller)| {
             let is_running = controller.node.as_ref().is_some_and(|it| !it.has_exited());
-            is_running && self.links.are_connected(broker, **id)
+            is_running && (node == **id || self.links.are_connected(node, **id))
         });
         2 * reached.count() > self.controllers.len()
     }

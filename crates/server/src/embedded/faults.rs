@@ -87,9 +87,13 @@ impl EmbeddedCluster {
         is_paused: bool,
     ) -> Result<(), EmbeddedError> {
         self.running_broker(id)?;
+        self.mark_paused(id, is_paused);
+        Ok(())
+    }
+
+    pub(super) fn mark_paused(&self, id: BrokerId, is_paused: bool) {
         self.brokers[&id].is_paused.send_replace(is_paused);
         self.links.pause(id, is_paused);
-        Ok(())
     }
 
     fn disk_stall(&self, id: BrokerId) -> Result<&DiskStall, EmbeddedError> {

@@ -53,6 +53,19 @@ impl EmbeddedCluster {
         self.metadata.clone()
     }
 
+    /// Whether a running broker reaches a majority of the controllers. Otherwise the
+    /// [view](Self::metadata) does not advance.
+    pub fn receives_metadata(&self) -> bool {
+        self.connected_brokers().next().is_some()
+    }
+
+    /// Whether there is an active controller, and the [view](Self::metadata) has all the records
+    /// that it has committed.
+    pub async fn is_metadata_current(&self) -> bool {
+        let active = self.active_position().await;
+        active.is_some_and(|(_, committed)| self.metadata.refresh().latest.end >= committed)
+    }
+
     /// A channel to the active controller, with a broker's credentials. An admin client might lack
     /// credentials, or be unable to reach the advertised host.
     pub(super) fn controller_channel(&self) -> Result<ControllerChannel, String> {

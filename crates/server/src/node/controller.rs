@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use klamm_log::LogOptions;
 use klamm_metadata::Controller as ControllerRegistration;
 use klamm_net::{ConnectionOptions, Connector};
-use klamm_protocol::LeaderEpoch;
+use klamm_protocol::{LeaderEpoch, Offset};
 use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -233,13 +233,14 @@ impl ControllerNode {
         self.http_address
     }
 
-    /// The quorum's leader epoch, if this node is the active controller.
-    pub(crate) async fn active_epoch(&self) -> Option<LeaderEpoch> {
-        let epoch = self.handle.query(|controller| {
+    /// The quorum's leader epoch and high watermark, if this node is the active controller.
+    pub(crate) async fn active_position(&self) -> Option<(LeaderEpoch, Offset)> {
+        let position = self.handle.query(|controller| {
+            let raft = controller.quorum().raft();
             let is_active = controller.readiness() == Readiness::Active;
-            is_active.then(|| controller.quorum().raft().epoch())
+            is_active.then_some(raft.epoch()).zip(raft.high_watermark())
         });
-        epoch.await.ok()?
+        position.await.ok()?
     }
 
     /// The metadata log for the broker of a combined node.

@@ -40,6 +40,7 @@ async fn killed_stopped_or_partitioned_controller_is_replaced() {
     for (id, _) in Vec::from_iter(others) {
         cluster.part(isolated, id).unwrap();
     }
+    assert_ne!(cluster.active_controller().await, Some(isolated));
     active(&cluster, Some(isolated)).await;
     cluster.heal_all();
 

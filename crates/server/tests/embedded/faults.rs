@@ -12,6 +12,8 @@ use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, To
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_server::{ElectionError, EmbeddedCluster, EmbeddedError};
 use klamm_testkit::{Client, TIMEOUT, eventually};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::{TOPIC, clients, create, produce};
 use crate::fixture::clients::{client_config, consume, has_isr_size, has_other_leader, wait_for};
@@ -97,6 +99,41 @@ async fn paused_broker_does_not_respond_until_resumed() {
     cluster.start_broker(follower).await.unwrap();
     wait_for(&admin, TOPIC, has_isr_size(3)).await;
     cluster.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_that_is_killed_during_a_pause_responds_to_nothing() {
+    /// ApiVersions v0 without a client id.
+    const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
+    let builder = EmbeddedCluster::builder().brokers(1).skip_fsync();
+    let mut cluster = builder.start().await.unwrap();
+    let (id, address) = cluster.brokers().next().unwrap();
+    // A response would race with the kill.
+    for _ in 0..10 {
+        cluster.pause_broker(id).unwrap();
+        let mut stream = TcpStream::connect(address.unwrap()).await.unwrap();
+        stream.write_all(&REQUEST).await.unwrap();
+        cluster.kill_broker(id).await.unwrap();
+        assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0);
+        cluster.start_broker(id).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_is_not_current_while_the_brokers_miss_records() {
+    let builder = EmbeddedCluster::builder().brokers(1);
+    let builder = builder.property("broker.session.timeout.ms", "1000");
+    let builder = builder.property("broker.heartbeat.interval.ms", "100");
+    let mut cluster = builder.start().await.unwrap();
+    cluster.isolate(CONTROLLER).unwrap();
+    assert!(!cluster.receives_metadata());
+    // The controller fences the broker.
+    eventually("a missed record", async || {
+        !cluster.is_metadata_current().await
+    })
+    .await;
+    cluster.reconnect(CONTROLLER).unwrap();
+    eventually("the record", async || cluster.is_metadata_current().await).await;
 }
 
 /// A deposed leader must not acknowledge an acks=all write.

@@ -23,6 +23,8 @@ pub(super) struct Monitor {
 
 struct Observed {
     image: Arc<Image>,
+    /// Set while no broker receives metadata, and afterwards until one has caught up.
+    is_stale: bool,
     nodes: Vec<Node>,
     active_controller: Option<BrokerId>,
     timeline: Timeline,
@@ -32,6 +34,7 @@ struct Observed {
 pub(super) struct State {
     bootstrap_servers: String,
     active_controller: Option<i32>,
+    is_stale: bool,
     nodes: Vec<NodeState>,
     topics: Vec<TopicState>,
 }
@@ -50,6 +53,7 @@ struct NodeState {
 pub(super) struct TopicState {
     name: String,
     is_internal: bool,
+    is_stale: bool,
     partitions: Vec<PartitionState>,
 }
 
@@ -67,6 +71,7 @@ impl Monitor {
         let metadata = cluster.metadata();
         let observed = Observed {
             image: metadata.latest(),
+            is_stale: false,
             nodes: Vec::new(),
             active_controller: None,
             timeline: Timeline::default(),
@@ -81,7 +86,11 @@ impl Monitor {
 
     pub(super) async fn observe_nodes(&self, cluster: &EmbeddedCluster) {
         let active = cluster.active_controller().await;
+        let was_stale = self.current().is_stale;
+        let is_stale =
+            !cluster.receives_metadata() || (was_stale && !cluster.is_metadata_current().await);
         let mut observed = self.current();
+        observed.set_stale(is_stale);
         observed.set_active_controller(active);
         observed.set_nodes(Node::all(cluster).collect());
     }
@@ -112,6 +121,7 @@ impl Monitor {
         State {
             bootstrap_servers: self.bootstrap_servers.clone(),
             active_controller: observed.active_controller.map(|id| id.0),
+            is_stale: observed.is_stale,
             nodes: nodes.collect(),
             topics: topics.map(|topic| observed.describe(topic)).collect(),
         }
@@ -144,6 +154,17 @@ impl Monitor {
 }
 
 impl Observed {
+    fn set_stale(&mut self, is_stale: bool) {
+        if is_stale != self.is_stale {
+            let text = match is_stale {
+                true => "metadata is stale: no broker reaches the controllers",
+                false => "metadata is current",
+            };
+            self.timeline.add_event(text.to_owned(), false);
+        }
+        self.is_stale = is_stale;
+    }
+
     fn set_active_controller(&mut self, active: Option<BrokerId>) {
         if let Some(id) = active.filter(|_| active != self.active_controller) {
             let text = format!("controller {id} is active");
@@ -192,6 +213,7 @@ impl Observed {
         TopicState {
             name: topic.name().to_owned(),
             is_internal: is_internal_topic(topic.name()),
+            is_stale: self.is_stale,
             partitions: partitions.collect(),
         }
     }
