@@ -26,13 +26,17 @@ class Node:
 
 @dataclass(frozen=True)
 class Partition:
-    """A partition's metadata. `leader` is None unless a running broker leads it."""
+    """A partition's metadata. `leader` is None unless a running broker leads it.
+
+    While no broker reaches the controllers, this is the last known state, and `is_stale` is true.
+    """
 
     partition: int
     leader: int | None
     leader_epoch: int
     replicas: list[int]
     isr: list[int]
+    is_stale: bool
 
 
 class Cluster:
@@ -93,9 +97,10 @@ class Cluster:
         self._process.request("POST", "topics", topic)
 
     def partitions(self, topic: str) -> list[Partition]:
-        """The current metadata of a topic's partitions."""
+        """The latest metadata of a topic's partitions."""
         described = self._process.request("GET", f"topics/{quote(topic, safe='')}")
-        return [_parse(Partition, partition) for partition in described["partitions"]]
+        stale = {"is_stale": described["is_stale"]}
+        return [_parse(Partition, partition | stale) for partition in described["partitions"]]
 
     def leader(
         self, topic: str, partition: int = 0, *, other_than: int | None = None, timeout: float = 60
@@ -103,17 +108,17 @@ class Cluster:
         """Waits until a running broker leads the partition, and returns its id.
 
         A paused or isolated broker remains the leader until it is fenced. Pass it as `other_than`
-        to wait for its successor.
+        to wait for its successor. Stale metadata does not count.
         """
 
         def find() -> int | None:
             partitions = self.partitions(topic)
             if not 0 <= partition < len(partitions):
                 raise KlammError(f"topic {topic} has no partition {partition}")
-            leader = partitions[partition].leader
-            return None if leader == other_than else leader
+            found = partitions[partition]
+            return None if found.is_stale or found.leader == other_than else found.leader
 
-        return _wait(f"a leader of {topic}-{partition}", find, timeout)
+        return self._wait(f"a leader of {topic}-{partition}", find, timeout)
 
     def active_controller(self, *, timeout: float = 60) -> int:
         """Waits until a controller is active, and returns its id."""
@@ -122,16 +127,24 @@ class Cluster:
             active: int | None = self._process.request("GET", "state")["active_controller"]
             return active
 
-        return _wait("an active controller", find, timeout)
+        return self._wait("an active controller", find, timeout)
 
     def wait_until_in_sync(self, topic: str, *, timeout: float = 60) -> None:
-        """Waits until each of a topic's partitions has a leader and all replicas in its ISR."""
+        """Waits until each of a topic's partitions has a leader and all replicas in its ISR.
+
+        A killed, paused or isolated broker does not count, even before it leaves the ISR.
+        """
 
         def find() -> Literal[True] | None:
-            partitions = self.partitions(topic)
-            return all(it.leader and len(it.isr) == len(it.replicas) for it in partitions) or None
+            nodes = self.nodes()
+            live = {it.id for it in nodes if it.is_running and not (it.is_paused or it.is_isolated)}
+            is_in_sync = all(
+                it.leader and not it.is_stale and live.intersection(it.isr) == set(it.replicas)
+                for it in self.partitions(topic)
+            )
+            return is_in_sync or None
 
-        _wait(f"full ISRs of {topic}", find, timeout)
+        self._wait(f"full ISRs of {topic}", find, timeout)
 
     def kill(self, node: int) -> None:
         """Stops a node as a crash would."""
@@ -176,18 +189,19 @@ class Cluster:
     def _act(self, node: int, action: str) -> None:
         self._process.request("POST", f"nodes/{node:d}/{action}")
 
+    def _wait(self, what: str, find: Callable[[], _T | None], timeout: float) -> _T:
+        deadline = time.monotonic() + timeout
+        while (found := find()) is None:
+            if time.monotonic() >= deadline:
+                is_stale = self._process.request("GET", "state")["is_stale"]
+                cause = "; no broker reaches an active controller" if is_stale else ""
+                raise KlammError(f"timed out after {timeout} s waiting for {what}{cause}")
+            time.sleep(_POLL_SECONDS)
+        return found
+
 
 _Record = TypeVar("_Record", Node, Partition)
 
 
 def _parse(record: type[_Record], document: Mapping[str, Any]) -> _Record:
     return record(**{field.name: document[field.name] for field in fields(record)})
-
-
-def _wait(what: str, find: Callable[[], _T | None], timeout: float) -> _T:
-    deadline = time.monotonic() + timeout
-    while (found := find()) is None:
-        if time.monotonic() >= deadline:
-            raise KlammError(f"timed out after {timeout} s waiting for {what}")
-        time.sleep(_POLL_SECONDS)
-    return found

@@ -8,8 +8,8 @@ import selectors
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -41,6 +41,8 @@ class Process:
         # A file without a name cannot be left behind, and unlike a pipe it never fills up.
         self._log_file = tempfile.TemporaryFile()  # noqa: SIM115
         self._final_log = ""
+        self._is_inherited = False
+        self.ready: dict[str, Any] = {}
         try:
             self._child = subprocess.Popen(
                 [*command, "--stop-on-eof", *flags],
@@ -53,24 +55,27 @@ class Process:
         except OSError as error:
             self._log_file.close()
             raise KlammError(f"cannot run {command[0]}: {error}") from error
+        _running.append(self)
+        for processes in _trackers:
+            processes.append(self)
         try:
-            line = self._read_ready_line()
+            self.ready = json.loads(self._read_line())
+        except ValueError:
+            self.close()
+            raise KlammError(f"klamm up failed to start:\n{self.log()}") from None
         except BaseException:
             self.close()
             raise
-        if not line:
-            self.close()
-            raise KlammError(f"klamm up failed to start:\n{self.log()}")
-        self.ready: dict[str, Any] = json.loads(line)
 
-    def _read_ready_line(self) -> bytes:
+    def _read_line(self) -> bytes:
+        """Returns a line of standard output, or nothing after an exit or a timeout."""
         assert self._child.stdout
-        with self._child.stdout as stdout, selectors.DefaultSelector() as selector:
-            selector.register(stdout, selectors.EVENT_READ)
-            return stdout.readline() if selector.select(TIMEOUT_SECONDS) else b""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._child.stdout, selectors.EVENT_READ)
+            return self._child.stdout.readline() if selector.select(TIMEOUT_SECONDS) else b""
 
     def request(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
-        if (status := self._child.poll()) is not None:
+        if not self._is_inherited and (status := self._child.poll()) is not None:
             raise KlammError(f"the cluster has exited with status {status}")
         # Unlike urllib, http.client ignores proxy variables.
         address = urlsplit(self.ready["control_url"]).netloc
@@ -94,16 +99,54 @@ class Process:
         return os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode(errors="replace")
 
     def close(self) -> int:
-        """Stops the cluster and returns its exit status."""
+        """Stops the cluster and returns its exit status. Does nothing in a forked process."""
+        if self not in _running:
+            return self._child.returncode or 0
         assert self._child.stdin
+        assert self._child.stdout
+        _running.remove(self)
         self._child.stdin.close()
-        # A process that the test forked may still hold the pipe open.
+        # A process that C code forked may still hold the pipe open.
         self._child.terminate()
         try:
-            return self._child.wait(TIMEOUT_SECONDS)
+            # This detects the exit at once, whereas `wait` polls with a backoff of up to 50 ms.
+            self._read_line()
+            status = self._child.wait(TIMEOUT_SECONDS)
         except subprocess.TimeoutExpired:
             self._child.kill()
-            return self._child.wait()
+            status = self._child.wait()
         finally:
             self._final_log = self.log()
             self._log_file.close()
+            self._child.stdout.close()
+        if status and self.ready:
+            shutil.rmtree(self.ready["dir"], ignore_errors=True)
+        return status
+
+    def disown(self) -> None:
+        """Lets a forked process use the cluster, but neither stop it nor keep it alive."""
+        assert self._child.stdin
+        self._child.stdin.close()
+        self._is_inherited = True
+
+
+_running: list[Process] = []
+_trackers: list[list[Process]] = []
+
+
+@contextmanager
+def track_processes() -> Iterator[list[Process]]:
+    """Yields a list of the running processes, which grows as more are started."""
+    _trackers.append(list(_running))
+    try:
+        yield _trackers[-1]
+    finally:
+        _trackers.pop()
+
+
+def _disown_all() -> None:
+    while _running:
+        _running.pop().disown()
+
+
+os.register_at_fork(after_in_child=_disown_all)

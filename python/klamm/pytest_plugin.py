@@ -6,6 +6,9 @@ from typing import Any
 import pytest
 
 from klamm import Cluster
+from klamm._process import Process, track_processes
+
+_PROCESSES = pytest.StashKey[list[Process]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -24,10 +27,16 @@ def klamm_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 # The plugin is loaded into every pytest of an environment, and only pytest 8 requires a pluggy that
 # has new-style wrappers.
 @pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
+    with track_processes() as item.stash[_PROCESSES]:
+        yield
+    del item.stash[_PROCESSES]
+
+
+@pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Attaches to a failed test the log of each cluster that it got from any fixture."""
+    """Attaches to a failed setup, call or teardown the log of each cluster that ran in the test."""
     report: pytest.TestReport = (yield).get_result()
     if report.failed:
-        for name, value in (getattr(item, "funcargs", None) or {}).items():
-            if isinstance(value, Cluster):
-                report.sections.append((f"Captured klamm log of {name}", value.log()))
+        for process in item.stash.get(_PROCESSES, []):
+            report.sections.append(("Captured klamm log", process.log()))

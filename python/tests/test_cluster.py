@@ -2,7 +2,10 @@
 
 import os
 import signal
+import sys
 from pathlib import Path
+from subprocess import PIPE, Popen
+from textwrap import dedent
 
 import pytest
 from confluent_kafka import Producer
@@ -58,10 +61,29 @@ def test_unclean_election_restores_an_offline_partition(klamm_cluster: Cluster) 
 
 
 @pytest.mark.klamm(brokers=1, controllers=3)
-def test_active_controller_fails_over(klamm_cluster: Cluster) -> None:
+@pytest.mark.parametrize("fault", ["kill", "isolate"])
+def test_active_controller_fails_over(klamm_cluster: Cluster, fault: str) -> None:
     active = klamm_cluster.active_controller()
-    klamm_cluster.kill(active)
+    getattr(klamm_cluster, fault)(active)
     assert klamm_cluster.active_controller() != active
+
+
+def test_stale_metadata_ends_no_wait(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders")
+    klamm_cluster.isolate(100)
+    assert klamm_cluster.partitions("orders")[0].is_stale
+    for wait in klamm_cluster.leader, klamm_cluster.wait_until_in_sync:
+        with pytest.raises(KlammError, match="no broker reaches an active controller"):
+            wait("orders", timeout=0)
+    klamm_cluster.heal(100)
+    klamm_cluster.wait_until_in_sync("orders")
+
+
+def test_paused_follower_is_not_in_sync(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders")
+    klamm_cluster.pause(klamm_cluster.partitions("orders")[0].replicas[1])
+    with pytest.raises(KlammError, match="waiting for full ISRs"):
+        klamm_cluster.wait_until_in_sync("orders", timeout=0)
 
 
 def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -89,6 +111,29 @@ def test_crash_of_the_cluster_is_reported(tmp_path: Path, monkeypatch: pytest.Mo
     wait_until(lambda: not processes_using(tmp_path))
     with pytest.raises(KlammError, match="status -9"):
         cluster.close()
+    assert not os.listdir(tmp_path)
+
+
+def test_forked_process_uses_the_cluster_but_does_not_own_it(tmp_path: Path) -> None:
+    script = dedent("""
+        import os, sys, klamm
+        cluster = klamm.Cluster(brokers=1)
+        if os.fork() == 0:
+            cluster.close()
+            cluster.create_topic("orders")
+            print("created", flush=True)
+            sys.stdin.read()
+        else:
+            os.wait()
+    """)
+    variables = {**os.environ, "TMPDIR": str(tmp_path)}
+    command = [sys.executable, "-c", script]
+    with Popen(command, env=variables, stdin=PIPE, stdout=PIPE) as parent:
+        assert parent.stdout
+        assert parent.stdout.readline() == b"created\n"
+        parent.kill()
+        wait_until(lambda: not processes_using(tmp_path))
+    assert not os.listdir(tmp_path)
 
 
 def test_consecutive_clusters_leave_nothing(

@@ -22,18 +22,32 @@ def test_documented_examples_pass(pytester: pytest.Pytester, page: str) -> None:
 def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
-        import pytest
+        import klamm, pytest
 
         @pytest.mark.parametrize("broker", [1, 2])
         def test_kill(klamm_cluster, broker):
             klamm_cluster.create_topic("orders")
             klamm_cluster.kill(broker)
             assert broker == 1
+
+        @pytest.fixture
+        def application(klamm_cluster):
+            klamm_cluster.pause(3)
+            raise RuntimeError
+
+        def test_setup(application):
+            pass
+
+        def test_own_cluster():
+            with klamm.Cluster(brokers=1) as cluster:
+                cluster.isolate(1)
+                raise RuntimeError
         """
     )
     result = pytester.runpytest_subprocess("--numprocesses=2", "-rA")
-    result.assert_outcomes(passed=1, failed=1)
-    result.stdout.fnmatch_lines(["*Captured klamm log of klamm_cluster*", "*: kill broker 2"])
+    result.assert_outcomes(passed=1, failed=2, errors=1)
+    for fault in "kill broker 2", "pause broker 3", "isolate broker 1":
+        result.stdout.fnmatch_lines(["*Captured klamm log*", f"*: {fault}"])
     result.stdout.no_fnmatch_line("*: kill broker 1")
 
 
