@@ -33,12 +33,12 @@ class Container:
         (self.root / path).parent.mkdir(parents=True, exist_ok=True)
         (self.root / path).write_text(text)
 
-    def start(self, variables: Mapping[str, str]) -> "subprocess.Popen[bytes]":
+    def start(self, variables: Mapping[str, str], *arguments: str) -> "subprocess.Popen[bytes]":
         path = f"{self.root}/bin:{os.defpath}"
         with (self.root / "log").open("w") as log:
             script = self.root / "etc/kafka/docker/run"
             child = subprocess.Popen(
-                script, env={"PATH": path, **variables}, stdout=log, stderr=log
+                [script, *arguments], env={"PATH": path, **variables}, stdout=log, stderr=log
             )
         self.cleanup.enter_context(child)
         self.cleanup.callback(child.kill)
@@ -52,14 +52,16 @@ class Container:
     def log(self) -> str:
         return (self.root / "log").read_text()
 
-    def configure(self, variables: Mapping[str, str], *, format_only: bool = False) -> list[str]:
+    def configure(
+        self, variables: Mapping[str, str], *arguments: str, format_only: bool = False
+    ) -> list[str]:
         """Runs the entry point without starting the node, and returns the configuration."""
         klamm = self.root / "bin/klamm"
         klamm.unlink()
         real = f'[ "$1" = server ] || exec {find_binary()} "$@"' if format_only else ""
         klamm.write_text(f"#!/bin/sh\n{real}\n")
         klamm.chmod(0o755)
-        assert self.start(variables).wait() == 0, self.log()
+        assert self.start(variables, *arguments).wait() == 0, self.log()
         config = self.root / "opt/kafka/config/server.properties"
         assert config.stat().st_mode & 0o077 == 0
         return [line for line in config.read_text().splitlines() if line]
@@ -159,6 +161,19 @@ def test_variables_become_properties(container: Container) -> None:
         "listeners=A://:9092,B://:9094",
     ]
     assert container.log() == "warning: KAFKA_HEAP_OPTS is ignored: klamm has no JVM\n"
+
+
+def test_arguments_override_variables(container: Container) -> None:
+    assert container.configure({"KAFKA_NODE_ID": "1"}, "KAFKA_NODE_ID=2")[0] == "node.id=2"
+    assert container.start({}, "--help").wait() == 2
+    assert "NAME=VALUE" in container.log()
+
+
+def test_empty_listeners_are_unset(container: Container) -> None:
+    variables = {"KAFKA_ADVERTISED_LISTENERS": "A://kafka:9092", "KAFKA_LISTENERS": ""}
+    assert "listeners=A://:9092" in container.configure(variables)
+    variables = {"KAFKA_ADVERTISED_LISTENERS": "", "KAFKA_LOG_DIR": "/data"}
+    assert container.configure(variables) == ["log.dir=/data"]
 
 
 def test_default_configuration_is_formatted(container: Container) -> None:
