@@ -18,7 +18,7 @@ pub(crate) use broker::BrokerScrape;
 pub(crate) use controller::MetricsRecorder;
 pub(crate) use disk::DiskMetrics;
 pub(crate) use log_limiter::LogLimiter;
-pub(crate) use requests::{ApiMetrics, RequestMetrics};
+pub(crate) use requests::{ApiMetrics, ErrorCounts, RequestMetrics};
 pub(crate) use window::Summary;
 
 use std::sync::Arc;

@@ -1,13 +1,15 @@
 //! The controller's APIs: the route table, and the handlers grouped by subject.
 //!
 //! To add an API, implement [`queued::Handler`] for its request type, give it an
-//! [`ErrorResponse`](crate::rpc::ErrorResponse), and add it to [`ROUTES`] with its authorization.
+//! [`ErrorResponse`](crate::rpc::ErrorResponse) and a row in [`error_counts`], and add it to
+//! [`ROUTES`] with its authorization.
 
 mod brokers;
 mod call;
 mod cluster;
 mod configs;
 mod deadline;
+mod error_counts;
 mod forwarded;
 mod partitions;
 mod queued;
@@ -21,10 +23,11 @@ use klamm_protocol::frame::peek_request;
 use klamm_protocol::messages::*;
 
 use super::Handle;
+use crate::metrics::ErrorCounts;
 use crate::rpc::Authorization::{Cluster, InHandler, Open};
 use crate::rpc::{
-    Account, AccountQuery, Authorization, Origin, RequestResult, Route, Service, dispatch,
-    reject_sasl,
+    Account, AccountQuery, Authorization, Origin, RequestError, RequestResult, Route, Service,
+    dispatch, reject_sasl,
 };
 use call::{Call, active, read};
 use deadline::timed;
@@ -124,7 +127,13 @@ async fn route(
     let started = controller.now().elapsed;
     let result = dispatch(ROUTES, frame, call).await;
     if let Some(api) = api {
-        (controller.requests).record(api, started, controller.now().elapsed);
+        let errors = match &result {
+            Ok(Some(response)) => response.errors(),
+            // The error of a forwarded request, such as NOT_CONTROLLER, that its Envelope reports.
+            Err(RequestError::Envelope(code)) => &ErrorCounts::from([(*code, 1)]),
+            Ok(None) | Err(_) => &ErrorCounts::new(),
+        };
+        (controller.requests).record(api, errors, started, controller.now().elapsed);
     }
     result
 }

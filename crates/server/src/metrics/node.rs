@@ -8,7 +8,7 @@ use super::{DROPPED_LOG_LINES, NodeScrape};
 
 pub(super) const METRICS: &[Metric<NodeScrape>] = &[
     labelled(
-        "kafka_server_socketservermetrics_failed_authentication_total",
+        "kafka_server_socket_server_metrics_failed_authentication_total",
         Kind::Counter,
         "listener",
         "Connections closed for a failed TLS handshake or SASL login, or an expired SASL session.",

@@ -283,6 +283,21 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
         },
     ),
     labelled(
+        "kafka_network_requestmetrics_errors_total",
+        Kind::Counter,
+        "request,error",
+        "Error codes in the controller's responses, including NONE and those of each partition.",
+        |scrape, out| {
+            for api in &scrape.requests {
+                for (error, count) in &api.errors {
+                    if let Some(error) = error.name() {
+                        out.with_labels(&[&api.name, &error], count);
+                    }
+                }
+            }
+        },
+    ),
+    labelled(
         "kafka_network_requestmetrics_totaltimems",
         Kind::Summary,
         "request,quantile",

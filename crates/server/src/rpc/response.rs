@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
 use super::write_timeout::WriteTimeout;
+use crate::metrics::ErrorCounts;
 
 /// The chunk size for copying file contents to a connection when `sendfile` cannot be used.
 const READ_BYTES: usize = 256 * 1024;
@@ -60,6 +61,7 @@ pub(crate) struct Response {
     last: Segments,
     /// How long the connection's next request is delayed after this response.
     pub(super) throttle: Option<Duration>,
+    errors: ErrorCounts,
 }
 
 /// Why a response was not written in full.
@@ -88,6 +90,7 @@ impl From<Segments> for Response {
             parts: Vec::new(),
             last,
             throttle: None,
+            errors: ErrorCounts::new(),
         }
     }
 }
@@ -109,6 +112,7 @@ impl Response {
             parts,
             last,
             throttle: None,
+            errors: ErrorCounts::new(),
         }
     }
 
@@ -118,6 +122,15 @@ impl Response {
         let millis = u64::try_from(throttle_time_ms).ok().filter(|ms| *ms > 0);
         let throttle = millis.map(Duration::from_millis);
         Self { throttle, ..self }
+    }
+
+    pub(crate) fn with_errors(self, errors: ErrorCounts) -> Self {
+        Self { errors, ..self }
+    }
+
+    /// The response's error codes, if its handler has counted them.
+    pub(crate) fn errors(&self) -> &ErrorCounts {
+        &self.errors
     }
 
     /// Returns the response's header and body, to embed in an Envelope response. The response must

@@ -301,6 +301,33 @@ async fn requests_late_heartbeats_and_the_log_are_measured() {
 }
 
 #[tokio::test]
+async fn errors_are_counted_by_api_and_code() {
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
+    let orders = topic("orders", &[&[1]]);
+    client.create(&orders).await;
+    client.call(&orders).await;
+    forward(&client, "alice", &orders).await;
+    client.elect(&preferred("orders", 0)).await;
+    client.elect(&preferred("missing", 0)).await;
+    let all = scrape(&cluster).await;
+    for (request, error, count) in [
+        ("CreateTopics", "NONE", 1.0),
+        ("CreateTopics", "TOPIC_ALREADY_EXISTS", 2.0),
+        ("ElectLeaders", "NONE", 2.0),
+        ("ElectLeaders", "ELECTION_NOT_NEEDED", 1.0),
+        ("ElectLeaders", "UNKNOWN_TOPIC_OR_PARTITION", 1.0),
+        ("BrokerRegistration", "NONE", 1.0),
+    ] {
+        let labels = format!(r#"request="{request}",error="{error}""#);
+        let series = format!("kafka_network_requestmetrics_errors_total{{{labels}}}");
+        assert_eq!(all.get(&series), Some(&count), "{series}");
+    }
+}
+
+#[tokio::test]
 async fn unsupported_requests_add_no_series() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;

@@ -16,11 +16,12 @@ use klamm_protocol::{ErrorCode, Request};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
 use crate::controller::{Active, CommitError, Controller, Handle, NodeInfo, Pending};
 use crate::rpc::{
     Access, Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route,
-    decode, respond,
+    decode,
 };
 
 /// The largest request that is processed on a thread that also serves Raft traffic. Real Raft and
@@ -47,7 +48,7 @@ pub(super) struct Call {
 pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitError>;
 
 /// A broker lifecycle API, which only the active controller serves.
-pub(super) trait ActiveHandler: ErrorResponse {
+pub(super) trait ActiveHandler: CountErrors {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self>;
 
     /// Describes the administrative change that led to `response`, if any.
@@ -57,7 +58,7 @@ pub(super) trait ActiveHandler: ErrorResponse {
 }
 
 /// A cheap read-only API that standby controllers serve too.
-pub(super) trait ReadHandler: ErrorResponse {
+pub(super) trait ReadHandler: CountErrors {
     /// Whether the handler reads uncommitted metadata, in which case the response is held until
     /// that metadata is committed. Must be false for APIs used during connection setup. Holding
     /// those responses would deadlock, because voters must connect before they can commit anything.
@@ -151,7 +152,7 @@ impl Call {
         result.await.unwrap_or(Err(RequestError::Close))
     }
 
-    async fn serve<R: ErrorResponse>(
+    async fn serve<R: CountErrors>(
         self,
         frame: Bytes,
         work: fn(&mut Controller, R, Self, Reply<R::Response>),

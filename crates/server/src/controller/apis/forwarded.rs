@@ -12,10 +12,11 @@ use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::{ErrorCode, Message, decode as decode_message, frame};
 
 use super::call::{Call, with_frame};
+use super::error_counts::respond;
 use super::route;
 use crate::rpc::{
     Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode,
-    is_forwardable, respond,
+    is_forwardable,
 };
 
 pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {

@@ -12,16 +12,15 @@ use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::{ErrorCode, Request};
 
 use super::call::{Call, with_frame};
+use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::{AdminChanges, describe, feature_level};
 use crate::controller::decisions::{DecisionInput, Proposal};
 use crate::controller::{CommitError, NodeInfo};
 use crate::os::Now;
-use crate::rpc::{
-    Access, Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond,
-};
+use crate::rpc::{Access, Authorization, RequestError, RequestResult, Route, decode};
 
 /// An API whose requests are decided on a worker thread.
-pub(super) trait Handler: ErrorResponse {
+pub(super) trait Handler: CountErrors {
     /// Whether standby controllers serve the API too. Its handler must then return no records.
     const ON_STANDBY: bool = false;
 
@@ -90,7 +89,7 @@ pub(super) async fn serve<R: Handler>(call: Call, frame: Bytes) -> RequestResult
 }
 
 /// Fails the whole request.
-pub(super) async fn fail<R: ErrorResponse>(
+pub(super) async fn fail<R: CountErrors>(
     call: Call,
     frame: Bytes,
     error: ErrorCode,

@@ -6,12 +6,13 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::sync::oneshot;
 
 use super::call::Call;
+use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
 use crate::quorum::{RaftResponse, Records};
-use crate::rpc::{Authorization, ErrorResponse, RequestError, RequestResult, Route, respond};
+use crate::rpc::{Authorization, RequestError, RequestResult, Route};
 
 /// An API that Raft serves.
-pub(super) trait RaftHandler: ErrorResponse {
+pub(super) trait RaftHandler: CountErrors {
     fn into_raft(self) -> klamm_raft::Request;
 
     /// Extracts this API's response from Raft's response enum; `None` if it belongs to another API.
