@@ -5,6 +5,7 @@ mod control;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -114,8 +115,17 @@ enum Form {
 }
 
 pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
+    grow_descriptor_table();
     crate::ui::logging::init(args.log_level.into())?;
     node::run(serve(args, out))
+}
+
+/// Linux blocks for about 10 ms each time that it doubles the file descriptor table of a process
+/// with several threads. Growing the table before the first thread starts avoids those stalls.
+fn grow_descriptor_table() {
+    // More than 256 descriptors give a table of 512, which suffices for a small cluster.
+    let duplicates = (0..256).map_while(|_| std::io::stderr().as_fd().try_clone_to_owned().ok());
+    drop(duplicates.collect::<Vec<_>>());
 }
 
 async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
