@@ -16,7 +16,7 @@ use crate::{Decision, ElectionKind, MAX_ELECTIONS_PER_ROUND, Now, View, Why};
 pub(super) const WAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A wave moves at most 2% of the cluster's partitions, unless those are fewer than this.
 const MIN_WAVE: usize = 50;
-/// How long a replica that does not catch up keeps leadership away from its broker.
+/// How long leadership is kept away from a broker that is suspect, or does not catch up.
 const MAX_CATCH_UP_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// The state of automatic rebalancing. One pass over the partitions takes several waves.
@@ -24,15 +24,15 @@ const MAX_CATCH_UP_WAIT: Duration = Duration::from_secs(30 * 60);
 pub(super) struct Rebalancer {
     /// The last partition of the previous wave, if the pass is unfinished.
     cursor: Option<Place>,
-    /// Whether each broker gets leaderships in this pass.
-    is_ready: BTreeMap<BrokerId, bool>,
-    /// When a pass first found each broker to be catching up.
+    /// Whether this pass found each broker to have a replica outside the ISR.
+    is_catching_up: BTreeMap<BrokerId, bool>,
+    /// When a pass first found each broker to be suspect or catching up.
     lagging_since: BTreeMap<BrokerId, Now>,
 }
 
 impl Rebalancer {
-    /// Runs the next wave, without the brokers for which `is_suspect` is true. The response is
-    /// whether another wave must follow.
+    /// Runs the next wave. Brokers for which `is_suspect` is true wait like those that are catching
+    /// up. The response is whether another wave must follow.
     pub(super) fn wave(
         &mut self,
         view: &View<'_>,
@@ -42,12 +42,12 @@ impl Rebalancer {
         let topics = view.image().topics();
         let cursor = self.cursor.take();
         if cursor.is_none() {
-            let checked = std::mem::take(&mut self.is_ready);
+            let checked = std::mem::take(&mut self.is_catching_up);
             self.lagging_since.retain(|id, _| checked.contains_key(id));
         }
         let size = (topics.partition_count() / 50).clamp(MIN_WAVE, MAX_ELECTIONS_PER_ROUND);
         let is_due = |(_, partition): &(Place, &Partition)| {
-            let is_ready = |id| !is_suspect(id) && self.check(view, id, now);
+            let is_ready = |id| self.check(view, id, is_suspect(id), now);
             partition.leader().known().is_none()
                 || partition.preferred_leader().is_some_and(is_ready)
         };
@@ -60,22 +60,22 @@ impl Rebalancer {
     }
 
     /// Whether a broker gets leaderships. Only the first call of a pass scans its partitions.
-    fn check(&mut self, view: &View<'_>, id: BrokerId, now: Now) -> bool {
+    fn check(&mut self, view: &View<'_>, id: BrokerId, is_suspect: bool, now: Now) -> bool {
         let is_lagging = |(_, partition): (Place, &Partition)| {
             !partition.isr().contains(&id)
                 && !partition.adding().contains(&id)
                 && partition.leader().known().is_some()
                 && view.is_live(partition, id)
         };
-        *self.is_ready.entry(id).or_insert_with(|| {
-            let is_active = view.image().cluster().is_active(id);
-            if is_active && view.image().topics().of_broker(id).any(is_lagging) {
-                let since = self.lagging_since.entry(id).or_insert(now);
-                return since.after(MAX_CATCH_UP_WAIT) <= now;
-            }
-            self.lagging_since.remove(&id);
-            is_active
-        })
+        let is_active = view.image().cluster().is_active(id);
+        let scan = || is_active && view.image().topics().of_broker(id).any(is_lagging);
+        let is_catching_up = *self.is_catching_up.entry(id).or_insert_with(scan);
+        if is_active && (is_catching_up || is_suspect) {
+            let since = self.lagging_since.entry(id).or_insert(now);
+            return since.after(MAX_CATCH_UP_WAIT) <= now;
+        }
+        self.lagging_since.remove(&id);
+        is_active
     }
 }
 
@@ -141,10 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn suspect_broker_gets_no_leadership() {
-        let fixture = unbalanced(3);
-        let is_suspect = |id| id == BrokerId(1);
-        let decision = Rebalancer::default().wave(&fixture.view(), is_suspect, Now::default());
-        assert!(decision.records.is_empty());
+    fn suspect_broker_gets_no_leadership_for_a_time() {
+        let (mut rebalancer, fixture) = (Rebalancer::default(), unbalanced(3));
+        let waves = [0, 29, 30].map(|minute| {
+            let now = Now(Duration::from_secs(60 * minute));
+            let decision = rebalancer.wave(&fixture.view(), |id| id == BrokerId(1), now);
+            decision.records.len()
+        });
+        assert_eq!(waves, [0, 0, 3]);
     }
 }

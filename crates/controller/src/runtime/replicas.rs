@@ -148,7 +148,7 @@ impl ReplicaMonitor {
             return Vec::new();
         }
         let mut sampled = match reads_sample {
-            true => self.sample.queries(view, |id| self.holds.contains(id)),
+            true => self.sample.queries(view, &self.holds),
             false => BTreeMap::new(),
         };
         let probe = |broker: &Broker| {

@@ -295,6 +295,7 @@ impl<T> Monitoring<'_, T> {
     fn record(&mut self, probe: &ReplicaProbe, readings: &BTreeMap<Place, ReplicaReading>) {
         let (monitor, id, now) = (&mut *self.monitor, probe.broker.id, self.now);
         let (mut reached, mut behind) = (Vec::new(), Vec::new());
+        let mut has_read_log = false;
         for replica in &probe.replicas {
             let place = replica.place;
             if replica.query == ReplicaQuery::LeaderOffsets {
@@ -304,6 +305,11 @@ impl<T> Monitoring<'_, T> {
             let found = partition.zip(readings.get(&place));
             let Some((partition, &reading)) = found.filter(|it| replica.is_current(it.0, it.1))
             else {
+                if let Some(recovery) = &mut monitor.recovery
+                    && replica.query.is_for_election()
+                {
+                    recovery.record_failure(id, place);
+                }
                 continue;
             };
             let ReplicaReading::Offsets {
@@ -314,7 +320,7 @@ impl<T> Monitoring<'_, T> {
             else {
                 if let Some(recovery) = &mut monitor.recovery {
                     recovery.record((id, probe.broker.epoch), replica, reading);
-                    monitor.next_step = now;
+                    has_read_log = true;
                 }
                 continue;
             };
@@ -322,8 +328,9 @@ impl<T> Monitoring<'_, T> {
                 // A hung leader may have served its last records to only some of its followers.
                 let leader = monitor.links.get(partition.leader());
                 if leader.is_some_and(|it| !it.is_unanswered_for(MAX_ROUND_INTERVAL, now)) {
+                    let progress = monitor.sample.progress(id, partition);
                     let stalls = &mut monitor.stalls;
-                    stalls.check_lag((partition, sampled), id, (end, target), now);
+                    stalls.check_lag((partition, sampled), (id, progress), (end, target), now);
                 }
                 if end >= target {
                     reached.push(place);
@@ -335,6 +342,10 @@ impl<T> Monitoring<'_, T> {
             monitor
                 .sample
                 .record((place, partition), id, offsets, times);
+        }
+        // A step examines every pending election, so one step serves all outstanding probes.
+        if has_read_log && monitor.links.is_idle() {
+            monitor.next_step = now;
         }
         if probe.replicas.iter().any(|it| it.target.is_some()) {
             monitor.holds.compared(id, &reached, &behind, now);

@@ -93,6 +93,12 @@ impl Holds {
         })
     }
 
+    /// Whether the broker's readmission depends on its replica of this partition.
+    pub(super) fn awaits(&self, broker: BrokerId, place: Place) -> bool {
+        let stalled = self.holds.get(&broker).and_then(|it| it.stalled.as_ref());
+        stalled.is_some_and(|stalled| stalled.contains(&place))
+    }
+
     /// The held brokers.
     pub(super) fn brokers(&self) -> impl Iterator<Item = BrokerId> {
         self.holds.keys().copied()
@@ -159,10 +165,15 @@ impl Holds {
         let hold = self.holds.get(&broker)?;
         let topics = view.image().topics();
         // An unclean election may need any replica, also one outside the ISR and ELR.
-        let may_lead = |(_, partition): (_, &Partition)| partition.replicas().contains(&broker);
+        let may_lead = |(_, partition): (_, &Partition)| {
+            partition.leader().known().is_none() && partition.replicas().contains(&broker)
+        };
+        // Either list has all such partitions, so the search ends with the shorter one.
+        let mut pairs = topics.leaderless().zip(topics.of_broker(broker));
+        let is_needed = pairs.any(|(offline, own)| may_lead(offline) || may_lead(own));
         let follows = |(_, partition)| can_follow(view, links, broker, partition);
         let reason = match &hold.stalled {
-            _ if topics.leaderless().any(may_lead) => Readmission::OfflinePartition,
+            _ if is_needed => Readmission::OfflinePartition,
             _ if now < hold.not_before || offset < hold.offset => return None,
             Some(stalled) if stalled.is_empty() => Readmission::CaughtUp,
             None if !topics.of_broker(broker).any(follows) => Readmission::CaughtUp,

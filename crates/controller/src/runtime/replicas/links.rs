@@ -170,6 +170,11 @@ impl Links {
         ids.filter(|id| self.is_accessible(*id))
     }
 
+    /// Whether no probe is outstanding.
+    pub(super) fn is_idle(&self) -> bool {
+        self.brokers.values().all(|link| link.in_flight.is_none())
+    }
+
     /// Follows the brokers' registrations, and returns whether any has changed.
     pub(super) fn update(&mut self, cluster: &Cluster, now: Now) -> bool {
         let count = self.brokers.len();

@@ -92,6 +92,12 @@ pub enum ReplicaQuery {
     EpochEnd(LeaderEpoch),
 }
 
+impl ReplicaQuery {
+    pub(super) fn is_for_election(self) -> bool {
+        matches!(self, Self::Position | Self::EpochEnd(_))
+    }
+}
+
 /// A replica's response to a [`ReplicaQuery`]. A replica that returns an error has no reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

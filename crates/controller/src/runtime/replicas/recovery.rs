@@ -4,6 +4,9 @@
 //! partition stays leaderless. This module finds those partitions again, so that it needs no state
 //! from the handlers or from a previous controller. It changes whom Kafka's rule elects, but never
 //! whether it does.
+//!
+//! Only a bounded number of elections are pending at a time. The others queue in the metadata, and
+//! their waits run meanwhile, so that a broker delays all of them only once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +22,7 @@ use crate::{Change, Decision, ElectionKind, How, Now, View, WantedChange, Why};
 /// How long an election waits for a broker that has registered and is recovering its logs.
 const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most elections that are pending at a time, and the most partitions that one step scans.
-const MAX_PENDING: usize = 10_000;
+pub(super) const MAX_PENDING: usize = 10_000;
 /// The most logs that one probe reads.
 pub(super) const MAX_LOGS_PER_PROBE: usize = 2_000;
 
@@ -30,6 +33,10 @@ pub(super) struct Recovery {
     is_scan_due: bool,
     /// The last partition of the unfinished scan.
     cursor: Option<Place>,
+    /// Since when scans have followed each other without a pause.
+    scanning_since: Option<Now>,
+    /// Whether those scans have found more elections than can be pending.
+    has_overflowed: bool,
     pending: BTreeMap<Place, Pending>,
 }
 
@@ -40,12 +47,28 @@ pub(super) struct Step {
     pub(super) queries: BTreeMap<BrokerId, Vec<ProbedReplica>>,
 }
 
+/// What an election waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    /// The response of a live replica.
+    Reading,
+    /// The return of a replica's broker.
+    Broker,
+}
+
 #[derive(Debug)]
 struct Pending {
+    /// When the election began to wait, including its time in the queue.
     since: Now,
+    /// When it left the queue.
+    found_at: Now,
     /// The partition epoch in which `reports` were read. It changes with every leader epoch.
     partition_epoch: PartitionEpoch,
     reports: Vec<Report>,
+    /// The last known leader, if it is the default leader.
+    last_known_leader: Option<BrokerId>,
+    /// The replicas that have returned an error or outdated metadata.
+    failed: Vec<BrokerId>,
 }
 
 #[derive(Debug)]
@@ -63,12 +86,18 @@ impl Recovery {
             timeout,
             is_scan_due: false,
             cursor: None,
+            scanning_since: None,
+            has_overflowed: false,
             pending: BTreeMap::new(),
         }
     }
 
+    /// The number of waiting elections, up to [`MAX_PENDING`].
     pub(super) fn len(&self) -> usize {
-        self.pending.len()
+        match self.has_overflowed {
+            true => MAX_PENDING,
+            false => self.pending.len(),
+        }
     }
 
     /// Schedules a search for the elections that handlers have deferred.
@@ -83,9 +112,11 @@ impl Recovery {
         replica: &ProbedReplica,
         reading: ReplicaReading,
     ) {
-        let Some(Pending { reports, .. }) = self.pending.get_mut(&replica.place) else {
+        let Some(pending) = self.pending.get_mut(&replica.place) else {
             return;
         };
+        pending.failed.retain(|id| *id != broker);
+        let reports = &mut pending.reports;
         match (replica.query, reading) {
             (ReplicaQuery::Position, ReplicaReading::Position { position, .. }) => {
                 reports.retain(|report| report.broker != broker);
@@ -105,33 +136,51 @@ impl Recovery {
         }
     }
 
+    /// Records that `broker` responded without a current reading of its replica.
+    pub(super) fn record_failure(&mut self, broker: BrokerId, place: Place) {
+        if let Some(pending) = self.pending.get_mut(&place)
+            && !pending.failed.contains(&broker)
+        {
+            pending.failed.push(broker);
+        }
+    }
+
     /// Runs the elections that need not wait any longer.
     pub(super) fn step(&mut self, view: &View<'_>, links: &Links, now: Now) -> Step {
-        self.continue_scan(view, now);
-        let mut step = Step {
-            elections: Decision::answer(Vec::new()),
-            queries: BTreeMap::new(),
-        };
+        self.continue_scan(view, links, now);
+        let is_full = self.pending.len() == MAX_PENDING;
+        self.has_overflowed |= is_full;
+        let mut elections = Decision::answer(Vec::new());
         self.pending.retain(|place, pending| {
             let Some(election) = Election::find(view, *place) else {
                 return false;
             };
-            pending.discard_outdated(view, election.partition);
-            let is_waiting = links.is_accessible(election.default_leader)
-                && election.must_wait(pending, links, self.timeout, now);
-            match is_waiting {
-                true => election.add_queries(pending, links, &mut step.queries),
-                false => election.run(pending, &mut step.elections),
+            pending.update(&election);
+            match election.wait(pending, links, self.timeout, now) {
+                None => {
+                    election.run(pending, &mut elections);
+                    false
+                }
+                // It returns to the queue, where it cannot delay elections that are ready.
+                Some(Wait::Broker) if is_full => {
+                    self.is_scan_due = true;
+                    false
+                }
+                Some(_) => true,
             }
-            is_waiting
         });
-        step
+        if self.cursor.is_none() && !self.is_scan_due {
+            (self.scanning_since, self.has_overflowed) = (None, false);
+        }
+        let queries = self.queries(view, links, now);
+        Step { elections, queries }
     }
 
-    fn continue_scan(&mut self, view: &View<'_>, now: Now) {
+    fn continue_scan(&mut self, view: &View<'_>, links: &Links, now: Now) {
         if self.cursor.is_none() && !std::mem::take(&mut self.is_scan_due) {
             return;
         }
+        let scanning_since = *self.scanning_since.get_or_insert(now);
         let mut last = self.cursor.take();
         let leaderless = view.image().topics().leaderless_after(last);
         for (scanned, (place, partition)) in leaderless.enumerate() {
@@ -141,19 +190,60 @@ impl Recovery {
                 return;
             }
             last = Some(place);
-            if Election::find(view, place).is_some() {
+            if let Some(election) = Election::find(view, place) {
+                // The election was not possible before its default leader was unfenced.
+                let leader = links.get(election.default_leader);
                 self.pending.entry(place).or_insert_with(|| Pending {
-                    since: now,
+                    since: leader.map_or(now, |link| link.changed_at.max(scanning_since)),
+                    found_at: now,
                     partition_epoch: partition.partition_epoch(),
                     reports: Vec::new(),
+                    last_known_leader: None,
+                    failed: Vec::new(),
                 });
             }
         }
     }
+
+    /// What to read from the brokers that have no outstanding probe. Retries come last, so that
+    /// logs that keep failing cannot crowd out the others.
+    fn queries(
+        &self,
+        view: &View<'_>,
+        links: &Links,
+        now: Now,
+    ) -> BTreeMap<BrokerId, Vec<ProbedReplica>> {
+        let mut wanted: BTreeMap<BrokerId, [Vec<_>; 2]> = BTreeMap::new();
+        for (place, pending) in &self.pending {
+            let Some(partition) = view.image().topics().partition(*place) else {
+                continue;
+            };
+            for &id in partition.replicas().iter() {
+                let link = links.get(id);
+                if link.is_some_and(|link| link.is_accessible() && link.is_ready(now))
+                    && view.is_live(partition, id)
+                    && let Some(query) = pending.next_query(id)
+                {
+                    let is_retry = pending.failed.contains(&id);
+                    wanted.entry(id).or_default()[usize::from(is_retry)].push((*place, query));
+                }
+            }
+        }
+        let batch = |queries: [Vec<_>; 2]| {
+            let queries = queries.into_iter().flatten().take(MAX_LOGS_PER_PROBE);
+            queries.filter_map(|(place, query)| ProbedReplica::new(view, place, query))
+        };
+        let batches = wanted.into_iter().map(|(id, it)| (id, batch(it).collect()));
+        batches.collect()
+    }
 }
 
 impl Pending {
-    fn discard_outdated(&mut self, view: &View<'_>, partition: &Partition) {
+    /// Follows the metadata, and discards the reports that it has outdated.
+    fn update(&mut self, election: &Election<'_>) {
+        let (view, partition) = (election.view, election.partition);
+        let default_leader = Some(election.default_leader);
+        self.last_known_leader = default_leader.filter(|_| election.is_last_known_leader);
         let epoch = partition.partition_epoch();
         let is_same_epoch = std::mem::replace(&mut self.partition_epoch, epoch) == epoch;
         self.reports.retain(|report| {
@@ -166,6 +256,21 @@ impl Pending {
 
     fn report(&self, broker: BrokerId) -> Option<&Report> {
         self.reports.iter().find(|report| report.broker == broker)
+    }
+
+    fn last_known_log(&self) -> Option<LogPosition> {
+        Some(self.report(self.last_known_leader?)?.position)
+    }
+
+    /// What is still to be read from a live replica.
+    fn next_query(&self, replica: BrokerId) -> Option<ReplicaQuery> {
+        let Some(report) = self.report(replica) else {
+            return Some(ReplicaQuery::Position);
+        };
+        let epoch = self.last_known_log()?.last_epoch?;
+        let is_needed = report.position.last_epoch > Some(epoch)
+            && report.lookup.is_none_or(|(known, _)| known != epoch);
+        is_needed.then_some(ReplicaQuery::EpochEnd(epoch))
     }
 }
 
@@ -202,67 +307,42 @@ impl<'a> Election<'a> {
         self.partition.replicas().iter().copied()
     }
 
-    /// What is still to be read from a live replica.
-    fn next_query(&self, pending: &Pending, replica: BrokerId) -> Option<ReplicaQuery> {
-        let Some(report) = pending.report(replica) else {
-            return Some(ReplicaQuery::Position);
-        };
-        let epoch = self.last_known_log(pending)?.last_epoch?;
-        let is_needed = report.position.last_epoch > Some(epoch)
-            && report.lookup.is_none_or(|(known, _)| known != epoch);
-        is_needed.then_some(ReplicaQuery::EpochEnd(epoch))
-    }
-
-    fn last_known_log(&self, pending: &Pending) -> Option<LogPosition> {
-        let report = pending.report(self.default_leader)?;
-        self.is_last_known_leader.then_some(report.position)
-    }
-
-    fn must_wait(&self, pending: &Pending, links: &Links, timeout: Duration, now: Now) -> bool {
-        let since = pending.since;
-        // If this election had to queue behind others, it has already waited for missing replicas.
+    /// What the election waits for; `None` if it must run now.
+    fn wait(&self, pending: &Pending, links: &Links, timeout: Duration, now: Now) -> Option<Wait> {
+        if !links.is_accessible(self.default_leader) {
+            return None;
+        }
+        let (since, latest) = (pending.since, pending.since.after(LOG_RECOVERY_TIMEOUT));
+        // Replicas that were missing before the election became possible have had their time.
         let changes = self.replicas().filter_map(|id| links.get(id));
         let last_change = changes.map(|link| link.changed_at).max();
         let missing_since = last_change.map_or(since, |at| at.min(since));
-        let is_awaited = |id: BrokerId| {
-            let Some(link) = links.get(id).filter(|link| link.is_accessible()) else {
-                return false;
-            };
+        let wait_for = |id: BrokerId| {
+            let link = links.get(id).filter(|link| link.is_accessible())?;
             if self.view.is_live(self.partition, id) {
-                let latest = since.after(LOG_RECOVERY_TIMEOUT);
-                self.next_query(pending, id).is_some()
-                    && now < link.changed_at.clamp(since, latest).after(timeout)
-                    && !link.is_unanswered_for(timeout, now)
-            } else if link.is_recovering(now) {
+                // An election that spent its wait in the queue still gets one attempt.
+                let began = match pending.failed.contains(&id) {
+                    true => link.changed_at,
+                    false => link.changed_at.max(pending.found_at),
+                };
+                let is_awaited = pending.next_query(id).is_some()
+                    && now < began.clamp(since, latest).after(timeout)
+                    && !link.is_unanswered_for(timeout, now);
+                return is_awaited.then_some(Wait::Reading);
+            }
+            let is_awaited = if link.is_recovering(now) {
                 now < missing_since.after(timeout.max(LOG_RECOVERY_TIMEOUT))
             } else {
                 // A failed log directory does not return without a restart.
                 !self.view.image().cluster().is_active(id) && now < missing_since.after(timeout)
-            }
+            };
+            is_awaited.then_some(Wait::Broker)
         };
-        let mut others = self.replicas().filter(|id| *id != self.default_leader);
+        let others = self.replicas().filter(|id| *id != self.default_leader);
         // The default leader's log matters only if there is another one to compare it with.
-        others.any(is_awaited)
-            || is_awaited(self.default_leader)
-                && (pending.reports.iter()).any(|it| it.broker != self.default_leader)
-    }
-
-    fn add_queries(
-        &self,
-        pending: &Pending,
-        links: &Links,
-        queries: &mut BTreeMap<BrokerId, Vec<ProbedReplica>>,
-    ) {
-        let is_readable =
-            |id: &_| self.view.is_live(self.partition, *id) && links.is_accessible(*id);
-        for id in self.replicas().filter(is_readable) {
-            let queries = queries.entry(id).or_default();
-            if let Some(query) = self.next_query(pending, id)
-                && queries.len() < MAX_LOGS_PER_PROBE
-            {
-                queries.extend(ProbedReplica::new(self.view, self.place, query));
-            }
-        }
+        let has_rival = (pending.reports.iter()).any(|it| it.broker != self.default_leader);
+        let default_leader = has_rival.then_some(self.default_leader);
+        others.chain(default_leader).filter_map(wait_for).max()
     }
 
     fn best_replica(&self, pending: &Pending) -> Option<BrokerId> {
@@ -273,7 +353,7 @@ impl<'a> Election<'a> {
             return LogPosition::best(reports.map(|report| (report.broker, report.position)));
         }
         // After earlier unclean elections, a log with a higher epoch can be the worse one.
-        let last_known = self.last_known_log(pending)?;
+        let last_known = pending.last_known_log()?;
         let longer = reports.filter(|report| {
             let lookup = report
                 .lookup

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_metadata::{ConfigResource, Partition, Place};
 use klamm_protocol::{BrokerId, Offset, PartitionEpoch, Uuid};
 
+use super::holds::Holds;
 use super::{ProbedReplica, ReplicaQuery};
 use crate::{Now, View};
 
@@ -166,23 +167,30 @@ impl Sample {
     }
 
     /// What to read from each broker in this round. The followers of a partition without writes are
-    /// read only if `is_held` is true for them.
+    /// read only if they are held.
     pub(super) fn queries(
         &self,
         view: &View<'_>,
-        is_held: impl Fn(BrokerId) -> bool,
+        holds: &Holds,
     ) -> BTreeMap<BrokerId, Vec<ProbedReplica>> {
         let mut ranked: Vec<_> = self.iter(view).collect();
         ranked.sort_by_key(|(_, _, sampled)| sampled.rank());
         let mut queries: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (place, partition, sampled) in &ranked {
-            let target = sampled.end(partition.leader());
-            for &id in partition.replicas().iter() {
-                let queries = queries.entry(id).or_default();
-                let is_wanted = sampled.written_at.is_some() || is_held(id) && target.is_some();
-                if is_wanted && id != partition.leader() && queries.len() < MAX_FOLLOWERS {
-                    let query = ProbedReplica::new(view, *place, ReplicaQuery::LogEnd);
-                    queries.extend(query.map(|query| query.with_target(target)));
+        // Readmission depends on the awaited replicas, however idle their partitions are.
+        for are_awaited in [true, false] {
+            for (place, partition, sampled) in &ranked {
+                let target = sampled.end(partition.leader());
+                let is_wanted = |id: &BrokerId| {
+                    *id != partition.leader()
+                        && holds.awaits(*id, *place) == are_awaited
+                        && (sampled.written_at.is_some() || holds.contains(*id) && target.is_some())
+                };
+                for id in partition.replicas().iter().copied().filter(is_wanted) {
+                    let queries = queries.entry(id).or_default();
+                    if queries.len() < MAX_FOLLOWERS {
+                        let query = ProbedReplica::new(view, *place, ReplicaQuery::LogEnd);
+                        queries.extend(query.map(|query| query.with_target(target)));
+                    }
                 }
             }
         }

@@ -119,16 +119,20 @@ impl Stalls {
     }
 
     /// Checks a follower's new `end` offset against `target`, which its leader had a round ago.
+    /// `progress` is when it last completed a write in the same log directory.
     pub(super) fn check_lag(
         &mut self,
         (partition, sampled): (&Partition, &Sampled),
-        broker: BrokerId,
+        (broker, progress): (BrokerId, Option<Now>),
         (end, target): (Offset, Offset),
         now: Now,
     ) {
-        // A follower outside the ISR may take its time to catch up, if it makes progress.
+        // A follower outside the ISR may take its time to catch up, if its disk makes progress.
+        let stands_still = sampled.ends.get(&broker).is_some_and(|&(previous, sent)| {
+            previous == end && progress.is_none_or(|at| at < sent)
+        });
         let should_keep_up = partition.isr().contains(&broker)
-            || sampled.end(broker) == Some(end) && !partition.adding().contains(&broker);
+            || stands_still && !partition.adding().contains(&broker);
         let isr = partition.isr().iter().copied();
         let others = isr.filter(|id| ![broker, partition.leader()].contains(id));
         let best_other = others.map(|id| sampled.end(id)).max();

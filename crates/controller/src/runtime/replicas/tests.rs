@@ -47,6 +47,8 @@ enum Fault {
     MetadataStuck,
     /// Its probes stay outstanding.
     Silent,
+    /// It returns an error for the partitions below this index.
+    FailingBelow(i32),
     Refusing,
     Denying,
 }
@@ -112,6 +114,10 @@ impl Model {
     fn has(&self, broker: BrokerId, faults: &[Fault]) -> bool {
         let has = |fault: &Fault| self.faults.contains(&(broker.0, *fault));
         faults.iter().any(has)
+    }
+
+    fn is_stalled(&self, broker: BrokerId, index: i32) -> bool {
+        self.has(broker, &[Fault::Stalled, Fault::StalledOn(index)])
     }
 
     fn partition(&self, index: i32) -> &Partition {
@@ -204,18 +210,22 @@ impl Model {
 
     fn replicate(&mut self, index: i32) {
         let partition = self.partition(index).clone();
-        let (leader, blocking) = (
-            partition.leader(),
-            [Fault::Stalled, Fault::StalledOn(index)],
-        );
-        if leader == BrokerId::NONE || self.has(leader, &blocking) {
+        let leader = partition.leader();
+        if leader == BrokerId::NONE || self.is_stalled(leader, index) {
             return;
         }
         let log = self.logs.entry((leader.0, index)).or_default();
         log.extend([partition.leader_epoch().0; 2]);
-        let log = log.clone();
+        self.fetch(index);
+    }
+
+    /// Lets the partition's followers fetch once.
+    fn fetch(&mut self, index: i32) {
+        let partition = self.partition(index).clone();
+        let leader = partition.leader();
+        let log = self.log(leader, index).to_vec();
         for &id in partition.replicas().iter().filter(|id| **id != leader) {
-            if !self.has(id, &blocking) && !self.has(leader, &[Fault::NotServing]) {
+            if !self.is_stalled(id, index) && !self.has(leader, &[Fault::NotServing]) {
                 let len = match self.has(id, &[Fault::Slow]) {
                     true => log.len().min(self.log(id, index).len() + 1),
                     false => log.len(),
@@ -236,7 +246,12 @@ impl Model {
         if self.has(id, &[Fault::Denying]) {
             return Err(ProbeFailure::Denied("denied".into()));
         }
+        let first_readable = self.faults.iter().find_map(|fault| match *fault {
+            (broker, Fault::FailingBelow(index)) if broker == id.0 => Some(index),
+            _ => None,
+        });
         let readings = probe.replicas.iter();
+        let readings = readings.filter(|it| Some(it.place.index.0) >= first_readable);
         Ok(readings.map(|it| (it.place, self.read(id, it))).collect())
     }
 

@@ -156,6 +156,19 @@ fn follower_of_a_hung_leader_is_not_reported_as_slow() {
 }
 
 #[test]
+fn replica_outside_the_isr_makes_a_broker_slow_only_if_its_disk_stands_still() {
+    let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1]]);
+    set_isr(&mut fixture, 0, &[1, 2]);
+    for (fault, is_slow) in [(StalledOn(0), false), (Stalled, true)] {
+        let mut model = start(&fixture, 2);
+        model.written.truncate(if is_slow { 1 } else { 2 });
+        model.inject(3, &[fault]);
+        model.run(LONG_MS);
+        assert_eq!(model.health(3).is_slow, is_slow, "{fault:?}");
+    }
+}
+
+#[test]
 fn broker_that_is_catching_up_is_not_fenced() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 2, 3]]);
     set_isr(&mut fixture, 2, &[1, 2]);
@@ -249,6 +262,20 @@ fn broker_is_readmitted_once_it_replicates_and_applies_metadata() {
         assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
         assert!(!model.health(3).is_hung);
     }
+}
+
+#[test]
+fn readmission_reads_idle_stalled_replicas_among_many_busy_ones() {
+    let assignment = (4..=9).map(|leader| [leader, 3, 1]).cycle().take(384);
+    let assignment: Vec<_> = assignment.collect();
+    let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
+    let mut model = start(&fixture(9, &assignment), 2);
+    hang(&mut model, 3, &[Stalled]);
+    model.written = (2..384).collect();
+    model.run(2_000);
+    model.repair(3);
+    (0..2).for_each(|index| model.fetch(index));
+    assert!(until_unfenced(&mut model).is_some());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use super::Fault::*;
 use super::*;
 use crate::ElectLeaders;
-use crate::runtime::replicas::recovery::MAX_LOGS_PER_PROBE;
+use crate::runtime::replicas::recovery::{MAX_LOGS_PER_PROBE, MAX_PENDING};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -211,14 +211,58 @@ fn only_an_explicit_unclean_election_bypasses_the_wait() {
     }
 }
 
-#[test]
-fn many_logs_are_read_in_batches_and_share_one_wait() {
-    let mut model = start(&offline(12_000, &[1]), [&[]; 3], &[(3, Down)]);
+/// Starts a controller that waits for one second, with a `fault` of broker 3.
+fn with_short_wait(fixture: &Fixture, fault: Fault) -> Model {
+    let mut model = start(fixture, [&[]; 3], &[(3, fault)]);
     model.node.runtime.config.unclean_recovery_timeout = Some(Duration::from_secs(1));
     model.fail_over();
-    let is_online = |it: &Model| it.node.runtime.image().topics().leaderless_count() == 0;
+    model
+}
+
+fn is_online(model: &Model) -> bool {
+    model.node.runtime.image().topics().leaderless_count() == 0
+}
+
+#[test]
+fn many_logs_are_read_in_batches_and_share_one_wait() {
+    let mut model = with_short_wait(&offline(12_000, &[1]), Down);
     assert!(model.run_until(1_800, is_online).is_some());
     let largest = model.probes.iter().map(|(_, size)| *size).max();
     assert!(largest < Some(MAX_LOGS_PER_PROBE + 500), "{largest:?}");
     assert!(model.probes.len() < 30, "{}", model.probes.len());
+}
+
+#[test]
+fn failing_logs_share_one_wait_and_do_not_hide_readable_ones() {
+    let last = 12_000;
+    let mut model = with_short_wait(&offline(last + 1, &[1]), FailingBelow(last));
+    model.logs.insert((3, last), vec![0]);
+    assert!(model.run_until(1_800, is_online).is_some());
+    assert_eq!(model.partition(last).leader(), BrokerId(3));
+
+    let last = MAX_LOGS_PER_PROBE as i32;
+    let mut model = with_short_wait(&offline(last + 1, &[1]), FailingBelow(last));
+    model.logs.insert((3, last), vec![0]);
+    model.run(500);
+    assert_eq!(model.partition(last).leader(), BrokerId(3));
+}
+
+#[test]
+fn elections_that_await_a_broker_do_not_delay_others() {
+    let last = MAX_PENDING as i32;
+    let mut fixture = offline(last + 1, &[1]);
+    let change = PartitionChangeRecord {
+        replicas: Some([1, 2][..].into()),
+        directories: Some(vec![klamm_metadata::directory::UNASSIGNED; 2]),
+        ..Default::default()
+    };
+    fixture.change(TOPIC, last, change);
+    let mut model = with_short_wait(&fixture, Starting);
+    model.logs.extend([((2, last), vec![0]), ((3, 0), vec![0])]);
+    model.run(1_200);
+    assert_eq!(model.partition(last).leader(), BrokerId(2));
+    assert_eq!(model.node.runtime.pending_unclean_elections(), MAX_PENDING);
+    model.repair(3);
+    assert!(model.run_until(1_000, is_online).is_some());
+    assert_eq!(model.partition(0).leader(), BrokerId(3));
 }
