@@ -213,6 +213,17 @@ impl<'a> View<'a> {
             .min(replicas)
     }
 
+    /// Like [`View::min_isr`], but at least 2 for a replicated topic if the metadata has no value.
+    /// Brokers then use the value in their own files, which the controller does not know.
+    pub(crate) fn likely_min_isr(&self, topic: &Topic) -> usize {
+        let stored = self.topic_value(topic, ElectionConfig::MinInsyncReplicas, |_| Some(()));
+        let mut first = topic.partitions().take(1);
+        match stored.is_none() && first.any(|(_, partition)| partition.replicas().len() > 1) {
+            true => self.min_isr(topic).max(2),
+            false => self.min_isr(topic),
+        }
+    }
+
     /// The topic's effective `unclean.leader.election.enable`.
     pub fn allows_unclean_elections(&self, topic: &Topic) -> bool {
         let parse = |text: &str| text.to_ascii_lowercase().parse().ok();

@@ -129,7 +129,7 @@ impl ReplicaMonitor {
                 .get(broker)
                 .is_some_and(|link| link.lacks_access()),
             is_slow: self.stalls.is_slow(broker),
-            is_hung: self.stalls.is_hung(broker) || self.holds.is_stalled(broker),
+            is_hung: self.stalls.is_hung(broker) || self.holds.is_hung(broker),
         }
     }
 

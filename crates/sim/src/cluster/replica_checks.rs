@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_controller::runtime::{LogComparison, ReplicaEvent};
 use klamm_metadata::{Partition, Place};
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 use klamm_replica::testing::MemoryLog;
 
 use super::Cluster;
@@ -123,6 +123,7 @@ impl Cluster {
         let isolation = Some(klamm_replica::Isolation::ReadUncommitted);
         Some(
             partition.leader() != id
+                && own.log.end() > Offset(0)
                 && partition.isr().len() >= leader.settings.min_insync_replicas
                 && leader.replica.latest_offset(isolation, None).ok()? == own.log.end()
                 && partition.isr().iter().all(is_ahead),

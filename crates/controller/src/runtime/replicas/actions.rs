@@ -295,7 +295,7 @@ impl<T> Monitoring<'_, T> {
     fn record(&mut self, probe: &ReplicaProbe, readings: &BTreeMap<Place, ReplicaReading>) {
         let (monitor, id, now) = (&mut *self.monitor, probe.broker.id, self.now);
         let (mut reached, mut behind) = (Vec::new(), Vec::new());
-        let mut has_read_log = false;
+        let (mut written, mut has_read_log) = (Vec::new(), false);
         for replica in &probe.replicas {
             let place = replica.place;
             if replica.query == ReplicaQuery::LeaderOffsets {
@@ -332,6 +332,9 @@ impl<T> Monitoring<'_, T> {
                     let stalls = &mut monitor.stalls;
                     stalls.check_lag((partition, sampled), (id, progress), (end, target), now);
                 }
+                if sampled.end(id).is_some_and(|previous| previous < end) {
+                    written.extend(partition.directory(id));
+                }
                 if end >= target {
                     reached.push(place);
                 } else if !partition.adding().contains(&id) {
@@ -349,6 +352,7 @@ impl<T> Monitoring<'_, T> {
         }
         if probe.replicas.iter().any(|it| it.target.is_some()) {
             monitor.holds.compared(id, &reached, &behind, now);
+            monitor.holds.written(&self.view, id, &written);
         }
     }
 }

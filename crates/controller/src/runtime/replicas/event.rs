@@ -60,10 +60,12 @@ impl fmt::Display for Obstacle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Readmission {
-    /// Its stalled replicas have caught up with their leaders.
+    /// Its stalled replicas have caught up with their leaders, or their disks complete writes.
     CaughtUp,
     /// An offline partition may need it as its leader.
     OfflinePartition,
+    /// A partition below min ISR has a replica in one of its working log directories.
+    MinIsr,
     /// The controller cannot tell whether it is hung.
     Expired,
 }

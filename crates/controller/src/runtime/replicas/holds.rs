@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_metadata::{Broker, BrokerEpoch, Cluster, Partition, Place};
-use klamm_protocol::{BrokerId, Offset};
+use klamm_protocol::{BrokerId, Offset, Uuid};
 
-use super::Readmission;
 use super::links::Links;
+use super::{MAX_ROUND_INTERVAL, Readmission};
 use crate::{Now, View};
 
 /// The most stalled replicas that a hold waits for.
 const MAX_STALLED: usize = 16;
-/// The longest minimum hold of a flapping broker, and the longest inherited hold.
+/// The longest minimum hold of a flapping broker, the longest inherited hold, and how long a broker
+/// that otherwise works is held after its minimum hold.
 const MAX_HOLD: Duration = Duration::from_secs(300);
 /// A broker is flapping if it hangs again within this time after its minimum hold.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
@@ -38,6 +39,8 @@ struct Hold {
     not_before: Now,
     /// The end of an inherited hold, whose broker may have been fenced for another reason.
     expires: Option<Now>,
+    /// Until when such a broker is not reported as hung.
+    doubt_until: Option<Now>,
 }
 
 impl Holds {
@@ -49,6 +52,7 @@ impl Holds {
             offset: Offset(-1),
             not_before: now,
             expires: Some(now.after(session_timeout)),
+            doubt_until: Some(now.after(session_timeout)),
         };
         let fenced = cluster.brokers().filter(|broker| broker.fenced);
         Self {
@@ -78,6 +82,7 @@ impl Holds {
             offset,
             not_before: now.after(length),
             expires: None,
+            doubt_until: None,
         };
         self.holds.insert(id, hold);
     }
@@ -91,6 +96,11 @@ impl Holds {
         self.holds.get(&broker).is_some_and(|hold| {
             hold.expires.is_none() || hold.stalled.as_ref().is_some_and(|it| !it.is_empty())
         })
+    }
+
+    /// Whether the broker is held, and has been stalled for long enough to be reported.
+    pub(super) fn is_hung(&self, broker: BrokerId) -> bool {
+        self.is_stalled(broker) && self.holds[&broker].doubt_until.is_none()
     }
 
     /// Whether the broker's readmission depends on its replica of this partition.
@@ -114,6 +124,7 @@ impl Holds {
     pub(super) fn update(&mut self, view: &View<'_>, links: &Links, now: Now) {
         self.holds.retain(|id, hold| {
             let broker = view.image().cluster().broker(*id);
+            hold.doubt_until.take_if(|until| *until <= now);
             if let Some(stalled) = &mut hold.stalled {
                 stalled.retain(|place| {
                     let partition = view.image().topics().partition(*place);
@@ -153,6 +164,17 @@ impl Holds {
         }
     }
 
+    /// Stops waiting for the broker's replicas in the log `directories`, which have completed a
+    /// write. A replica can also stand still because an append failed: Apache Kafka then does not
+    /// fetch it again before the next election.
+    pub(super) fn written(&mut self, view: &View<'_>, broker: BrokerId, directories: &[Uuid]) {
+        let hold = self.holds.get_mut(&broker);
+        if let Some(stalled) = hold.and_then(|hold| hold.stalled.as_mut()) {
+            let is_working = |id| directories.contains(&id);
+            stalled.retain(|place| !directory(view, broker, *place).is_some_and(is_working));
+        }
+    }
+
     /// Ends the hold of a broker that has applied the metadata up to `offset`, if it may be
     /// unfenced.
     pub(super) fn release(
@@ -172,17 +194,39 @@ impl Holds {
         let mut pairs = topics.leaderless().zip(topics.of_broker(broker));
         let is_needed = pairs.any(|(offline, own)| may_lead(offline) || may_lead(own));
         let follows = |(_, partition)| can_follow(view, links, broker, partition);
+        let is_responding = (links.get(broker))
+            .is_some_and(|link| !link.is_unanswered_for(MAX_ROUND_INTERVAL, now));
         let reason = match &hold.stalled {
             _ if is_needed => Readmission::OfflinePartition,
             _ if now < hold.not_before || offset < hold.offset => return None,
             Some(stalled) if stalled.is_empty() => Readmission::CaughtUp,
             None if !topics.of_broker(broker).any(follows) => Readmission::CaughtUp,
             _ if !links.is_accessible(broker) => Readmission::Expired,
+            _ if is_responding && hold.not_before.after(MAX_HOLD) <= now => Readmission::Expired,
+            Some(stalled) if could_restore_min_isr(view, broker, stalled) => Readmission::MinIsr,
             _ => return None,
         };
         self.holds.remove(&broker);
         Some(reason)
     }
+}
+
+fn directory(view: &View<'_>, broker: BrokerId, place: Place) -> Option<Uuid> {
+    view.image().topics().partition(place)?.directory(broker)
+}
+
+/// Whether a partition is below min ISR, and `broker`'s replica of it shares no log directory with
+/// the `stalled` ones.
+fn could_restore_min_isr(view: &View<'_>, broker: BrokerId, stalled: &BTreeSet<Place>) -> bool {
+    let stalled = stalled.iter().map(|place| directory(view, broker, *place));
+    let stalled: BTreeSet<_> = stalled.collect();
+    let topics = view.image().topics();
+    topics.of_broker(broker).any(|(place, partition)| {
+        let is_below_min_isr = |topic| partition.isr().len() < view.likely_min_isr(topic);
+        !stalled.contains(&partition.directory(broker))
+            && view.has_online_dir(partition, broker)
+            && topics.by_id(place.topic).is_some_and(is_below_min_isr)
+    })
 }
 
 /// Whether probes can show that `broker`'s replica catches up with the partition's leader.

@@ -189,6 +189,10 @@ impl Links {
                 (link.is_fenced, link.changed_at) = (broker.fenced, now);
                 (link.failing_since, link.failures) = (None, 0);
                 (link.retry_at, link.check_at) = (now, now);
+                // An earlier probe may be stuck in a connection that a network partition broke.
+                if !broker.fenced {
+                    (link.in_flight, link.unanswered_since) = (None, None);
+                }
             } else {
                 continue;
             }

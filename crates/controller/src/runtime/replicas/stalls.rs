@@ -41,6 +41,8 @@ impl Evidence<'_> {
 
     fn confirmed_blocker(&self, partition: &Partition, sampled: &Sampled) -> Option<BrokerId> {
         let (broker, since) = sampled.blocker?;
+        // A broker replicates no new partition until it has created the logs of all of them.
+        sampled.high_watermark.filter(|(it, _)| *it > Offset(0))?;
         let deadline = since.after(self.timeout);
         let is_confirmed =
             |reading: Option<&(Offset, Now)>| reading.is_some_and(|(_, sent)| deadline <= *sent);
@@ -92,7 +94,7 @@ impl Evidence<'_> {
             let name = || topic.name().to_owned();
             match is_sole_member {
                 true => Some(Obstacle::SoleIsrMember(name(), place.index.0)),
-                false => (partition.isr().len() == self.view.min_isr(topic))
+                false => (partition.isr().len() == self.view.likely_min_isr(topic))
                     .then(|| Obstacle::MinIsr(name(), place.index.0)),
             }
         })

@@ -204,7 +204,12 @@ impl Model {
         for request in requests.collect::<Vec<_>>() {
             let offset = request.current_metadata_offset;
             self.applied.insert(request.broker_id, offset);
+            let was_fenced = self.broker(request.broker_id).fenced;
             let _ = self.active().heartbeat(&request, None, None).unwrap();
+            // A probe from before the broker's return never finishes.
+            if was_fenced && !self.broker(request.broker_id).fenced {
+                self.outstanding.remove(&BrokerId(request.broker_id));
+            }
         }
     }
 

@@ -74,6 +74,16 @@ fn set_isr(fixture: &mut Fixture, index: i32, isr: &[i32]) {
     fixture.change(TOPIC, index, change);
 }
 
+/// Assigns the replicas of the third partition to log directories.
+fn set_directories(fixture: &mut Fixture, bytes: &[u8]) {
+    let directories = bytes.iter().map(|byte| Uuid::from_bytes([*byte; 16]));
+    let change = PartitionChangeRecord {
+        directories: Some(directories.collect()),
+        ..Default::default()
+    };
+    fixture.change(TOPIC, 2, change);
+}
+
 #[test]
 fn hung_broker_is_fenced_within_a_session() {
     for faults in [&[Stalled][..], &[Stalled, Silent]] {
@@ -216,15 +226,24 @@ fn only_partitions_in_stalled_directories_may_fall_below_min_isr() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1]]);
     hang(&mut start(&fixture, 3), 3, &[Stalled]);
 
-    let directories = [0x73, 0x71].map(|byte| Uuid::from_bytes([byte; 16]));
-    let change = PartitionChangeRecord {
-        directories: Some(directories.into()),
-        ..Default::default()
-    };
-    fixture.change(TOPIC, 2, change);
-    let mut model = start(&fixture, 3);
-    model.inject(3, &[StalledOn(0), StalledOn(1)]);
-    assert_obstacle(&mut model, Obstacle::MinIsr(TOPIC.into(), 2));
+    // Without a stored min ISR, the brokers' files may have one.
+    let mut unknown = Fixture::new(3);
+    unknown.feature("eligible.leader.replicas.version", 0);
+    unknown.topic(TOPIC, &[&[1, 2, 3], &[2, 3, 1], &[3, 1]]);
+    for fixture in [&mut fixture, &mut unknown] {
+        set_directories(fixture, &[0x73, 0x71]);
+        let mut model = start(fixture, 3);
+        model.inject(3, &[StalledOn(0), StalledOn(1)]);
+        assert_obstacle(&mut model, Obstacle::MinIsr(TOPIC.into(), 2));
+    }
+}
+
+#[test]
+fn broker_that_is_creating_the_logs_of_a_new_topic_is_not_fenced() {
+    let mut model = start(&fixture(3, &ROTATED), 0);
+    model.inject(3, &[Stalled]);
+    model.written = vec![0, 1];
+    assert_no_fencing(&mut model);
 }
 
 #[test]
@@ -253,7 +272,7 @@ fn one_broker_is_fenced_at_a_time() {
 
 #[test]
 fn broker_is_readmitted_once_it_replicates_and_applies_metadata() {
-    for faults in [&[Stalled][..], &[StalledOn(1)], &[Silent], &[MetadataStuck]] {
+    for faults in [&[Stalled][..], &[Silent], &[MetadataStuck]] {
         let mut model = with_fenced();
         model.repair(3);
         model.inject(3, faults);
@@ -275,7 +294,37 @@ fn readmission_reads_idle_stalled_replicas_among_many_busy_ones() {
     model.run(2_000);
     model.repair(3);
     (0..2).for_each(|index| model.fetch(index));
+    model.inject(3, &[Stalled]);
     assert!(until_unfenced(&mut model).is_some());
+}
+
+#[test]
+fn replicas_that_have_failed_do_not_hold_a_broker_for_good() {
+    let mut model = with_fenced();
+    model.repair(3);
+    model.inject(3, &[StalledOn(0), StalledOn(1)]);
+    assert_eq!(until_unfenced(&mut model), Some(STALL_MS));
+
+    // Without other writes, only a broker that does not respond stays fenced.
+    for (faults, is_held) in [(&[][..], false), (&[Silent], true)] {
+        let mut model = with_fenced();
+        model.written.clear();
+        model.inject(3, faults);
+        model.run(299_000);
+        assert!(model.broker(3).fenced);
+        assert_eq!(until_unfenced(&mut model).is_none(), is_held);
+    }
+}
+
+#[test]
+fn held_broker_is_readmitted_if_a_working_directory_can_restore_min_isr() {
+    let mut fixture = fixture(4, &[&[1, 2, 3], &[2, 3, 1], &[1, 3, 4]]);
+    set_directories(&mut fixture, &[0x71, 0x73, 0x74]);
+    let mut model = start(&fixture, 2);
+    hang(&mut model, 3, &[Stalled]);
+    assert_eq!(until_unfenced(&mut model), None);
+    hang(&mut model, 4, &[Down]);
+    assert_eq!(until_unfenced(&mut model), Some(TICK_MS));
 }
 
 #[test]
@@ -349,6 +398,8 @@ fn held_broker_is_available_for_an_unclean_election() {
 fn new_controller_holds_only_a_broker_that_is_still_stalled() {
     let mut model = with_fenced();
     model.fail_over();
+    model.run(2_000);
+    assert!(!model.health(3).is_hung);
     assert_eq!(until_unfenced(&mut model), None);
     assert!(model.health(3).is_hung);
     model.repair(3);

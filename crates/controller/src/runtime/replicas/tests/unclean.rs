@@ -178,6 +178,16 @@ fn report_of_a_previous_incarnation_does_not_count() {
 }
 
 #[test]
+fn log_is_read_after_a_network_partition_that_swallowed_a_probe() {
+    let mut model = after_power_failure(&[(1, Down), (3, Silent)]);
+    model.run(1_000);
+    model.inject(3, &[Down]);
+    model.run(2 * SESSION_MS);
+    model.faults.clear();
+    assert_eq!(prompt_leader(&mut model), Some(3));
+}
+
+#[test]
 fn new_controller_resumes_a_deferred_election() {
     let mut model = after_power_failure(&[(3, Silent)]);
     assert_eq!(election(&mut model, 1_000), None);
