@@ -13,6 +13,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::process::output;
 use source::Source;
 
 /// A violation of a rule.
@@ -107,16 +108,4 @@ fn metadata(root: &Path) -> Result<serde_json::Value, String> {
             .current_dir(root),
     )?;
     serde_json::from_str(&text).map_err(|error| format!("cargo metadata: {error}"))
-}
-
-fn output(command: &mut Command) -> Result<String, String> {
-    let name = command.get_program().display().to_string();
-    let output = command
-        .output()
-        .map_err(|error| format!("cannot run {name}: {error}"))?;
-    if !output.status.success() {
-        let reason = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{name} failed: {}", reason.trim()));
-    }
-    String::from_utf8(output.stdout).map_err(|_| format!("{name} does not print UTF-8"))
 }

@@ -1,0 +1,68 @@
+//! The archive, which has the layout of an installation prefix such as `/usr/local`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{copy, failed, file_names, write};
+use crate::process::{execute, output};
+
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "share/bash-completion/completions/klamm"),
+    ("fish", "share/fish/vendor_completions.d/klamm.fish"),
+    ("zsh", "share/zsh/site-functions/_klamm"),
+];
+const MANUAL: &str = "share/man/man1";
+const UNIT: &str = "klamm-controller.service";
+
+/// The sources of an archive's files.
+pub(super) struct Contents<'a> {
+    /// The repository's root.
+    pub(super) root: &'a Path,
+    pub(super) binary: &'a Path,
+    /// The names of files in `root`.
+    pub(super) licenses: &'a [&'a str],
+    /// A klamm that runs on this machine, for the completions and manual pages.
+    pub(super) klamm: &'a dyn Fn() -> Command,
+}
+
+/// Archives the contents under the directory `name`. Returns the name of the file in `staging`.
+pub(super) fn build(contents: &Contents, staging: &Path, name: &str) -> Result<String, String> {
+    let Contents { root, klamm, .. } = contents;
+    // Only files are archived: a directory's entry would overwrite its mode in /usr/local.
+    let mut files = Vec::new();
+    let mut add = |path: &str| -> Result<PathBuf, String> {
+        let file = Path::new(name).join(path);
+        let path = staging.join(&file);
+        let directory = path.with_file_name("");
+        fs::create_dir_all(&directory).map_err(failed("create", &directory))?;
+        files.push(file);
+        Ok(path)
+    };
+
+    copy(contents.binary, &add("bin/klamm")?)?;
+    let unit = root.join("release").join(UNIT);
+    copy(&unit, &add(&format!("lib/systemd/system/{UNIT}"))?)?;
+    for file in contents.licenses {
+        copy(&root.join(file), &add(&format!("share/doc/klamm/{file}"))?)?;
+    }
+    for (shell, path) in COMPLETIONS {
+        write(&add(path)?, &output(klamm().args(["completions", shell]))?)?;
+    }
+    let manual = staging.join(name).join(MANUAL);
+    fs::create_dir_all(&manual).map_err(failed("create", &manual))?;
+    output(klamm().args(["man", "--dir"]).arg(&manual))?;
+    for page in file_names(&manual)? {
+        add(&format!("{MANUAL}/{page}"))?;
+    }
+
+    let archive = format!("{name}.tar.gz");
+    execute(
+        Command::new("tar")
+            .args(["--create", "--gzip", "--file", &archive])
+            .args(["--owner=0", "--group=0", "--numeric-owner", "--mode=go=rX"])
+            .args(files)
+            .current_dir(staging),
+    )?;
+    Ok(archive)
+}
