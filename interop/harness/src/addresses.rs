@@ -17,12 +17,14 @@ impl Nodes {
 
     /// The address of one broker.
     pub fn broker(&self, id: u32) -> String {
-        format!("127.0.0.1:{}", self.address(id).broker_port)
+        let node = self.address(id);
+        node.at(node.broker_port)
     }
 
     /// The address of a broker's SASL listener.
     pub fn sasl(&self, id: u32) -> String {
-        format!("127.0.0.1:{}", self.address(id).sasl_port)
+        let node = self.address(id);
+        node.at(node.sasl_port)
     }
 
     /// A controller's metrics port, if metrics are enabled: HTTP for klamm, JMX for Apache Kafka.
@@ -32,7 +34,8 @@ impl Nodes {
 
     /// The address of one controller.
     pub fn controller(&self, id: u32) -> String {
-        format!("127.0.0.1:{}", self.address(id).controller_port)
+        let node = self.address(id);
+        node.at(node.controller_port)
     }
 
     pub(crate) fn address(&self, id: u32) -> &Address {
@@ -43,9 +46,7 @@ impl Nodes {
     fn list(&self, without: Role, port: impl Fn(&Address) -> u16) -> String {
         let nodes = self.started().into_iter();
         let nodes = nodes.filter(|node| node.role != without);
-        let list: Vec<String> = nodes
-            .map(|node| format!("127.0.0.1:{}", port(node)))
-            .collect();
+        let list: Vec<String> = nodes.map(|node| node.at(port(node))).collect();
         list.join(",")
     }
 }

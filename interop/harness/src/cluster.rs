@@ -86,7 +86,8 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn try_admin(&self, op: &str, args: Value) -> Result<Value, PeerError> {
+    /// Like [`Self::admin`], but returns the exception of a failed call.
+    pub fn try_admin(&self, op: &str, args: Value) -> Result<Value, PeerError> {
         self.admin_peer.admin(self, op, args)
     }
 
@@ -123,6 +124,7 @@ impl AdminPeer {
             true => nodes.controllers().into(),
             false => brokers.into(),
         };
+        args["client"] = nodes.spec.client_properties.iter().cloned().collect();
         match self.call(|peer| peer.call(op, args)) {
             // Callers retry errors, but a peer that has exited never recovers.
             Err(error @ PeerError::Broken { .. }) => panic!("{op}: {error}{}", nodes.tails()),

@@ -89,7 +89,7 @@ impl Links {
     pub(crate) fn controller_address(&self, from: u32, controller: &Address) -> String {
         let link = self.between(from, controller.id);
         let port = link.map_or(controller.advertised_port, |link| link.proxy.port());
-        format!("127.0.0.1:{port}")
+        controller.at(port)
     }
 }
 

@@ -42,6 +42,8 @@ pub struct Launch {
     pub clear_environment: bool,
     /// Additional environment variables.
     pub environment: Vec<(&'static str, OsString)>,
+    /// The name of the network namespace to run in.
+    pub namespace: Option<String>,
 }
 
 impl Default for Launch {
@@ -54,6 +56,7 @@ impl Default for Launch {
             klamm_flags: Vec::new(),
             clear_environment: false,
             environment: Vec::new(),
+            namespace: None,
         }
     }
 }
@@ -236,6 +239,11 @@ impl Node {
         assert!(self.process.is_none(), "node {} is running", self.id);
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect(WRITABLE);
+        if let Some(namespace) = &self.launch.namespace {
+            let inner = std::mem::replace(&mut command, Command::new("ip"));
+            command.args(["netns", "exec", namespace]);
+            command.arg(inner.get_program()).args(inner.get_args());
+        }
         if self.launch.clear_environment {
             command.env_clear();
         }

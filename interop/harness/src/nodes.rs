@@ -1,3 +1,4 @@
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -65,6 +66,7 @@ impl Nodes {
             .map(|(&(id, role), ports)| Address {
                 id,
                 role,
+                host: spec.namespace_of(id).map_or(Ipv4Addr::LOCALHOST, |it| it.1),
                 broker_port: ports[0],
                 controller_port: ports[1],
                 sasl_port: ports[2],
@@ -156,6 +158,11 @@ impl Nodes {
     /// The ids of the running processes.
     pub fn process_ids(&self) -> Vec<u32> {
         self.nodes().iter().filter_map(Node::process_id).collect()
+    }
+
+    /// The id of a node's process, unless the node was killed or stopped.
+    pub fn process_id(&self, id: u32) -> Option<u32> {
+        self.nodes().iter().find(|node| node.id == id)?.process_id()
     }
 
     /// The cluster's id.

@@ -1,4 +1,6 @@
+use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use crate::java::Release;
@@ -29,6 +31,12 @@ pub struct Spec {
     pub(crate) linked: bool,
     /// Whether brokers have a SASL listener.
     sasl: bool,
+    /// Whether the broker and controller listeners use TLS.
+    pub(crate) tls: bool,
+    /// Additional properties of the Admin client, and of the producers of `produce_start`.
+    pub(crate) client_properties: Vec<(&'static str, String)>,
+    /// The network namespace and address of each node that is not on loopback.
+    namespaces: BTreeMap<u32, (String, Ipv4Addr)>,
     /// Whether controllers expose metrics.
     pub(crate) metrics: bool,
     /// Brokers with a second log directory.
@@ -41,11 +49,12 @@ pub struct Spec {
     pub(crate) script_options: bool,
 }
 
-/// A node's id, role and ports.
+/// A node's id, role, host and ports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Address {
     pub(crate) id: u32,
     pub(crate) role: Role,
+    pub(crate) host: Ipv4Addr,
     pub(crate) broker_port: u16,
     pub(crate) controller_port: u16,
     pub(crate) sasl_port: u16,
@@ -54,6 +63,13 @@ pub(crate) struct Address {
     /// The port at which other nodes reach the controller: its own, or that of a proxy in front of
     /// it.
     pub(crate) advertised_port: u16,
+}
+
+impl Address {
+    /// Returns `host:port`.
+    pub(crate) fn at(&self, port: u16) -> String {
+        format!("{}:{port}", self.host)
+    }
 }
 
 /// Defaults for every node: little memory, few threads, and no automatic leader rebalancing.
@@ -123,6 +139,9 @@ impl Spec {
             proxied: false,
             linked: false,
             sasl: false,
+            tls: false,
+            client_properties: Vec::new(),
+            namespaces: BTreeMap::new(),
             metrics: false,
             second_dirs: Vec::new(),
             separate_metadata_dir: false,
@@ -173,6 +192,18 @@ impl Spec {
     pub fn linked(mut self) -> Self {
         self.linked = true;
         self
+    }
+
+    /// Runs a node in an existing network namespace, in which it has the address `host`. Proxies and
+    /// JMX need loopback, and do not work for such a node.
+    #[must_use]
+    pub fn namespace(mut self, id: u32, name: &str, host: Ipv4Addr) -> Self {
+        self.namespaces.insert(id, (name.to_owned(), host));
+        self
+    }
+
+    pub(crate) fn namespace_of(&self, id: u32) -> Option<&(String, Ipv4Addr)> {
+        self.namespaces.get(&id)
     }
 
     /// Adds a SASL listener with SCRAM-SHA-256 to the brokers.
@@ -281,6 +312,7 @@ impl Spec {
             heap_mib: self.heap_mib,
             script_options: self.script_options,
             jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
+            namespace: self.namespace_of(node.id).map(|it| it.0.clone()),
             ..Launch::default()
         };
         if !self.script_options {
@@ -408,8 +440,9 @@ impl Spec {
         // Each listener with its bound port and its advertised port.
         let mut listeners = Vec::new();
         let mut lines = Vec::new();
+        let protocol = if self.tls { "SSL" } else { "PLAINTEXT" };
         if node.role != Role::Controller {
-            listeners.push(("PLAINTEXT", node.broker_port, node.broker_port));
+            listeners.push((protocol, node.broker_port, node.broker_port));
             if self.sasl {
                 listeners.push(("CLIENTS", node.sasl_port, node.sasl_port));
                 let of_clients = |key, value: &str| (key, value.to_owned());
@@ -423,14 +456,14 @@ impl Spec {
             listeners.push(("CONTROLLER", node.controller_port, node.advertised_port));
         }
         if node.role == Role::Controller && self.metrics {
-            let metrics = format!("127.0.0.1:{}", node.metrics_port);
+            let metrics = node.at(node.metrics_port);
             lines.push(("klamm.http.listener", metrics));
         }
         let linked = links.to(node.id);
         listeners.extend(linked.map(|link| (&*link.name, link.port, link.proxy().port())));
         let list = |port: fn(&(&str, u16, u16)) -> u16| {
             let listeners = listeners.iter();
-            let list = listeners.map(|it| format!("{}://127.0.0.1:{}", it.0, port(it)));
+            let list = listeners.map(|it| format!("{}://{}", it.0, node.at(port(it))));
             list.collect::<Vec<_>>().join(",")
         };
         let (own, advertised) = (list(|it| it.1), list(|it| it.2));
@@ -439,12 +472,12 @@ impl Spec {
         }
         lines.push(("listeners", own));
         lines.extend(links.names(node));
-        let mut protocols = vec!["PLAINTEXT:PLAINTEXT".to_owned()];
+        let mut protocols = vec![format!("{protocol}:{protocol}")];
         if self.sasl {
             protocols.push("CLIENTS:SASL_PLAINTEXT".to_owned());
         }
-        let plain = std::iter::once("CONTROLLER").chain(links.all_names());
-        protocols.extend(plain.map(|name| format!("{name}:PLAINTEXT")));
+        let names = std::iter::once("CONTROLLER").chain(links.all_names());
+        protocols.extend(names.map(|name| format!("{name}:{protocol}")));
         lines.push(("listener.security.protocol.map", protocols.join(",")));
         lines
     }

@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
 use klamm_harness::java::parse;
-use klamm_harness::{Cluster, Program, Role, Spec, Wire, describe_quorum_request, directory_id};
-use tempfile::TempDir;
+use klamm_harness::{
+    Cluster, KeyStores, Program, Role, Spec, Wire, describe_quorum_request, directory_id,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QuorumKind {
@@ -26,16 +26,14 @@ pub(crate) enum Tool {
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     kind: Cell<QuorumKind>,
-    /// The path of the properties with which tools connect to the controllers.
-    client_config: String,
     started: Instant,
-    _credentials: TempDir,
+    key_stores: KeyStores,
 }
 
 impl Deployment {
     pub(crate) fn start(kind: QuorumKind) -> Self {
         let started = Instant::now();
-        let credentials = tempfile::tempdir().unwrap();
+        let key_stores = KeyStores::create(&[]);
         let mut spec = Spec::separate(3, 3)
             .property(
                 "listener.security.protocol.map",
@@ -56,22 +54,17 @@ impl Deployment {
                 "metadata.log.max.record.bytes.between.snapshots",
                 "10000",
             );
-        let mut client = String::from("security.protocol=SSL\n");
-        for (key, value) in create_key_stores(credentials.path()) {
+        for (key, value) in key_stores.properties() {
             spec = spec.property(key, &value);
-            client += &format!("{key}={value}\n");
         }
-        let client_config = format!("{}/client.properties", credentials.path().display());
-        fs::write(&client_config, client).unwrap();
         if kind == QuorumKind::Dynamic {
             spec = spec.dynamic_quorum();
         }
         Self {
             cluster: spec.start(),
             kind: Cell::new(kind),
-            client_config,
             started,
-            _credentials: credentials,
+            key_stores,
         }
     }
 
@@ -219,7 +212,7 @@ impl Deployment {
                 "--bootstrap-controller",
                 &controllers,
                 "--command-config",
-                &self.client_config,
+                &self.key_stores.client_config(),
             ],
             command,
         )
@@ -256,32 +249,4 @@ impl Deployment {
     fn log(&self, step: &str) {
         println!("  {:.1?}: {step}", self.started.elapsed());
     }
-}
-
-/// Creates a CA and a certificate that all nodes and tools share. Returns the `ssl.*` properties.
-fn create_key_stores(dir: &Path) -> [(&'static str, String); 5] {
-    let issue = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2";
-    for command in [
-        format!("{issue} -subj /CN=ca -keyout ca.key -out ca.crt"),
-        format!(
-            "{issue} -subj /CN=node -keyout node.key -out node.crt -CA ca.crt -CAkey ca.key \
-             -addext subjectAltName=IP:127.0.0.1,DNS:localhost -addext basicConstraints=CA:false"
-        ),
-        "pkcs12 -export -in node.crt -inkey node.key -passout pass:s3cret -out node.p12".into(),
-    ] {
-        let output = Command::new("openssl")
-            .args(command.split(' '))
-            .current_dir(dir)
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "openssl {command}: {output:?}");
-    }
-    let dir = dir.display();
-    [
-        ("ssl.keystore.type", "PKCS12".into()),
-        ("ssl.keystore.location", format!("{dir}/node.p12")),
-        ("ssl.keystore.password", "s3cret".into()),
-        ("ssl.truststore.type", "PEM".into()),
-        ("ssl.truststore.location", format!("{dir}/ca.crt")),
-    ]
 }

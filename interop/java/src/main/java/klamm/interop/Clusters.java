@@ -190,7 +190,11 @@ final class Clusters {
     }
 
     private Admin admin(JsonNode args) {
-        return admins.computeIfAbsent(key(args), bootstrap -> Admin.create(Map.of(
+        return admins.computeIfAbsent(key(args), bootstrap -> createAdmin(args, bootstrap));
+    }
+
+    private static Admin createAdmin(JsonNode args, String bootstrap) {
+        return Admin.create(Peer.clientConfig(args, Map.of(
             args.path("controllers").asBoolean()
                 ? AdminClientConfig.BOOTSTRAP_CONTROLLERS_CONFIG
                 : AdminClientConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrap,

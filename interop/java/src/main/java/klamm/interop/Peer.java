@@ -98,6 +98,14 @@ public final class Peer {
         return HEX.parseHex(required(args, name).asText());
     }
 
+    /** The client properties {@code base}, with those of the call's {@code client} added. */
+    static Map<String, Object> clientConfig(JsonNode args, Map<String, Object> base) {
+        Map<String, Object> config = new HashMap<>(base);
+        args.path("client").properties().forEach(
+            entry -> config.put(entry.getKey(), entry.getValue().asText()));
+        return config;
+    }
+
     static JsonNode required(JsonNode args, String name) {
         JsonNode value = args.get(name);
         if (value == null) {

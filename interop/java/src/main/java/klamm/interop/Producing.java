@@ -22,6 +22,7 @@ import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.PartitionInfo;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
 
@@ -41,10 +42,12 @@ final class Producing {
     void register(Map<String, Peer.Op> ops) {
         ops.put("produce_start", args -> {
             Run run = new Run(
-                Peer.required(args, "bootstrap").asText(),
+                Peer.clientConfig(
+                    args, Map.of("bootstrap.servers", Peer.required(args, "bootstrap").asText())),
                 topic(args),
                 args.path("pause_ms").asInt(1),
-                args.path("bytes").asInt(0));
+                args.path("bytes").asInt(0),
+                args.path("allow_timeouts").asBoolean());
             if (runs.putIfAbsent(topic(args), run) != null) {
                 throw new IllegalStateException("a producer for this topic is already running");
             }
@@ -67,18 +70,23 @@ final class Producing {
         private final int pauseMs;
         /** Padding that each record carries in a header. */
         private final byte[] padding;
+        /** Whether the producer continues after a record's delivery timeout. */
+        private final boolean allowTimeouts;
+        private final Set<Long> timedOut = new ConcurrentSkipListSet<>();
         private final Set<Long> acknowledged = new ConcurrentSkipListSet<>();
         private final AtomicReference<Throwable> failure = new AtomicReference<>();
         private volatile boolean stopping;
         private volatile long sentRecords;
 
-        Run(String bootstrap, String topic, int pauseMs, int bytes) {
+        Run(Map<String, Object> client, String topic, int pauseMs, int bytes,
+                boolean allowTimeouts) {
             super("producing");
             setDaemon(true);
-            this.client = Map.of("bootstrap.servers", bootstrap);
+            this.client = client;
             this.topic = topic;
             this.pauseMs = pauseMs;
             this.padding = new byte[bytes];
+            this.allowTimeouts = allowTimeouts;
         }
 
         @Override
@@ -103,6 +111,8 @@ final class Producing {
                             inFlight.release();
                             if (error == null) {
                                 acknowledged.add(sent);
+                            } else if (allowTimeouts && error instanceof TimeoutException) {
+                                timedOut.add(sent);
                             } else {
                                 failure.compareAndSet(null, error);
                             }
@@ -131,10 +141,12 @@ final class Producing {
             // new leader's duplicate cache. Its retries then fail, on Apache Kafka's brokers too.
             // Such a record is in the log, and is checked like an acknowledged one.
             List<Long> pending = LongStream.range(0, sentRecords).boxed()
-                .filter(number -> !acknowledged.contains(number)).toList();
+                .filter(number -> !acknowledged.contains(number) && !timedOut.contains(number))
+                .toList();
             acknowledged.addAll(pending);
             interrupt();
             ObjectNode out = read(Peer.NODES.objectNode().put("acknowledged", acknowledged.size()));
+            out.put("timed_out", timedOut.size());
             if (!pending.isEmpty() && out.get("missing").asLong() > 0) {
                 throw new IllegalStateException(
                     "the producer is stuck: %d records from %d on are unacknowledged; %s"
