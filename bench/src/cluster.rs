@@ -30,12 +30,7 @@ impl Cluster {
                 let up = Up::start(binary, &["--dir", &data.to_string_lossy()]);
                 Self::Klamm { up, _dir: dir }
             }
-            Program::Apache => {
-                let spec = Spec::combined(3).heap_mib(HEAP_MIB).script_options();
-                // Restores Apache Kafka's defaults, which `Spec` lowers.
-                let spec = spec.property("num.io.threads", "8");
-                Self::Apache(Box::new(spec.property("num.network.threads", "3").start()))
-            }
+            Program::Apache => Self::Apache(Box::new(apache_with_defaults().start())),
         };
         Ok((cluster, start.elapsed()))
     }
@@ -89,6 +84,14 @@ impl Cluster {
             Self::Apache(cluster) => cluster.process_ids(),
         }
     }
+}
+
+/// Three combined nodes with the JVM options of Apache Kafka's start script.
+pub(crate) fn apache_with_defaults() -> Spec {
+    let spec = Spec::combined(3).heap_mib(HEAP_MIB).script_options();
+    // Restores Apache Kafka's defaults, which `Spec` lowers.
+    let spec = spec.property("num.io.threads", "8");
+    spec.property("num.network.threads", "3")
 }
 
 impl Drop for Cluster {

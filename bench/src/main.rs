@@ -8,6 +8,7 @@ mod cluster;
 mod codec;
 mod controller;
 mod elect;
+mod fixture;
 mod latency;
 mod partitions;
 mod plan;
@@ -62,6 +63,8 @@ enum Benchmark {
     Controller(Comparison),
     /// `klamm elect` against Apache Kafka's tool
     Elect(elect::Options),
+    /// The Python fixture, from its start to its teardown, against Apache Kafka and kfake
+    Fixture(fixture::Options),
     /// How soon clients see a cluster start, an election or a new topic
     Latency(Comparison),
     /// The planners, and `klamm drain` against Apache Kafka's tools
@@ -100,6 +103,7 @@ fn main() -> ExitCode {
         Benchmark::Codec(options) => codec::run(&options, &mut report),
         Benchmark::Controller(comparison) => controller::run(comparison, &mut report),
         Benchmark::Elect(options) => elect::run(&options, &mut report),
+        Benchmark::Fixture(options) => fixture::run(&options, &mut report),
         Benchmark::Latency(comparison) => latency::run(comparison, &mut report),
         Benchmark::Plan(options) => plan::run(&options, &mut report),
         Benchmark::Quorum(options) => quorum::run(&options, &mut report),
