@@ -10,6 +10,7 @@ mod controller;
 mod elect;
 mod fixture;
 mod latency;
+mod outage;
 mod partitions;
 mod plan;
 mod process;
@@ -21,7 +22,7 @@ mod usage;
 
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use klamm_harness::Program;
 use klamm_testkit::Client;
 use tokio::runtime::{Builder, Runtime};
@@ -67,6 +68,8 @@ enum Benchmark {
     Fixture(fixture::Options),
     /// How soon clients see a cluster start, an election or a new topic
     Latency(Comparison),
+    /// The outage that producers and consumers see when a broker fails
+    Outage(outage::Options),
     /// The planners, and `klamm drain` against Apache Kafka's tools
     Plan(plan::Options),
     /// Failover with three controllers
@@ -105,6 +108,7 @@ fn main() -> ExitCode {
         Benchmark::Elect(options) => elect::run(&options, &mut report),
         Benchmark::Fixture(options) => fixture::run(&options, &mut report),
         Benchmark::Latency(comparison) => latency::run(comparison, &mut report),
+        Benchmark::Outage(options) => outage::run(&options, &mut report),
         Benchmark::Plan(options) => plan::run(&options, &mut report),
         Benchmark::Quorum(options) => quorum::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
@@ -119,6 +123,12 @@ fn main() -> ExitCode {
 
 fn klamm() -> Program {
     Program::Klamm(klamm_harness::binary().to_owned())
+}
+
+/// Returns the chosen values, or all of them, in the order of their declaration.
+fn selected<T: ValueEnum + Copy + PartialEq>(chosen: &[T]) -> impl Iterator<Item = T> {
+    let all = T::value_variants().iter().copied();
+    all.filter(move |value| chosen.is_empty() || chosen.contains(value))
 }
 
 fn runtime() -> Result<Runtime> {

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
-use clap::ValueEnum;
-
-use crate::{Report, Result, Samples, Target, Unit};
+use crate::{Report, Result, Samples, Target, Unit, selected};
 use scenario::Scenario;
+pub(crate) use testbed::SHORT_SESSION;
 use testbed::{Side, Testbed};
 
 /// The limit for one sample, including the cluster's startup or recovery.
@@ -56,12 +55,6 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
         0 => Ok(()),
         failures => Err(format!("{failures} samples failed").into()),
     }
-}
-
-/// Returns the chosen values, or all of them, in the order of their declaration.
-fn selected<T: ValueEnum + Copy + PartialEq>(chosen: &[T]) -> impl Iterator<Item = T> {
-    let all = T::value_variants().iter().copied();
-    all.filter(move |value| chosen.is_empty() || chosen.contains(value))
 }
 
 async fn measure(options: &Options) -> Results {

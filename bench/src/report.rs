@@ -129,7 +129,8 @@ impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let values = [self.klamm, self.klamm_best, self.peer];
         let values = values.map(|value| value.map(|value| self.unit.format(value)));
-        let ratio = self.ratio.map(|ratio| format!("{ratio:.2}x"));
+        let ratio = self.ratio.filter(|ratio| ratio.is_finite());
+        let ratio = ratio.map(|ratio| format!("{ratio:.2}x"));
         write!(f, "| {} |", self.name)?;
         for cell in values.iter().chain([&ratio]) {
             write!(f, " {} |", cell.as_deref().unwrap_or("-"))?;
@@ -190,6 +191,7 @@ impl Unit {
 
     fn format(self, value: f64) -> String {
         match self {
+            Self::Milliseconds if value.is_infinite() => "no recovery".into(),
             Self::Nanoseconds => format!("{value:.1} ns"),
             Self::Milliseconds if value >= 1_000.0 => format!("{:.2} s", value / 1e3),
             Self::Milliseconds if value >= 100.0 => format!("{value:.0} ms"),
@@ -250,5 +252,19 @@ mod tests {
         assert!(!passes(Unit::MbPerSecond, Target::ratio(0.6), false));
         assert!(passes(Unit::Milliseconds, Target::most(19.0), true));
         assert!(!passes(Unit::MiB, Target::most(19.0), true));
+    }
+
+    #[test]
+    fn outage_without_an_end_is_no_number_and_misses_its_target() {
+        for target in [Target::most(1e9), Target::ratio(1.0)] {
+            let samples = Samples {
+                klamm: vec![f64::INFINITY],
+                peer: vec![f64::INFINITY],
+            };
+            let row = samples.row("row", Unit::Milliseconds, target);
+            let expected = "| row | no recovery | no recovery | no recovery | - |  |";
+            assert_eq!(row.to_string(), expected);
+            assert!(row.miss().is_some());
+        }
     }
 }

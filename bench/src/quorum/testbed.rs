@@ -17,11 +17,13 @@ pub(crate) const PARTITIONS: usize = 300;
 
 const POLL: Poll = Poll::within(Duration::from_secs(300)).every(Duration::from_millis(100));
 
-/// The session matches the time in which klamm detects a frozen broker. The fetch timeout is twice
-/// the 500 ms that a fetch waits on a healthy, idle leader.
-const LOWERED_TIMEOUTS: [(&str, &str); 5] = [
+/// The session matches the time in which klamm detects a frozen broker.
+pub(crate) const SHORT_SESSION: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "2750"),
     ("broker.heartbeat.interval.ms", "500"),
+];
+/// The fetch timeout is twice the 500 ms that a fetch waits on a healthy, idle leader.
+const SHORT_ELECTIONS: [(&str, &str); 3] = [
     ("controller.quorum.fetch.timeout.ms", "1000"),
     ("controller.quorum.election.timeout.ms", "250"),
     ("controller.quorum.election.backoff.max.ms", "250"),
@@ -62,8 +64,9 @@ impl Testbed {
         spec = match side {
             Side::Klamm => spec.controllers(crate::klamm()),
             Side::Apache => spec,
-            Side::ApacheTuned => LOWERED_TIMEOUTS
+            Side::ApacheTuned => SHORT_SESSION
                 .iter()
+                .chain(&SHORT_ELECTIONS)
                 .fold(spec, |spec, (key, value)| spec.property(key, value)),
         };
         if brokers == Brokers::Phantom {

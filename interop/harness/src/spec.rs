@@ -37,7 +37,7 @@ pub struct Spec {
     pub(crate) client_properties: Vec<(&'static str, String)>,
     /// The network namespace and address of each node that is not on loopback.
     namespaces: BTreeMap<u32, (String, Ipv4Addr)>,
-    /// Whether controllers expose metrics.
+    /// Whether the nodes expose metrics.
     pub(crate) metrics: bool,
     /// Brokers with a second log directory.
     pub(crate) second_dirs: Vec<u32>,
@@ -58,7 +58,7 @@ pub(crate) struct Address {
     pub(crate) broker_port: u16,
     pub(crate) controller_port: u16,
     pub(crate) sasl_port: u16,
-    /// A controller's metrics port: HTTP for klamm, JMX for Apache Kafka.
+    /// The metrics port: HTTP for klamm, JMX for Apache Kafka.
     pub(crate) metrics_port: u16,
     /// The port at which other nodes reach the controller: its own, or that of a proxy in front of
     /// it.
@@ -318,7 +318,7 @@ impl Spec {
         if !self.script_options {
             launch.jvm_options.push("-Xms64m".to_owned());
         }
-        if self.metrics && node.role == Role::Controller {
+        if self.metrics {
             launch.jvm_options.extend(jmx_options(node.metrics_port));
         }
         if self.stallable_disks {

@@ -14,16 +14,17 @@ import javax.management.remote.JMXServiceURL;
 /** Reads the JMX metrics of an Apache Kafka server. */
 final class Gauges {
     void register(Map<String, Peer.Op> ops) {
-        ops.put("jmx", args -> read(Peer.required(args, "port").asInt()));
+        ops.put("jmx", args -> read(
+            Peer.required(args, "port").asInt(), args.path("pattern").asText("kafka.*:*")));
     }
 
-    private static JsonNode read(int port) throws Exception {
+    private static JsonNode read(int port, String pattern) throws Exception {
         JMXServiceURL url =
             new JMXServiceURL("service:jmx:rmi:///jndi/rmi://127.0.0.1:" + port + "/jmxrmi");
         ArrayNode out = Peer.NODES.arrayNode();
         try (JMXConnector connector = JMXConnectorFactory.connect(url)) {
             MBeanServerConnection server = connector.getMBeanServerConnection();
-            for (ObjectName name : server.queryNames(new ObjectName("kafka.*:*"), null)) {
+            for (ObjectName name : server.queryNames(new ObjectName(pattern), null)) {
                 ObjectNode bean = out.addObject();
                 bean.put("domain", name.getDomain());
                 ObjectNode keys = bean.putObject("keys");

@@ -1,0 +1,145 @@
+//! Measures the outage that applications see when one of three Apache Kafka brokers fails, with
+//! klamm's controller and with Apache Kafka's.
+
+mod audit;
+mod clients;
+mod costs;
+mod faults;
+mod ledger;
+mod scenario;
+mod testbed;
+
+use std::num::NonZeroUsize;
+use std::time::Instant;
+
+use crate::{Comparison, Report, Result, Samples, Target, Unit, selected};
+use scenario::Scenario;
+use testbed::{Settings, Testbed};
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The scenarios to measure [default: all]
+    #[arg(long, value_delimiter = ',')]
+    rows: Vec<Scenario>,
+    /// The server settings to measure [default: all]
+    #[arg(long, value_delimiter = ',')]
+    settings: Vec<Settings>,
+    /// Samples of the elections, and of the scenarios that have a target
+    #[arg(long, default_value = "5")]
+    samples: NonZeroUsize,
+    #[command(flatten)]
+    comparison: Comparison,
+}
+
+/// One quantity of one sample. An outage that did not end is infinite.
+struct Figure {
+    name: String,
+    unit: Unit,
+    value: f64,
+    target: Target,
+    /// Whether the row shows the sum of the samples, because a median would hide a single loss.
+    is_summed: bool,
+}
+
+impl Figure {
+    fn new(name: impl Into<String>, unit: Unit, value: f64) -> Self {
+        Self {
+            name: name.into(),
+            unit,
+            value,
+            target: Target::NONE,
+            is_summed: false,
+        }
+    }
+}
+
+pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
+    let (start, programs) = (Instant::now(), options.comparison.programs());
+    for settings in selected(&options.settings) {
+        // The clusters run side by side, and serve all scenarios with these settings.
+        let mut testbeds = Vec::new();
+        for scenario in selected(&options.rows).filter(|it| it.applies_to(settings)) {
+            if testbeds.is_empty() {
+                testbeds.extend(programs.iter().map(|it| Testbed::start(it, settings)));
+                on_each(&mut testbeds, async |testbed| testbed.populate().await)?;
+            }
+            let title = format!("{settings}, {scenario}");
+            let count = match scenario.is_repeated(settings) {
+                true => options.samples.get(),
+                false => 1,
+            };
+            let mut samples = Vec::new();
+            for _ in 0..count {
+                let sides = sample(&mut testbeds, scenario)?;
+                for (side, figures) in ["klamm", "Apache"].iter().zip(&sides) {
+                    let values: Vec<_> = figures.iter().map(|it| it.value.round()).collect();
+                    let seconds = start.elapsed().as_secs();
+                    eprintln!("[{seconds:4} s] {title}, {side}: {values:?}");
+                }
+                samples.push(sides);
+            }
+            add_rows(&title, scenario, &samples, report);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the figures of each testbed. No node starts on one while another is measured.
+fn sample(testbeds: &mut [Testbed], scenario: Scenario) -> Result<Vec<Vec<Figure>>> {
+    on_each(testbeds, async |it| it.run_load(scenario.load()).await)?;
+    let at_once = match scenario.is_cpu_bound() {
+        true => 1,
+        false => testbeds.len(),
+    };
+    let mut sides = Vec::new();
+    for testbeds in testbeds.chunks_mut(at_once) {
+        sides.extend(on_each(testbeds, async |it| scenario.measure(it).await)?);
+    }
+    let audits = on_each(testbeds, async |it| scenario.conclude(it).await)?;
+    for (figures, audit) in sides.iter_mut().zip(audits) {
+        figures.extend(audit);
+    }
+    Ok(sides)
+}
+
+/// Runs a step on all testbeds concurrently.
+fn on_each<T: Send>(
+    testbeds: &mut [Testbed],
+    step: impl AsyncFn(&mut Testbed) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let run = |testbed: &mut Testbed| -> Result<T> {
+        let result = crate::runtime()?.block_on(step(testbed));
+        result.map_err(|error| format!("{error}\n{}", testbed.nodes.tails()).into())
+    };
+    std::thread::scope(|scope| {
+        let threads = testbeds.iter_mut().map(|it| scope.spawn(|| run(it)));
+        let threads: Vec<_> = threads.collect();
+        let results = threads.into_iter().map(|thread| thread.join());
+        results.map(|it| it.or(Err("a step panicked"))?).collect()
+    })
+}
+
+/// Adds a row for each figure. `samples` is indexed by sample, side and figure.
+fn add_rows(title: &str, scenario: Scenario, samples: &[Vec<Vec<Figure>>], report: &mut Report) {
+    for (index, figure) in samples[0][0].iter().enumerate() {
+        let (mut all, mut notes) = (Samples::default(), Vec::new());
+        for (side, name) in ["klamm", "Apache"][..samples[0].len()].iter().enumerate() {
+            let mut values: Vec<f64> = samples.iter().map(|it| it[side][index].value).collect();
+            let endless = values.iter().filter(|it| it.is_infinite()).count();
+            if endless > 0 {
+                let (count, window) = (values.len(), scenario.window());
+                notes.push(format!(
+                    "{name}: {endless} of {count} not within {window:?}"
+                ));
+            }
+            if figure.is_summed {
+                values = vec![values.iter().sum()];
+            }
+            values.into_iter().for_each(|it| all.add(side == 0, it));
+        }
+        let name = format!("{title}: {}", figure.name);
+        let mut row = all.row(name, figure.unit, figure.target);
+        row.notes = notes.join("; ");
+        report.add(row.with_ratio_of_medians());
+    }
+}

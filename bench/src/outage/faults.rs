@@ -1,0 +1,155 @@
+//! Injects and repairs faults, and observes the outage in between.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::time::Duration;
+
+use klamm_client::BrokerId;
+use klamm_testkit::MetadataFollower;
+use tokio::time::sleep;
+
+use super::clients::{Application, PERIOD_MS};
+use super::testbed::{
+    ASSIGNMENT, BROKERS, SURVIVORS, Testbed, VICTIM, metadata, now_ms, partitions,
+};
+use crate::{Client, Result, connect};
+
+/// A fault is injected this long before the producers send, so that a send spans the whole outage.
+const BEFORE_SEND_MS: i64 = 30;
+const SLOW_WRITE: Duration = Duration::from_millis(100);
+/// The observation lasts until all clients have completed the records that were sent this long
+/// after the leader change.
+const AFTER_NEW_LEADERS_MS: i64 = 3_000;
+/// The same, counted from the fault, as long as the leaders have not changed.
+const WITHOUT_NEW_LEADERS_MS: i64 = 20_000;
+/// In a power failure, the last leader loses the writes of this period.
+const UNFLUSHED: Duration = Duration::from_secs(5);
+
+/// A fault of the victim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// A preferred election moves its leaderships to the other brokers.
+    Election,
+    Signal(&'static str),
+    SlowDisk,
+    HungDisk,
+}
+
+/// The durations of an outage in milliseconds, or infinity for those that exceed the window.
+pub(super) struct Outage {
+    pub(super) new_leaders: f64,
+    /// The longest gap on the partitions that the victim led, and on those that it followed.
+    pub(super) gaps: BTreeMap<Application, [f64; 2]>,
+}
+
+impl Fault {
+    /// Injects the fault, and observes it until all clients have resumed or the window ends.
+    pub(super) async fn observe(self, testbed: &mut Testbed, window: Duration) -> Result<Outage> {
+        if self == Self::Election {
+            testbed.reorder(demote_victim).await?;
+        }
+        let mut survivors = Vec::new();
+        for id in SURVIVORS {
+            survivors.push(connect(&testbed.nodes.broker(id)).await?);
+        }
+        let delay = PERIOD_MS - (now_ms() + BEFORE_SEND_MS) % PERIOD_MS;
+        sleep(Duration::from_millis(delay.try_into()?)).await;
+        testbed.clients.ledger().reset_gaps();
+        let start = now_ms();
+        match self {
+            Self::Election => testbed.elect_preferred_leaders().await?,
+            Self::Signal(signal) => testbed.nodes.signal(VICTIM, signal),
+            Self::SlowDisk => testbed.nodes.slow_disk(VICTIM, SLOW_WRITE),
+            Self::HungDisk => testbed.nodes.stall_disk(VICTIM),
+        }
+        let mut moved = None;
+        loop {
+            if moved.is_none() && have_new_leaders(&survivors).await? {
+                moved = Some(now_ms());
+            }
+            let now = now_ms();
+            let mark = moved.map_or(start + WITHOUT_NEW_LEADERS_MS, |it| {
+                it + AFTER_NEW_LEADERS_MS
+            });
+            let elapsed = Duration::from_millis((now - start).try_into()?);
+            if elapsed >= window || testbed.clients.lagging(mark, now).is_empty() {
+                testbed.clients.require_running()?;
+                return Ok(Outage {
+                    new_leaders: moved.map_or(f64::INFINITY, |it| (it - start) as f64),
+                    gaps: testbed.clients.gaps(mark, now),
+                });
+            }
+            // This bounds both the error of the time to new leaders and the load on the brokers.
+            sleep((elapsed / 100).max(Duration::from_millis(10))).await;
+        }
+    }
+
+    pub(super) async fn repair(self, testbed: &Testbed) -> Result<()> {
+        let nodes = &testbed.nodes;
+        match self {
+            Self::Election => return testbed.reorder(|replicas| replicas).await,
+            Self::Signal("STOP") => nodes.resume(VICTIM),
+            Self::SlowDisk => nodes.resume_disk(VICTIM),
+            // Without a restart, klamm would hold a broker out twice as long after each hang.
+            Self::Signal(_) | Self::HungDisk => {
+                nodes.kill(VICTIM);
+                if self == Self::HungDisk {
+                    nodes.resume_disk(VICTIM);
+                }
+                nodes.restart(VICTIM);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Kills all brokers, truncates each partition's log on its last leader, and starts them together.
+pub(super) async fn fail_power(testbed: &Testbed, topic: &str) -> Result<()> {
+    let nodes = &testbed.nodes;
+    let mut flushed = BTreeMap::new();
+    for id in BROKERS {
+        for index in 0..ASSIGNMENT.len() {
+            let segment = nodes.segments(id, topic, index)?.pop();
+            let segment = segment.ok_or("a replica has no segment")?;
+            let size = segment.metadata()?.len();
+            flushed.insert((BrokerId(id as i32), index as i32), (segment, size));
+        }
+    }
+    sleep(UNFLUSHED).await;
+    let mut log = MetadataFollower::connect(&nodes.controllers().parse()?, -1).await;
+    for id in BROKERS {
+        log.fetch_until_fenced(id as i32, false).await;
+    }
+    // Killing a broker takes long enough for the controller to fail over to the others.
+    BROKERS.into_iter().for_each(|id| nodes.pause(id));
+    BROKERS.into_iter().for_each(|id| nodes.kill(id));
+
+    for id in BROKERS {
+        log.fetch_until_fenced(id as i32, true).await;
+    }
+    for index in 0..ASSIGNMENT.len() as i32 {
+        let last_leader = log.partition(topic, index).last_known_elr().first();
+        let last_leader = *last_leader.ok_or("a partition has no last known leader")?;
+        let (segment, size) = &flushed[&(last_leader, index)];
+        File::options().write(true).open(segment)?.set_len(*size)?;
+    }
+    BROKERS.into_iter().for_each(|id| nodes.restart(id));
+    Ok(())
+}
+
+fn demote_victim(mut replicas: [u32; 3]) -> [u32; 3] {
+    if replicas[0] == VICTIM {
+        replicas.rotate_left(1);
+    }
+    replicas
+}
+
+async fn have_new_leaders(survivors: &[Client]) -> Result<bool> {
+    for broker in survivors {
+        let metadata = metadata(broker).await?;
+        if partitions(&metadata).any(|it| [-1, VICTIM as i32].contains(&it.leader_id)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,88 @@
+package klamm.interop;
+
+import java.io.IOException;
+import java.io.OutputStream;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.Producer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/**
+ * The Java clients of the outage benchmark. bench/src/outage/clients.rs describes the arguments and
+ * the output.
+ */
+public final class OutageClients {
+    private static final int PARTITIONS = 6;
+    private static final long PERIOD_MS = 250;
+    private static final Duration POLL = Duration.ofMillis(100);
+    private static final Map<String, Object> TUNED = Map.of("request.timeout.ms", 5000);
+
+    private OutageClients() {}
+
+    public static void main(String[] args) throws IOException {
+        for (String client : List.of(args).subList(1, args.length)) {
+            String[] words = client.split(",");
+            Map<String, Object> config = new HashMap<>(words[2].equals("tuned") ? TUNED : Map.of());
+            config.put("bootstrap.servers", args[0]);
+            Runnable run = words[1].equals("producer")
+                ? () -> produce(words[0], words[3], config)
+                : () -> consume(words[0], words[3], config);
+            new Thread(run, client).start();
+        }
+        // The input closes when the parent process exits.
+        System.in.transferTo(OutputStream.nullOutputStream());
+        System.exit(0);
+    }
+
+    private static void produce(String id, String topic, Map<String, Object> config) {
+        Producer<String, String> producer =
+            new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+        try {
+            while (true) {
+                long sent = System.currentTimeMillis();
+                for (int index = 0; index < PARTITIONS; index++) {
+                    int partition = index;
+                    report("sent", id, partition, sent, -1);
+                    producer.send(new ProducerRecord<>(topic, partition, null, id + " " + sent),
+                        (metadata, error) -> report(error == null ? "acknowledged" : "failed",
+                            id, partition, sent, metadata.offset()));
+                }
+                Thread.sleep(PERIOD_MS - System.currentTimeMillis() % PERIOD_MS);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private static void consume(String id, String topic, Map<String, Object> config) {
+        config.put("group.id", "group-" + id);
+        Consumer<String, String> consumer =
+            new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
+        consumer.subscribe(List.of(topic));
+        while (true) {
+            try {
+                for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
+                    long sent = Long.parseLong(record.value().split(" ")[1]);
+                    report("read", id, record.partition(), sent, record.offset());
+                }
+            } catch (KafkaException e) {
+                System.err.println("consumer " + id + ": " + e);
+            }
+        }
+    }
+
+    private static void report(String event, String id, int partition, long sent, long offset) {
+        long now = System.currentTimeMillis();
+        System.out.println(
+            event + " " + id + " " + partition + " " + sent + " " + now + " " + offset);
+    }
+}
