@@ -28,7 +28,12 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Caches an append that has not been written to disk yet.
-    pub(crate) fn push(&mut self, append: Append) {
+    pub(crate) fn push(&mut self, mut append: Append) {
+        // Fetched batches are a slice of a read buffer, which can be a hundred times their size.
+        // The cache must not keep memory alive that it does not count.
+        if append.batches.len() < MAX_JOINED_BYTES {
+            append.batches = Bytes::copy_from_slice(&append.batches);
+        }
         self.bytes += append.batches.len();
         self.chunks.push_back(append);
         self.evict();
@@ -171,6 +176,17 @@ mod tests {
         tail.push(append(2, 1, 1, 10));
         let [first, second] = [(); 2].map(|()| tail.read(Offset(0), usize::MAX).unwrap());
         assert_eq!(first.as_ptr(), second.as_ptr());
+    }
+
+    #[test]
+    fn small_append_does_not_retain_its_read_buffer() {
+        let mut fetched = append(1, 0, 1, 10);
+        let buffer = Bytes::from([&fetched.batches, &[0; 8192][..]].concat());
+        fetched.batches = buffer.slice(..fetched.batches.len());
+        let mut tail = Tail::default();
+        tail.push(fetched);
+        assert!(buffer.is_unique());
+        assert_eq!(offsets(tail.read(Offset(0), 1000).unwrap()), [0]);
     }
 
     #[test]
