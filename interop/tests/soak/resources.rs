@@ -31,8 +31,9 @@ const RESOURCES: [Resource; 4] = [
     // Excludes the pages of the binary, which the kernel loads and evicts as it likes.
     Resource {
         name: "anonymous memory (KiB)",
-        limit: 32 * 1024,
-        growth_limit: 1024,
+        limit: 16 * 1024,
+        // The cache of the log's end takes more than half an hour to fill.
+        growth_limit: 4 * 1024,
     },
     Resource {
         name: "file descriptors",
