@@ -27,7 +27,7 @@ impl Nodes {
         node.at(node.sasl_port)
     }
 
-    /// A controller's metrics port, if metrics are enabled: HTTP for klamm, JMX for Apache Kafka.
+    /// A node's metrics port, if metrics are enabled: HTTP for klamm, JMX for Apache Kafka.
     pub fn metrics_port(&self, id: u32) -> u16 {
         self.address(id).metrics_port
     }

@@ -293,6 +293,11 @@ impl Nodes {
         })
     }
 
+    pub(crate) fn runs_klamm(&self, id: u32) -> bool {
+        let nodes = self.nodes();
+        nodes.iter().any(|it| it.id == id && it.program.is_klamm())
+    }
+
     fn node(&self, id: u32, act: impl FnOnce(&mut Node)) {
         let mut nodes = self.nodes();
         let node = nodes.iter_mut().find(|node| node.id == id);

@@ -213,7 +213,7 @@ impl Spec {
         self
     }
 
-    /// Controllers expose metrics at [`Nodes::metrics_port`](crate::Nodes::metrics_port).
+    /// Enables [`Cluster::metrics`].
     #[must_use]
     pub fn metrics(mut self) -> Self {
         self.metrics = true;
@@ -455,7 +455,7 @@ impl Spec {
         if node.role != Role::Broker {
             listeners.push(("CONTROLLER", node.controller_port, node.advertised_port));
         }
-        if node.role == Role::Controller && self.metrics {
+        if self.metrics {
             let metrics = node.at(node.metrics_port);
             lines.push(("klamm.http.listener", metrics));
         }

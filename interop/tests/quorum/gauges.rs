@@ -1,19 +1,32 @@
-//! The controller's metrics: klamm's over HTTP, Apache Kafka's over JMX.
+//! The metrics that have Apache Kafka's names, compared with its MBeans and with a client's view.
 
-use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_harness::java::{Value, json};
-use klamm_harness::{Cluster, Program};
+use klamm_harness::java::json;
+use klamm_harness::{Cluster, Metrics, Partition, Series, Wire};
+use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 
-use crate::{CONTROLLER, Context};
+use crate::{BACKGROUND_TOPIC, CONTROLLER, Context};
 
-/// The reference page that defines and names the gauges.
+/// The reference page. A unit test checks that it lists exactly klamm's metrics.
 const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
+const BROKER: u32 = 1;
+const BROKER_MBEANS: [&str; 4] = [
+    "kafka.log:type=LogManager,*",
+    "kafka.server:type=KafkaServer,*",
+    "kafka.server:type=ReplicaManager,*",
+    "kafka.server:type=broker-metadata-metrics",
+];
+const MIN_ISR: usize = 2;
+/// Apache Kafka omits this metric for the brokers that it loads from a snapshot.
+const BROKER_STATE: &str = "kafka_controller_kafkacontroller_brokerregistrationstate";
 
-/// While a broker with single-replica partitions is down, both controllers report the same values
-/// under the same names, and every Kafka controller metric that the reference lists.
+/// Expected values by selector.
+type Values = BTreeMap<String, f64>;
+
+/// While a broker with single-replica partitions is down, the gauges of the controller and of an
+/// Apache Kafka broker match a client's view.
 pub(crate) fn match_the_cluster_state(context: &mut Context) {
     const GONE: u32 = 3;
     let names = [0; 2].map(|_| context.topic("gauges"));
@@ -27,159 +40,257 @@ pub(crate) fn match_the_cluster_state(context: &mut Context) {
         let others = |id| id != -1 && id != GONE as i32;
         partitions.iter().all(|p| others(p.leader))
     });
-    let mut exported_metrics = BTreeMap::new();
-    let mut differences = Vec::new();
-    cluster.wait("the gauges to match", || {
-        let expected = expected(cluster, GONE);
-        exported_metrics = scrape(context);
-        let differs = |(name, value): &(String, f64)| {
-            let is = exported_metrics.get(name).copied();
-            (is != Some(*value)).then(|| format!("{name} is {is:?}, expected {value}"))
-        };
-        let now: Vec<String> = expected.iter().filter_map(differs).collect();
-        if now != differences {
-            println!("gauges: {now:?}");
-            differences = now;
+    let expected = || {
+        let mut values = controller_values(cluster, 1.0);
+        for (id, state) in [(1, 30.0), (2, 30.0), (GONE, 10.0)] {
+            values.insert(format!(r#"{BROKER_STATE}{{broker="{id}"}}"#), state);
         }
-        differences.is_empty()
-    });
-    // A controller-only node has no broker metrics.
-    let rows = REFERENCE
-        .split("\n### ")
-        .filter(|section| !section.starts_with("Brokers\n"))
-        .flat_map(str::lines)
-        .filter_map(|line| line.strip_prefix("| `"));
-    let names = rows.filter_map(|row| Some(row.split_once('`')?.0));
-    let names: Vec<&str> = names.filter(|name| name.starts_with("kafka_")).collect();
-    assert!(names.len() > 20, "the reference has {names:?}");
-    let is_exported = |name: &str| {
-        let of_name = |series: &String| series.split('{').next() == Some(name);
-        exported_metrics.keys().any(of_name)
+        values
     };
-    let missing: Vec<&&str> = names.iter().filter(|name| !is_exported(name)).collect();
-    assert!(
-        missing.is_empty(),
-        "{missing:?} are not among {exported_metrics:#?}"
-    );
+    let controller = wait_for_values(cluster, || scrape_controller(cluster), expected);
+    assert_has_documented_metrics(&controller, &["Controllers", "All nodes"]);
+    let scrape_broker = || cluster.metrics(BROKER, &BROKER_MBEANS);
+    let broker = wait_for_values(cluster, scrape_broker, || broker_values(cluster));
+    assert_has_documented_metrics(&broker, &["Brokers"]);
     cluster.restart(GONE);
     context.in_sync(&[alone, shared]);
 }
 
-/// The gauge values that correspond to a client's view.
-fn expected(cluster: &Cluster, gone: u32) -> Vec<(String, f64)> {
+/// Checks the metrics of the controller of a healthy cluster, and returns them.
+pub(crate) fn check_controller(cluster: &Cluster) -> Metrics {
+    let before = scrape_controller(cluster);
+    let mut counters = send_requests(cluster);
+    for (selector, count) in &mut counters {
+        *count += before.sum(selector).unwrap_or_default();
+    }
+    let expected = || {
+        let mut values = controller_values(cluster, 0.0);
+        values.extend(counters.clone());
+        values
+    };
+    wait_for_values(cluster, || scrape_controller(cluster), expected)
+}
+
+/// Compares the metrics of two controllers that ran on the same metadata log.
+pub(crate) fn assert_compatible(klamm: &Metrics, apache: &Metrics) {
+    let is_in_apache = |series: &Series| {
+        let mut all = apache.samples().iter().map(|(it, _)| it);
+        // Which APIs, versions and errors have a counter depends on the controller's history.
+        if series.name.starts_with("kafka_network_") && series.name.ends_with("_total") {
+            return all
+                .any(|it| it.name == series.name && it.labels.keys().eq(series.labels.keys()));
+        }
+        all.any(|it| it.matches(series))
+    };
+    let all = klamm.samples().iter().map(|(series, _)| series);
+    // An MBean's histogram has no sum.
+    let claimed = all.filter(|it| it.name.starts_with("kafka_") && !it.name.ends_with("_sum"));
+    let claimed = claimed.filter(|it| it.name != BROKER_STATE);
+    let unknown: Vec<_> = claimed.filter(|it| !is_in_apache(it)).collect();
+    assert!(unknown.is_empty(), "Apache Kafka lacks {unknown:#?}");
+
+    for name in [
+        "kafka_controller_kafkacontroller_ignoredstaticvoters",
+        "kafka_server_metadataloader_currentmetadataversion",
+        "kafka_server_metadataloader_finalizedlevel",
+    ] {
+        let [klamm, apache] = [klamm, apache].map(|metrics| {
+            let samples = metrics.samples().iter().filter(|(it, _)| it.name == name);
+            BTreeMap::from_iter(samples.cloned())
+        });
+        assert_eq!(klamm, apache);
+    }
+}
+
+fn scrape_controller(cluster: &Cluster) -> Metrics {
+    cluster.metrics(CONTROLLER, &["kafka.*:*"])
+}
+
+/// Scrapes until every metric lies between its expected values before and after the scrape. Those
+/// differ for the metadata log, which keeps growing.
+fn wait_for_values(
+    cluster: &Cluster,
+    scrape: impl Fn() -> Metrics,
+    expected: impl Fn() -> Values,
+) -> Metrics {
+    let (mut matching, mut reported) = (None, Vec::new());
+    cluster.wait("the metrics to match", || {
+        let (before, metrics, after) = (expected(), scrape(), expected());
+        let differences = before.iter().filter_map(|(selector, &before)| {
+            let (actual, range) = (metrics.sum(selector), before..=after[selector]);
+            let is_in_range = actual.is_some_and(|actual| range.contains(&actual));
+            (!is_in_range).then(|| format!("{selector} is {actual:?}, expected {range:?}"))
+        });
+        let differences: Vec<_> = differences.collect();
+        if differences != reported {
+            println!("metrics: {differences:?}");
+            reported = differences;
+        }
+        matching = reported.is_empty().then_some(metrics);
+        matching.is_some()
+    });
+    matching.unwrap()
+}
+
+/// Asserts that the Kafka metrics in these sections of the reference exist, with their labels.
+fn assert_has_documented_metrics(metrics: &Metrics, sections: &[&str]) {
+    for section in sections {
+        let (_, text) = REFERENCE.split_once(&format!("### {section}\n")).unwrap();
+        let lines = text.lines().take_while(|line| !line.starts_with('#'));
+        let rows: Vec<_> = lines.filter(|it| it.starts_with("| `kafka_")).collect();
+        assert!(!rows.is_empty(), "{section}");
+        for row in rows {
+            let mut cells = row.split('|').skip(1).map(|it| it.trim_matches([' ', '`']));
+            let (name, labels) = (cells.next().unwrap(), cells.next().unwrap());
+            let exists = metrics.samples().iter().any(|(series, _)| {
+                let mut labels = labels.split_terminator(',');
+                series.name == name && labels.all(|label| series.labels.contains_key(label))
+            });
+            assert!(exists, "no metric matches {row}");
+        }
+    }
+}
+
+/// Sends failing requests, directly and through a broker, in versions that no other client uses.
+/// Returns the increments of the request metrics.
+fn send_requests(cluster: &Cluster) -> Values {
+    let topic = |name: &str| CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let create = CreateTopicsRequest {
+        topics: vec![topic(BACKGROUND_TOPIC), topic("not valid")],
+        ..Default::default()
+    };
+    let elect = ElectLeadersRequest {
+        topic_partitions: Some(vec![TopicPartitions {
+            topic: "missing".into(),
+            partitions: vec![0, 1, 2].into(),
+            ..Default::default()
+        }]),
+        ..Default::default()
+    };
+    for address in [cluster.controller(CONTROLLER), cluster.broker(BROKER)] {
+        let mut wire = Wire::connect(&address);
+        wire.call(5, &create);
+        wire.call(1, &elect);
+    }
+    let errors = |api, error| format!(r#"errors_total{{request="{api}",error="{error}"}}"#);
+    let requests =
+        |api, version| format!(r#"requests_total{{request="{api}",version="{version}"}}"#);
+    let increments = [
+        (requests("CreateTopics", 5), 2.0),
+        (errors("CreateTopics", "TOPIC_ALREADY_EXISTS"), 2.0),
+        (errors("CreateTopics", "INVALID_TOPIC_EXCEPTION"), 2.0),
+        (requests("ElectLeaders", 1), 2.0),
+        (errors("ElectLeaders", "NONE"), 2.0),
+        (errors("ElectLeaders", "UNKNOWN_TOPIC_OR_PARTITION"), 6.0),
+        (r#"totaltimems_count{request="ElectLeaders"}"#.into(), 2.0),
+    ];
+    let increments = increments.into_iter();
+    let named = increments.map(|(it, count)| (format!("kafka_network_requestmetrics_{it}"), count));
+    named.collect()
+}
+
+/// The controller's gauges according to a client and to the files.
+fn controller_values(cluster: &Cluster, fenced_brokers: f64) -> Values {
+    let partitions = partitions(cluster);
+    let count = |predicate: fn(&&Partition) -> bool| partitions.iter().filter(predicate).count();
+    let topics = BTreeSet::from_iter(partitions.iter().map(|it| &it.topic));
+    let quorum = cluster.admin("quorum", json!({}));
+    let high_watermark = quorum["high_watermark"].as_f64().unwrap();
+    let epoch = quorum["epoch"].as_f64().unwrap();
+    let observers = quorum["observers"].as_array().unwrap().len();
+    let segments = cluster
+        .segments(CONTROLLER, "__cluster_metadata", 0)
+        .unwrap();
+    let log_bytes = segments.iter().map(|it| it.metadata().unwrap().len());
+    let leader = f64::from(CONTROLLER);
+
+    let mut values = Values::new();
+    let mut add = |prefix: &str, gauges: &[(&str, f64)]| {
+        let gauges = gauges.iter();
+        values.extend(gauges.map(|(name, value)| (format!("kafka_{prefix}_{name}"), *value)));
+    };
+    let imbalanced = count(|it| !it.is_preferred());
+    add(
+        "controller_kafkacontroller",
+        &[
+            ("activecontrollercount", 1.0),
+            ("activebrokercount", 3.0 - fenced_brokers),
+            ("fencedbrokercount", fenced_brokers),
+            ("controlledshutdownbrokercount", 0.0),
+            ("metadataerrorcount", 0.0),
+            ("globaltopiccount", topics.len() as f64),
+            ("globalpartitioncount", partitions.len() as f64),
+            ("offlinepartitionscount", count(|it| it.leader == -1) as f64),
+            ("preferredreplicaimbalancecount", imbalanced as f64),
+            ("lastappliedrecordoffset", high_watermark - 1.0),
+            ("lastcommittedrecordoffset", high_watermark - 1.0),
+        ],
+    );
+    add(
+        "server_raftmetrics",
+        &[
+            (r#"current_state{current_state="leader"}"#, 1.0),
+            ("current_leader", leader),
+            ("current_epoch", epoch),
+            ("high_watermark", high_watermark),
+            ("log_end_offset", high_watermark),
+            ("log_end_epoch", epoch),
+            ("number_of_voters", 1.0),
+            ("number_of_observers", observers as f64),
+        ],
+    );
+    add("server_metadataloader", &[("currentcontrollerid", leader)]);
+    let failed_logins = r#"failed_authentication_total{listener="CONTROLLER"}"#;
+    add("server_socket_server_metrics", &[(failed_logins, 0.0)]);
+    add("log_log", &[("size", log_bytes.sum::<u64>() as f64)]);
+    values
+}
+
+/// The gauges of [`BROKER`] according to a client, as the reference defines them.
+fn broker_values(cluster: &Cluster) -> Values {
+    let (all, id) = (partitions(cluster), BROKER as i32);
+    let led = |predicate: fn(&Partition) -> bool| {
+        let led = all.iter().filter(|it| it.leader == id);
+        led.filter(|it| predicate(it)).count()
+    };
+    let hosted = all.iter().filter(|it| it.replicas.contains(&id)).count();
+    let under_replicated = led(|it| it.isr.len() < it.replicas.len());
+    let at_min_isr = led(|it| it.isr.len() == MIN_ISR.min(it.replicas.len()));
+    let under_min_isr = led(|it| it.isr.len() < MIN_ISR.min(it.replicas.len()));
+    let high_watermark = cluster.admin("quorum", json!({}))["high_watermark"].as_u64();
+    let last_offset = high_watermark.unwrap() as usize - 1;
+    let values = [
+        ("server_kafkaserver_brokerstate", 3),
+        (
+            "server_brokermetadatametrics_last_applied_record_offset",
+            last_offset,
+        ),
+        ("server_replicamanager_partitioncount", hosted),
+        ("server_replicamanager_leadercount", led(|_| true)),
+        (
+            "server_replicamanager_underreplicatedpartitions",
+            under_replicated,
+        ),
+        ("server_replicamanager_atminisrpartitioncount", at_min_isr),
+        (
+            "server_replicamanager_underminisrpartitioncount",
+            under_min_isr,
+        ),
+        ("log_logmanager_offlinelogdirectorycount", 0),
+    ];
+    Values::from(values.map(|(name, value)| (format!("kafka_{name}"), value as f64)))
+}
+
+/// All partitions, including those of the internal topics, which a client does not list.
+fn partitions(cluster: &Cluster) -> Vec<Partition> {
     let mut partitions = cluster.all_partitions();
-    // The gauges also count the internal group and transaction topics, which a client does not
-    // list.
     for internal in ["__consumer_offsets", "__transaction_state"] {
         partitions.extend(cluster.partitions_now(internal));
     }
-    let count = |counts: &dyn Fn(&klamm_harness::Partition) -> bool| {
-        partitions.iter().filter(|one| counts(one)).count() as f64
-    };
-    let mut topics: Vec<&String> = partitions.iter().map(|one| &one.topic).collect();
-    topics.sort_unstable();
-    topics.dedup();
-    let of_controller = [
-        ("activecontrollercount", 1.0),
-        ("activebrokercount", 2.0),
-        ("fencedbrokercount", 1.0),
-        ("controlledshutdownbrokercount", 0.0),
-        ("metadataerrorcount", 0.0),
-        ("globaltopiccount", topics.len() as f64),
-        ("globalpartitioncount", partitions.len() as f64),
-        ("offlinepartitionscount", count(&|one| one.leader == -1)),
-        (
-            "preferredreplicaimbalancecount",
-            count(&|one| !one.is_preferred()),
-        ),
-    ];
-    let of_controller = of_controller.map(|(name, value)| {
-        let name = format!("kafka_controller_kafkacontroller_{name}");
-        (name, value)
-    });
-    let state = |id: u32| {
-        let name = "kafka_controller_kafkacontroller_brokerregistrationstate";
-        let state = if id == gone { 10.0 } else { 30.0 };
-        (format!("{name}{{broker=\"{id}\"}}"), state)
-    };
-    let leader = f64::from(CONTROLLER);
-    let others = [
-        ("kafka_server_metadataloader_currentcontrollerid", leader),
-        ("kafka_server_raftmetrics_current_leader", leader),
-        ("kafka_server_raftmetrics_number_of_voters", 1.0),
-    ];
-    let others = others.map(|(name, value)| (name.to_owned(), value));
-    let all = of_controller.into_iter().chain([1, 2, 3].map(state));
-    all.chain(others).collect()
-}
-
-/// Lowercase metric names with labels, and their values.
-fn scrape(context: &Context) -> BTreeMap<String, f64> {
-    let port = context.cluster.metrics_port(CONTROLLER);
-    match context.program {
-        Program::Klamm(_) => by_http(port),
-        Program::Apache => {
-            let beans = context.cluster.admin("jmx", json!({ "port": port }));
-            let beans = beans.as_array().unwrap().iter();
-            beans.flat_map(exported).collect()
-        }
-    }
-}
-
-fn by_http(port: u16) -> BTreeMap<String, f64> {
-    let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    connection.write_all(request.as_bytes()).unwrap();
-    let mut response = String::new();
-    connection.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
-    let lines = response.lines().filter(|line| line.starts_with("kafka_"));
-    let numbers = lines.map(|line| {
-        let (name, value) = line.rsplit_once(' ').unwrap();
-        (name.to_lowercase(), value.parse().unwrap())
-    });
-    numbers.collect()
-}
-
-/// Converts an MBean as the Prometheus JMX exporter does with the usual rules for Kafka.
-fn exported(bean: &Value) -> Vec<(String, f64)> {
-    let text = |value: &Value| value.as_str().unwrap().to_lowercase();
-    let mut keys = bean["keys"].as_object().unwrap().clone();
-    let kind = keys
-        .remove("type")
-        .map_or_else(String::new, |kind| text(&kind));
-    let name = keys.remove("name").map(|name| text(&name));
-    let domain = text(&bean["domain"]).replace('.', "_");
-    let kind = kind.replace('-', "");
-    let label = |(key, value): (&String, &Value)| format!("{}={value}", key.to_lowercase());
-    let labels: Vec<String> = keys.iter().map(label).collect();
-    let values = bean["values"].as_object().unwrap().iter();
-    let numbers = values.map(|(attribute, value)| {
-        let attribute = attribute.to_lowercase().replace('-', "_");
-        let mut labels = labels.clone();
-        let parts = match name.as_deref() {
-            None => vec![attribute.as_str()],
-            Some(name) => match (attribute.as_str(), name.strip_suffix("persec")) {
-                ("value", _) => vec![name],
-                ("count", Some(name)) => vec![name, "total"],
-                (attribute, _) => match attribute.strip_suffix("thpercentile") {
-                    Some(percentile) => {
-                        labels.push(format!("quantile=\"0.{percentile}\""));
-                        vec![name]
-                    }
-                    None => vec![name, attribute],
-                },
-            },
-        };
-        // A string becomes a label of a metric with value 1.
-        if value.is_string() {
-            labels.push(format!("{attribute}={value}"));
-        }
-        let mut series = format!("{domain}_{kind}_{}", parts.join("_"));
-        if !labels.is_empty() {
-            series = format!("{series}{{{}}}", labels.join(","));
-        }
-        (series, value.as_f64().unwrap_or(1.0))
-    });
-    numbers.collect()
+    partitions
 }

@@ -4,12 +4,12 @@ use klamm_harness::java::json;
 use klamm_harness::{Cluster, Partition, Program};
 
 use crate::tools::tool;
-use crate::{CONTROLLER, Context};
+use crate::{CONTROLLER, Context, gauges};
 
 const MANY: i32 = 1_000;
 
 /// Switches to the other implementation and back, with 1,000 partitions and ACLs. Each sees its
-/// predecessor's changes, and modifies them.
+/// predecessor's changes, and modifies them. Their metrics must agree.
 pub(crate) fn in_both_directions(context: &mut Context) {
     let klamm = Program::Klamm(klamm_harness::binary().to_owned());
     let other = match context.program {
@@ -29,9 +29,11 @@ pub(crate) fn in_both_directions(context: &mut Context) {
     assert_spread(&cluster.partitions(&many));
     let mut kept = vec![(many, MANY as usize)];
     let mut users = vec![allow(cluster, "of-the-first")];
+    let mut metrics = Vec::new();
     for (turn, program) in [other, context.program.clone()].into_iter().enumerate() {
         let next = context.topic("takeover");
         let cluster = &context.cluster;
+        metrics.push(gauges::check_controller(cluster));
         cluster.stop(CONTROLLER);
         cluster.restart_as(CONTROLLER, program.clone());
         assert_eq!(cluster.active_controller(), CONTROLLER);
@@ -72,6 +74,10 @@ pub(crate) fn in_both_directions(context: &mut Context) {
         cluster.restart(3);
         let names: Vec<&str> = kept.iter().map(|(name, _)| name.as_str()).collect();
         context.in_sync(&names);
+    }
+    match context.program {
+        Program::Klamm(_) => gauges::assert_compatible(&metrics[0], &metrics[1]),
+        Program::Apache => gauges::assert_compatible(&metrics[1], &metrics[0]),
     }
     let names: Vec<&String> = kept.iter().map(|(name, _)| name).chain([&gone]).collect();
     context

@@ -3,7 +3,11 @@ package klamm.interop;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.Arrays;
 import java.util.Map;
+import javax.management.Attribute;
+import javax.management.AttributeList;
+import javax.management.InstanceNotFoundException;
 import javax.management.MBeanAttributeInfo;
 import javax.management.MBeanServerConnection;
 import javax.management.ObjectName;
@@ -30,11 +34,8 @@ final class Gauges {
                 ObjectNode keys = bean.putObject("keys");
                 name.getKeyPropertyList().forEach(keys::put);
                 ObjectNode values = bean.putObject("values");
-                for (MBeanAttributeInfo attribute : server.getMBeanInfo(name).getAttributes()) {
-                    // The bean may have been unregistered meanwhile.
-                    Object value = server.isRegistered(name)
-                        ? server.getAttribute(name, attribute.getName())
-                        : null;
+                for (Attribute attribute : attributes(server, name).asList()) {
+                    Object value = attribute.getValue();
                     if (value instanceof Number number) {
                         values.put(attribute.getName(), number.doubleValue());
                     } else if (value instanceof String text) {
@@ -44,5 +45,17 @@ final class Gauges {
             }
         }
         return out;
+    }
+
+    /** Reads all attributes in one call. A bean that was unregistered meanwhile has none. */
+    private static AttributeList attributes(MBeanServerConnection server, ObjectName name)
+            throws Exception {
+        try {
+            MBeanAttributeInfo[] all = server.getMBeanInfo(name).getAttributes();
+            return server.getAttributes(
+                name, Arrays.stream(all).map(MBeanAttributeInfo::getName).toArray(String[]::new));
+        } catch (InstanceNotFoundException e) {
+            return new AttributeList();
+        }
     }
 }
