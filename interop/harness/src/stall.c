@@ -1,7 +1,7 @@
 /*
  * A preloaded library that simulates a slow or hung disk. While the file $KLAMM_STALL_FLAG exists,
- * every write or fsync to a file whose path starts with $KLAMM_STALL_PREFIX is delayed by the
- * microseconds that the flag file contains, or blocks if it is empty.
+ * every write, resize or fsync of a file whose path starts with $KLAMM_STALL_PREFIX is delayed by
+ * the microseconds that the flag file contains, or blocks if it is empty.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -79,6 +79,8 @@ ssize_t writev(int fd, const struct iovec *parts, int count) { FORWARD(writev, f
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
     FORWARD(pwrite64, fd, bytes, count, position);
 }
+
+int ftruncate64(int fd, off64_t length) { FORWARD(ftruncate64, fd, length); }
 
 int fsync(int fd) { FORWARD(fsync, fd); }
 

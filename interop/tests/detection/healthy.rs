@@ -1,7 +1,7 @@
 //! Disturbances that must not cause a healthy broker to be fenced.
 
-use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::thread::sleep;
+use std::time::Duration;
 
 use klamm_harness::{Cluster, is_full};
 
@@ -65,37 +65,20 @@ pub(crate) fn controller_pause(cluster: &mut Cluster) {
 
 pub(crate) fn rolling_restart(cluster: &mut Cluster) {
     for _ in 0..if is_full() { 3 } else { 1 } {
-        assert_no_fencing(cluster, "rolling restart", || {
-            for id in CONTROLLERS {
-                cluster.stop(id);
-                let logs = Logs::from_now(cluster);
-                cluster.restart(id);
-                cluster.wait("the controller to rejoin", || {
-                    let line = |id| format!("broker responds to probes broker={id}");
-                    BROKERS.iter().all(|id| logs.count(&line(id)) > 0)
-                });
-            }
-        });
+        assert_no_fencing(cluster, "rolling restart", || restart_controllers(cluster));
     }
 }
 
-pub(crate) fn saturated_cpu(cluster: &mut Cluster) {
-    let threads = match std::env::var("KLAMM_BUSY_THREADS") {
-        Ok(count) => count.parse().expect("KLAMM_BUSY_THREADS must be a number"),
-        Err(_) => 2 * thread::available_parallelism().unwrap().get(),
-    };
-    let duration = Duration::from_secs(if is_full() { 600 } else { 3 });
-    assert_no_fencing(cluster, "saturated CPU", || {
-        let start = Instant::now();
-        thread::scope(|scope| {
-            for _ in 0..threads {
-                scope.spawn(|| while start.elapsed() < duration {});
-            }
-            sleep(duration);
+pub(crate) fn restart_controllers(cluster: &Cluster) {
+    for id in CONTROLLERS {
+        cluster.stop(id);
+        let logs = Logs::from_now(cluster);
+        cluster.restart(id);
+        cluster.wait("the controller to rejoin", || {
+            let line = |id| format!("broker responds to probes broker={id}");
+            BROKERS.iter().all(|id| logs.count(&line(id)) > 0)
         });
-        let load = std::fs::read_to_string("/proc/loadavg").unwrap();
-        print!("{threads} busy threads for {duration:?}; load average {load}");
-    });
+    }
 }
 
 /// A disconnected broker whose probes are rejected looks exactly like a crashed one, except that

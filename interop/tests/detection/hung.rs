@@ -9,41 +9,36 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 
 use crate::healthy::assert_no_fencing;
-use crate::{BROKERS, Logs, ROTATED, TOPIC, start_producer, wait_for_full_isrs};
+use crate::{
+    BROKERS, Logs, ROTATED, TOPIC, start_producer, stop_producer, wait_for_full_isrs,
+    wait_for_writes,
+};
 
-const VICTIM: u32 = 3;
+pub(crate) const VICTIM: u32 = 3;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
 /// Longer than it takes to fence a hung broker.
-const DISTURBANCE: Duration = Duration::from_secs(12);
+pub(crate) const DISTURBANCE: Duration = Duration::from_secs(12);
 
 /// Gives every broker a partition to lead, because it takes two leaders to detect a hang.
-fn balance(cluster: &Cluster) {
+pub(crate) fn balance(cluster: &Cluster) {
     wait_for_full_isrs(cluster);
     cluster.wait("preferred leaders and full ISRs", || {
         let all = cluster.all_partitions();
         let is_balanced = all.iter().all(|p| p.is_preferred() && p.isr.len() == 3);
         if !is_balanced {
-            let all_preferred = ElectLeadersRequest {
-                topic_partitions: None,
-                ..Default::default()
-            };
-            Wire::connect(&cluster.broker(1)).call(2, &all_preferred);
+            elect_preferred_leaders(cluster);
         }
         is_balanced
     });
-    wait_for_writes(cluster, TOPIC);
+    wait_for_writes(cluster, TOPIC, 10);
 }
 
-/// Waits until a producer writes to all partitions at once. It sends its first records one by one.
-fn wait_for_writes(cluster: &Cluster, topic: &str) {
-    let count = || cluster.admin("produce_count", json!({ "topic": topic }));
-    let target = count().as_u64().unwrap() + 10;
-    cluster.wait("the producer", || count().as_u64() > Some(target));
-}
-
-fn stop_producer(cluster: &Cluster, topic: &str) {
-    let result = cluster.admin("produce_stop", json!({ "topic": topic }));
-    assert_eq!(result["missing"], 0, "{topic}: {result}");
+pub(crate) fn elect_preferred_leaders(cluster: &Cluster) {
+    let all_preferred = ElectLeadersRequest {
+        topic_partitions: None,
+        ..Default::default()
+    };
+    Wire::connect(&cluster.broker(1)).call(2, &all_preferred);
 }
 
 fn assert_fenced_and_readmitted(cluster: &Cluster) {
@@ -95,12 +90,14 @@ pub(crate) fn twelve_producers(cluster: &mut Cluster) {
         cluster.create_topic(topic, &ROTATED, &[]);
         start_producer(cluster, topic);
     }
-    topics.iter().for_each(|it| wait_for_writes(cluster, it));
+    topics
+        .iter()
+        .for_each(|it| wait_for_writes(cluster, it, 10));
     assert_fenced_and_readmitted(cluster);
     topics.iter().for_each(|it| stop_producer(cluster, it));
 }
 
-fn stall(cluster: &Cluster, brokers: &[u32]) {
+pub(crate) fn stall(cluster: &Cluster, brokers: &[u32]) {
     brokers.iter().for_each(|id| cluster.stall_disk(*id));
     sleep(DISTURBANCE);
     brokers.iter().for_each(|id| cluster.resume_disk(*id));
@@ -121,8 +118,7 @@ pub(crate) fn lookalikes(cluster: &mut Cluster) {
     cluster.create_topic("backlog", &ROTATED, &[]);
     cluster.stop(VICTIM);
     cluster.admin("produce_start", backlog);
-    let count = || cluster.admin("produce_count", json!({ "topic": "backlog" }));
-    cluster.wait("a backlog", || count().as_u64() > Some(5_000));
+    wait_for_writes(cluster, "backlog", 5_000);
     let logs = Logs::from_now(cluster);
     cluster.restart(VICTIM);
     balance(cluster);
@@ -134,7 +130,7 @@ pub(crate) fn lookalikes(cluster: &mut Cluster) {
 
     cluster.create_topic("led", &[&[3, 1, 2], &[3, 2, 1]], &[]);
     start_producer(cluster, "led");
-    wait_for_writes(cluster, "led");
+    wait_for_writes(cluster, "led", 10);
     assert_no_fencing(cluster, "a hung leader", || stall(cluster, &[VICTIM]));
     stop_producer(cluster, "led");
     start_producer(cluster, TOPIC);

@@ -5,11 +5,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
+mod credentials;
 mod failures;
 mod firewall;
 mod healthy;
 mod hung;
+mod large_topic;
 mod secured;
+mod starved;
+mod throttled;
 
 use std::process::ExitCode;
 
@@ -26,7 +30,13 @@ fn klamm() -> Program {
 }
 
 fn start() -> Cluster {
-    let spec = Spec::separate(3, 3).controllers(klamm());
+    let mut spec = Spec::separate(3, 3).controllers(klamm());
+    if is_full() {
+        // Long windows turn a replication throttle into a fixed allowance, which a test exhausts.
+        spec = spec
+            .metrics()
+            .property("replication.quota.window.size.seconds", "3600");
+    }
     let cluster = spec.linked().stallable_disks().start();
     cluster.create_topic(TOPIC, &ROTATED, &[]);
     start_producer(&cluster, TOPIC);
@@ -42,6 +52,23 @@ fn start() -> Cluster {
 
 fn start_producer(cluster: &Cluster, topic: &str) {
     cluster.admin("produce_start", json!({ "topic": topic, "pause_ms": 50 }));
+}
+
+fn stop_producer(cluster: &Cluster, topic: &str) {
+    let result = cluster.admin("produce_stop", json!({ "topic": topic }));
+    assert_eq!(result["missing"], 0, "{topic}: {result}");
+}
+
+fn acknowledged(cluster: &Cluster, topic: &str) -> u64 {
+    let count = cluster.admin("produce_count", json!({ "topic": topic }));
+    count.as_u64().unwrap()
+}
+
+/// Waits for `count` more acknowledged records. A producer sends its first records one by one, and
+/// only then writes to all partitions at once.
+fn wait_for_writes(cluster: &Cluster, topic: &str, count: u64) {
+    let target = acknowledged(cluster, topic) + count;
+    cluster.wait("the producer", || acknowledged(cluster, topic) > target);
 }
 
 fn wait_for_full_isrs(cluster: &Cluster) {
@@ -74,6 +101,17 @@ impl<'a> Logs<'a> {
             .count()
     }
 
+    /// Finds a line that contains all of `parts`.
+    fn find(&self, parts: &[&str]) -> Option<String> {
+        let mut logs = CONTROLLERS.into_iter().zip(self.starts);
+        logs.find_map(|(id, start)| {
+            let log = read_log(self.nodes, id);
+            let mut lines = log[start..].lines();
+            let line = lines.find(|line| parts.iter().all(|part| line.contains(part)));
+            line.map(str::to_owned)
+        })
+    }
+
     fn wait_for_validation(&self, broker: u32) {
         let line = format!("broker responds to probes broker={broker}");
         self.nodes
@@ -86,12 +124,18 @@ fn main() -> ExitCode {
         Test("healthy::proxy_restarts", healthy::proxy_restarts),
         Test("healthy::controller_pause", healthy::controller_pause),
         Test("healthy::rolling_restart", healthy::rolling_restart),
-        Test("healthy::saturated_cpu", healthy::saturated_cpu),
+        Test("starved::saturated_cpu", starved::saturated_cpu),
         Test("hung::one_producer", hung::one_producer),
     ];
     if is_full() {
         tests.push(Test("hung::twelve_producers", hung::twelve_producers));
         tests.push(Test("hung::lookalikes", hung::lookalikes));
+        tests.push(Test("throttled::reassignment", throttled::reassignment));
+        tests.push(Test("credentials::rejected", credentials::rejected));
+        tests.push(Test(
+            "large_topic::slow_follower",
+            large_topic::slow_follower,
+        ));
     }
     tests.extend([
         Test("failures::frozen_broker", failures::frozen_broker),

@@ -1,19 +1,33 @@
 //! Probes of Apache Kafka's TLS and SASL listeners, for which the controller has no credentials.
 
+use std::path::PathBuf;
 use std::process::Command;
 
-use klamm_harness::{Cluster, Spec};
+use klamm_harness::{Cluster, Nodes, Spec};
 
 use crate::{klamm, read_log};
 
-const JAAS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
-                    username=\"broker\" password=\"secret\" user_broker=\"secret\";";
+pub(crate) const JAAS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                               username=\"broker\" password=\"secret\" \
+                               user_broker=\"secret\" user_controller=\"secret\";";
 /// Each broker's id, and the security protocol and TLS version of its only listener.
 const LISTENERS: [(u32, &str, &str); 3] = [
     (1, "SSL", "TLSv1.3"),
     (2, "SASL_SSL", "TLSv1.2"),
     (3, "SASL_PLAINTEXT", "TLSv1.3"),
 ];
+
+/// Creates a store with a self-signed certificate for localhost, and the password `secret`.
+pub(crate) fn create_key_store(nodes: &Nodes, name: &str) -> PathBuf {
+    let store = nodes.dir().join(format!("{name}.p12"));
+    let keytool = Command::new("keytool")
+        .args("-genkeypair -keyalg EC -dname CN=localhost -storepass secret -keystore".split(' '))
+        .arg(&store)
+        .output()
+        .unwrap();
+    assert!(keytool.status.success(), "{keytool:?}");
+    store
+}
 
 pub(crate) fn probes_are_quiet(shared: &mut Cluster) {
     shared.kill_all();
@@ -22,13 +36,7 @@ pub(crate) fn probes_are_quiet(shared: &mut Cluster) {
         .iter()
         .fold(spec, |spec, _| spec.spare_broker())
         .start_nodes(|_| true);
-    let store = nodes.dir().join("store.p12");
-    let keytool = Command::new("keytool")
-        .args("-genkeypair -keyalg EC -dname CN=localhost -storepass secret -keystore".split(' '))
-        .arg(&store)
-        .output()
-        .unwrap();
-    assert!(keytool.status.success(), "{keytool:?}");
+    let store = create_key_store(&nodes, "store");
     for (id, protocol, tls) in LISTENERS {
         let address = nodes.broker(id);
         // With a host name, the probe includes the server name extension.
