@@ -1,5 +1,5 @@
-//! A follower that is slow to create the logs of a large topic. It reports the offsets of those that
-//! it has created, but starts to fetch only after the last.
+//! A follower that is slow to create the logs of a large topic. It reports the offsets of the logs
+//! that it has created, but starts to fetch only after the last.
 
 use std::thread::sleep;
 use std::time::{Duration, UNIX_EPOCH};
