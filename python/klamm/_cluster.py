@@ -1,4 +1,6 @@
+import re
 import time
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Literal, Self, TypeVar
@@ -9,11 +11,15 @@ from klamm._process import Process
 
 _T = TypeVar("_T")
 _POLL_SECONDS = 0.01
+_IGNORED_PROPERTY = re.compile(r" WARN klamm_server::embedded: (.+) node=\d+$", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Node:
-    """A broker or controller, and the faults that are in effect on it."""
+    """A broker or controller, and the faults that are in effect on it.
+
+    While no broker reaches the controllers, `is_stale` is true and `is_fenced` may be outdated.
+    """
 
     id: int
     role: Literal["broker", "controller"]
@@ -22,6 +28,7 @@ class Node:
     is_isolated: bool
     is_disk_stalled: bool
     is_fenced: bool
+    is_stale: bool
 
 
 @dataclass(frozen=True)
@@ -43,8 +50,9 @@ class Cluster:
     """Brokers and controllers in a `klamm up` process, on free ports of 127.0.0.1.
 
     The constructor returns once every broker is ready. Broker ids start at 1 and controller ids
-    at 100. `properties` are Kafka properties for all nodes. A fault is in effect when its method
-    returns; one that is impossible in the node's state raises `RequestError`.
+    at 100. `properties` are Kafka properties for all nodes; one that is unknown or has no effect
+    causes a warning. A fault is in effect when its method returns; one that is impossible in the
+    node's state raises `RequestError`.
     """
 
     def __init__(
@@ -58,6 +66,13 @@ class Cluster:
             text = str(value).lower() if isinstance(value, bool) else value
             flags.append(f"--property={key}={text}")
         self._process = Process(flags)
+        try:
+            for message in sorted(set(_IGNORED_PROPERTY.findall(self.log()))):
+                warnings.warn(message, stacklevel=2)
+        except Warning:
+            # A filter has turned the warning into an error, so the caller gets no cluster to close.
+            self._process.close()
+            raise
 
     def __enter__(self) -> Self:
         return self
@@ -87,12 +102,15 @@ class Cluster:
 
     def nodes(self) -> list[Node]:
         """The brokers, then the controllers."""
-        return [_parse(Node, node) for node in self._process.request("GET", "state")["nodes"]]
+        state = self._process.request("GET", "state")
+        return [_parse(Node, node | {"is_stale": state["is_stale"]}) for node in state["nodes"]]
 
     def create_topic(
         self, name: str, partitions: int = 1, replication_factor: int | None = None
     ) -> None:
         """Creates a topic, by default with one replica per broker, up to 3."""
+        if partitions < 1 or (replication_factor is not None and replication_factor < 1):
+            raise KlammError("partitions and replication_factor must be at least 1")
         topic = {"name": name, "partitions": partitions, "replication_factor": replication_factor}
         self._process.request("POST", "topics", topic)
 
@@ -116,9 +134,12 @@ class Cluster:
             if not 0 <= partition < len(partitions):
                 raise KlammError(f"topic {topic} has no partition {partition}")
             found = partitions[partition]
+            if other_than not in (None, *found.replicas):
+                raise KlammError(f"other_than must be one of {found.replicas}, not {other_than!r}")
             return None if found.is_stale or found.leader == other_than else found.leader
 
-        return self._wait(f"a leader of {topic}-{partition}", find, timeout)
+        other = "" if other_than is None else f" other than broker {other_than}"
+        return self._wait(f"a leader of {topic}-{partition}{other}", find, timeout)
 
     def active_controller(self, *, timeout: float = 60) -> int:
         """Waits until a controller is active, and returns its id."""
@@ -144,7 +165,7 @@ class Cluster:
             )
             return is_in_sync or None
 
-        self._wait(f"full ISRs of {topic}", find, timeout)
+        self._wait(f"full ISRs of {topic} with no killed, paused or isolated broker", find, timeout)
 
     def kill(self, node: int) -> None:
         """Stops a node as a crash would."""
@@ -183,10 +204,21 @@ class Cluster:
         self._act(broker, "resume-disk")
 
     def elect(self, election_type: Literal["preferred", "unclean"] = "preferred") -> int:
-        """Runs an election on all partitions that need it, and returns how many got a leader."""
-        return int(self._process.request("POST", "elect", {"type": election_type})["elected"])
+        """Runs an election on all partitions that need it, and returns how many got a leader.
+
+        Raises `KlammError` if any of them fails; the other elections stay in effect.
+        """
+        result = self._process.request("POST", "elect", {"type": election_type})
+        if failed := result["failed"]:
+            first = "{topic}-{partition}: {error}".format_map(failed[0])
+            hint = "; call wait_until_in_sync first" if election_type == "preferred" else ""
+            total = len(failed) + result["elected"]
+            raise KlammError(f"{len(failed)} of {total} elections failed ({first}){hint}")
+        return int(result["elected"])
 
     def _act(self, node: int, action: str) -> None:
+        if not isinstance(node, int):
+            raise TypeError(f"a node id must be an int, not {node!r}")
         self._process.request("POST", f"nodes/{node:d}/{action}")
 
     def _wait(self, what: str, find: Callable[[], _T | None], timeout: float) -> _T:

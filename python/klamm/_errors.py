@@ -1,5 +1,5 @@
 class KlammError(Exception):
-    """The cluster failed to start, has exited, or did not reach a state in time."""
+    """The cluster failed to start, has exited, or did not reach the requested state."""
 
 
 class RequestError(KlammError):

@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+import warnings
 from pathlib import Path
 from subprocess import PIPE, Popen
 from textwrap import dedent
@@ -60,6 +61,23 @@ def test_unclean_election_restores_an_offline_partition(klamm_cluster: Cluster) 
     assert klamm_cluster.leader("orders") == follower
 
 
+def test_failed_election_raises(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders")
+    leader = klamm_cluster.leader("orders")
+    klamm_cluster.stop(leader)
+    with pytest.raises(KlammError, match=r"1 of 1 .*orders-0: PREFERRED_LEADER_NOT_AVAILABLE"):
+        klamm_cluster.elect()
+
+
+def test_ignored_property_warns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with warnings.catch_warnings(action="error"):
+        Cluster(brokers=1, properties={"min.insync.replicas": 1}).close()
+        with pytest.raises(UserWarning, match=r"did you mean min\.insync\.replicas"):
+            Cluster(brokers=1, properties={"min.insync.replica": 1})
+    assert not os.listdir(tmp_path)
+
+
 @pytest.mark.klamm(brokers=1, controllers=3)
 @pytest.mark.parametrize("fault", ["kill", "isolate"])
 def test_active_controller_fails_over(klamm_cluster: Cluster, fault: str) -> None:
@@ -72,6 +90,7 @@ def test_stale_metadata_ends_no_wait(klamm_cluster: Cluster) -> None:
     klamm_cluster.create_topic("orders")
     klamm_cluster.isolate(100)
     assert klamm_cluster.partitions("orders")[0].is_stale
+    assert klamm_cluster.nodes()[0].is_stale
     for wait in klamm_cluster.leader, klamm_cluster.wait_until_in_sync:
         with pytest.raises(KlammError, match="no broker reaches an active controller"):
             wait("orders", timeout=0)
@@ -94,6 +113,10 @@ def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
         cluster.create_topic("orders")
         with pytest.raises(KlammError, match="no partition -1"):
             cluster.leader("orders", -1)
+        with pytest.raises(KlammError, match=r"other_than must be one of \[1\], not 99"):
+            cluster.leader("orders", other_than=99)
+        with pytest.raises(KlammError, match="must be at least 1"):
+            cluster.create_topic("payments", -1)
     with pytest.raises(KlammError, match="has exited"):
         cluster.nodes()
     with pytest.raises(KlammError, match=r"min\.insync\.replicas=many"):
