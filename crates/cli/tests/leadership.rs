@@ -547,7 +547,7 @@ async fn check_reports_what_a_stop_would_break() {
 
     f.kill(3).await;
     expect![[r#"
-        {"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3, or check its connection to the controller"]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}]}
+        {"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3, or check its disks and its connection to the controller"]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}]}
     "#]].assert_eq(&f.expect("check --output json", 1, "").await);
     f.expect(
         "check --stop 1 --output plain",

@@ -62,6 +62,31 @@ async fn hung_disk_fails_the_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hung_leader_is_reported_after_it_has_left_the_other_isrs() {
+    let properties = [
+        ("replica.lag.time.max.ms", "2000"),
+        ("klamm.broker.stall.timeout.ms", "0"),
+    ];
+    let mut f = Fixture::with(&[&[1, 3], &[2, 3], &[3, 1]], &properties).await;
+    f.cluster.stall_disk(BrokerId(3)).unwrap();
+    let producer = producer(&f).await;
+    for partition in [0, 1] {
+        let record = ProducerRecord::new("t").partition(partition).value("x");
+        producer.send(record).await.unwrap().await.unwrap();
+    }
+    f.wait(|cluster| {
+        cluster
+            .partitions()
+            .take(2)
+            .all(|(.., it)| it.isr.len() == 1)
+    })
+    .await;
+    f.expect("check", 1, "broker 3 is hung").await;
+    f.cluster.resume_disk(BrokerId(3)).unwrap();
+    f.expect("check --wait 2m", 0, "healthy").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stale_bootstrap_broker_is_not_trusted() {
     let mut f = unfenced(1).await;
     let servers = f.cluster.bootstrap_servers();

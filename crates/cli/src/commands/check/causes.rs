@@ -52,7 +52,7 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
             "broker_down",
             Some(id),
             format!("broker {id} is down"),
-            format!("start broker {id}, or check its connection to the controller"),
+            format!("start broker {id}, or check its disks and its connection to the controller"),
         ),
         Cause::BrokerFaulty(id, status) => {
             let (name, repair) = match status {

@@ -1,5 +1,6 @@
 //! Tests whether brokers replicate. A broker whose disk hangs can still answer requests and stay
 //! in the ISR, but its replicas do not reach the end offsets that their leaders had a moment ago.
+//! It also keeps its leaderships after it has left the other ISRs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,15 +32,16 @@ struct Link {
     follower: BrokerId,
 }
 
-/// An in-sync replica that has not reached its leader's end offset.
+/// A replica that has not reached its leader's end offset.
 struct Behind {
     partition: TopicPartition,
+    is_in_sync: bool,
     leader: ReplicaOffset,
     follower: EndOffset,
 }
 
-/// Reads the end offsets of all replicas, and then again those of the in-sync replicas that were
-/// behind, until they advance.
+/// Reads the end offsets of all replicas, and then again those of the replicas that were behind,
+/// until they advance.
 pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     let mut sampler = Sampler {
         brokers: Brokers::responding(admin, view),
@@ -48,6 +50,7 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     let mut findings = Findings::default();
     let mut behind = find_behind(&mut sampler, view, &mut findings.lags).await;
     let mut working = BTreeSet::new();
+    drop_inconclusive(&mut behind, &working);
     let mut poller = Poller::new(sampler.brokers.timeout);
     while !behind.is_empty() && poller.tick().await {
         let replicas = behind.iter().flat_map(|(link, replicas)| {
@@ -62,6 +65,7 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
             }
             !replicas.is_empty()
         });
+        drop_inconclusive(&mut behind, &working);
     }
     findings.blame(&behind, &working, &sampler.brokers);
 
@@ -95,6 +99,7 @@ async fn find_behind(
     let sample = sampler.read(group(replicas)).await;
     lags.extend(sampler.brokers.addresses.keys().map(|&id| (id, 0)));
 
+    let leaders: BTreeSet<_> = led.iter().map(|(_, leader, _)| *leader).collect();
     let mut behind: BTreeMap<Link, Vec<Behind>> = BTreeMap::new();
     for (id, leader, partition) in led {
         let Some(&Ok(end)) = sample.get(leader, &id) else {
@@ -110,12 +115,17 @@ async fn find_behind(
                 let total = lags.entry(follower).or_default();
                 *total = total.saturating_add(lag);
             }
-            if lag > 0 && partition.isr.contains(&follower) {
+            let is_in_sync = partition.isr.contains(&follower);
+            // A broker without leaderships may just have started, and a move may be throttled.
+            let should_catch_up =
+                own.is_ok() && leaders.contains(&follower) && !partition.reassigning;
+            if lag > 0 && (is_in_sync || should_catch_up) {
                 behind
                     .entry(Link { leader, follower })
                     .or_default()
                     .push(Behind {
                         partition: id.clone(),
+                        is_in_sync,
                         leader: end,
                         follower: own.clone(),
                     });
@@ -123,6 +133,23 @@ async fn find_behind(
         }
     }
     behind
+}
+
+/// Removes the replicas outside the ISR, unless their broker stands still behind two leaders and
+/// makes no other progress. Otherwise they only wait for their turn, or their leader is the cause.
+fn drop_inconclusive(behind: &mut BTreeMap<Link, Vec<Behind>>, working: &BTreeSet<Link>) {
+    let mut stalled_links: BTreeMap<BrokerId, usize> = BTreeMap::new();
+    for link in behind.keys() {
+        *stalled_links.entry(link.follower).or_default() += 1;
+    }
+    for link in working {
+        stalled_links.remove(&link.follower);
+    }
+    behind.retain(|link, replicas| {
+        let stands_still = stalled_links.get(&link.follower) >= Some(&2);
+        replicas.retain(|replica| replica.is_in_sync || stands_still);
+        !replicas.is_empty()
+    });
 }
 
 /// Returns whether a replica has advanced. Removes the replicas whose target is no longer valid,
