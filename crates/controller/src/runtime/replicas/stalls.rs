@@ -164,9 +164,11 @@ impl Stalls {
         events
     }
 
-    /// Forgets the obstacles of brokers that are not in `hung` any more.
+    /// Forgets the obstacles of brokers that are not in `hung` any more. A broker that is still
+    /// slow has not recovered: it has only left the ISRs, and with them the evidence.
     pub(super) fn retain_hung(&mut self, hung: &BTreeMap<BrokerId, Vec<Place>>) {
-        self.hung.retain(|id, _| hung.contains_key(id));
+        self.hung
+            .retain(|id, _| hung.contains_key(id) || self.slow.contains(id));
     }
 
     /// Whether to consider fencing a hung broker now. Doing so scans all of its partitions.

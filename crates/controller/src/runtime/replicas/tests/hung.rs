@@ -219,6 +219,20 @@ fn sole_isr_member_is_not_fenced() {
     let mut model = start(&fixture, 3);
     model.inject(3, &[Stalled]);
     assert_obstacle(&mut model, Obstacle::SoleIsrMember("single".into(), 0));
+
+    // The report outlasts the broker's membership of the other leaders' ISRs.
+    let shrinks = [(0, [1, 2]), (1, [2, 1])].map(|(partition_id, isr)| PartitionChangeRecord {
+        topic_id: place(partition_id).topic,
+        partition_id,
+        isr: Some(isr[..].into()),
+        ..Default::default()
+    });
+    model.node.write(shrinks.map(Into::into).into()).unwrap();
+    model.run(LONG_MS);
+    assert!(model.health(3).is_hung);
+    model.repair(3);
+    model.run(LONG_MS);
+    assert!(!model.health(3).is_hung);
 }
 
 #[test]
