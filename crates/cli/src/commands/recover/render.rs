@@ -104,6 +104,15 @@ fn notes_on(row: &Row, dry_run: bool) -> Vec<(Note, String)> {
         let advice = "copy that log before the broker starts again: it will be truncated";
         add(false, text, advice, row.name());
     }
+    let chosen = row.replicas.iter().find(|it| Some(it.broker) == row.choice);
+    if row.result == RowResult::Recovered && chosen.and_then(|it| it.discards) > Some(0) {
+        let text = "the election discards records that another running replica has".to_owned();
+        let advice = match dry_run {
+            true => "if you need those records, copy that replica's log first",
+            false => "have the producers send those records again",
+        };
+        add(false, text, advice, row.name());
+    }
     if !row.removed_replicas.is_empty() {
         let removed = row.removed_replicas.iter().map(i32::to_string);
         let removed = removed.collect::<Vec<_>>().join(" and ");

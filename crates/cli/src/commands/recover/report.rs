@@ -235,7 +235,9 @@ fn advice(obstacle: &RecoveryObstacle) -> &'static str {
         }
         RecoveryObstacle::NotALiveReplica(_) => "start that broker, or pass another one to --to",
         RecoveryObstacle::Overruled(_) => {
-            "accept that replica with --to, or stop its broker and repeat this command"
+            "to keep the better log, stop that broker and repeat this command; klamm's controller \
+             may also be about to elect that log. --to accepts the worse log, and loses the \
+             offsets under DISCARDS"
         }
         RecoveryObstacle::Reassigning => {
             "replace the reassignment with one that lists the best replica first, and repeat this \

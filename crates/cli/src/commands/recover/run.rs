@@ -210,7 +210,7 @@ async fn warn_of_automatic_elections(admin: &Admin, recovery: &Recovery<'_>, out
     if !enabled.is_empty() {
         out.warn(&format!(
             "{UNCLEAN_ENABLED} is true for {}: the controller may elect a replica by itself, \
-             without comparing logs. Set it to false before starting more brokers",
+             and Apache Kafka's does not compare logs. Set it to false before starting more brokers",
             render::abridged(enabled)
         ));
     }
