@@ -319,6 +319,18 @@ async fn custom_principal_builder_of_a_plaintext_listener_is_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn brokers_directory_and_unresolvable_http_host_are_problems() {
+    let cluster = start(idle(), "").await;
+    let report = check(&cluster, "--override klamm.http.listener=no..host:9101").await;
+    assert_rows(&report["problems"], &[("address", "does not resolve")]);
+
+    let dir = cluster.dir().display();
+    let flags = format!("--override node.id=1 --override log.dirs={dir}/broker-1");
+    let report = check(&cluster, &flags).await;
+    assert_rows(&report["problems"], &[("config", "node 1 is a broker")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn registration_blocks_a_migration_only_for_a_voter() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();

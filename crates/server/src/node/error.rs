@@ -99,7 +99,7 @@ pub enum StartError {
         node_id: BrokerId,
     },
     /// The HTTP endpoint cannot be bound.
-    #[error("klamm.http.listener cannot listen on {address}: {source}; give another port")]
+    #[error("klamm.http.listener cannot listen on {address}: {source}; give another address")]
     BindHttp {
         /// The address that could not be bound.
         address: ServerAddress,

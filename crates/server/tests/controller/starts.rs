@@ -91,7 +91,7 @@ async fn http_port_in_use_fails_startup() {
     let address = other.local_addr().unwrap().to_string();
     cluster.set("klamm.http.listener", &address);
     let error = startup_error(&cluster).await.replace(&address, "ADDRESS");
-    expect!["klamm.http.listener cannot listen on ADDRESS: Address already in use (os error 98); give another port"].assert_eq(&error);
+    expect!["klamm.http.listener cannot listen on ADDRESS: Address already in use (os error 98); give another address"].assert_eq(&error);
 }
 
 #[tokio::test]

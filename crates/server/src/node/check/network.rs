@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use klamm_client::TopicPartition;
-use klamm_controller::runtime::{Probe, ProbeOutcome};
+use klamm_controller::runtime::{Probe, ProbeFailure, ProbeOutcome};
 use klamm_metadata::{Broker, Image};
 use klamm_net::{Cause, Connection, ConnectionOptions, Connector, ServerAddress, VersionsError};
 use klamm_protocol::BrokerId;
@@ -30,6 +30,12 @@ pub(super) async fn check(review: &Review, metadata: Option<&Metadata>, report: 
     let connector = Network::default().connector;
     if review.has_listeners() && review.is_valid(&["advertised.listeners"]) {
         check_advertised(node, metadata, report).await;
+    }
+    if let Some(address) = &review.settings.http_listener
+        && !resolves(address.host(), address.port()).await
+    {
+        let detail = format!("the host name of klamm.http.listener={address} does not resolve");
+        report.problem(CheckKind::Address, detail);
     }
     let Some(metadata) = metadata else {
         return;
@@ -79,8 +85,7 @@ async fn check_advertised(
             let (host, port) = (endpoint.host.to_string(), endpoint.port);
             Some(Endpoint { host, port })
         });
-        let lookup = timeout(Probe::TIMEOUT, lookup_host((own.host.as_str(), own.port))).await;
-        if !lookup.is_ok_and(|addresses| addresses.is_ok()) {
+        if !resolves(&own.host, own.port).await {
             let detail =
                 format!("{advertises}, whose host name does not resolve; set advertised.listeners");
             report.problem(CheckKind::Address, detail);
@@ -99,6 +104,11 @@ async fn check_advertised(
     }
 }
 
+async fn resolves(host: &str, port: u16) -> bool {
+    let lookup = timeout(Probe::TIMEOUT, lookup_host((host, port))).await;
+    lookup.is_ok_and(|addresses| addresses.is_ok())
+}
+
 fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
@@ -111,6 +121,15 @@ async fn check_voters(
     report: &mut CheckReport,
 ) {
     let listener = &node.controller_listeners[0].name;
+    if metadata.image.cluster().broker(node.id).is_some()
+        && metadata.voters.voter(node.id).is_none()
+    {
+        let detail = format!(
+            "node {} is a broker; use a controller's file and directory",
+            node.id
+        );
+        report.problem(CheckKind::Config, detail);
+    }
     let mut attempts = Vec::new();
     for voter in metadata.voters.iter() {
         let id = voter.key.id;
@@ -192,6 +211,9 @@ async fn check_replica_access(
         let partitions = Vec::from_iter(any);
         (broker.id, async move {
             match timeout(Probe::TIMEOUT, connector.check(&broker, &partitions)).await {
+                Ok(Err(ProbeFailure::Denied(reason))) => {
+                    Some(format!("{reason}; check klamm.broker.client.config"))
+                }
                 Ok(result) => result.err().map(|failure| failure.to_string()),
                 Err(_) => Some("the broker did not respond".to_owned()),
             }
@@ -200,7 +222,7 @@ async fn check_replica_access(
     for (id, reason) in failures(attempts.collect()).await {
         report.unverified(
             format!("that klamm can read the replicas of broker {id}"),
-            format!("{reason}; check klamm.broker.client.config"),
+            reason,
         );
     }
 }
