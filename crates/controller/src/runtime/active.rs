@@ -23,10 +23,10 @@ use super::replicas::ReplicaMonitor;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
+use crate::failover::stop_awaiting;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
-    View, Why, elect_leaderless, elect_uncleanly, fence, heartbeat, remove_expired_tokens,
-    unregister,
+    View, Why, elect_uncleanly, fence, heartbeat, remove_expired_tokens, unregister,
 };
 
 /// The reason why a handler's records could not be appended to the metadata log.
@@ -136,7 +136,7 @@ impl ActiveState {
                 .flat_map(ReplicaMonitor::comparable)
                 .collect(),
             replicas,
-            rebalancer: Rebalancer::default(),
+            rebalancer: Rebalancer::new(config.min_rebalance_wave),
             detector: FailureDetector::new(config, image.cluster(), Offset(end.0 - 1), now),
             schedule: Schedule::new(config, now),
             image,
@@ -469,10 +469,10 @@ impl<T> Active<'_, T> {
         }
         // Run the unclean elections that were waiting for an early-fenced broker.
         let early_fenced = &mut self.state.detector.early_fenced;
-        if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
+        for id in early_fenced.take_ended(self.state.image.cluster(), handled_until) {
             self.state.changes += 1;
             self.resume_elections();
-            let _ = self.write(elect_leaderless(&self.view()?, Why::SessionTimedOut), None)?;
+            let _ = self.write(stop_awaiting(&self.view()?, id), None)?;
         }
         Ok(())
     }

@@ -42,6 +42,8 @@ pub struct Config {
     pub unclean_recovery_timeout: Option<Duration>,
     /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
+    /// The number of preferred elections in one wave, unless 2% of the partitions are more.
+    pub min_rebalance_wave: usize,
     /// `unclean.leader.election.interval.ms`: how often leaderless partitions get an unclean
     /// election, if their topics allow one.
     pub unclean_election_interval: Option<Duration>,
@@ -77,6 +79,7 @@ impl Config {
             stall_timeout: None,
             unclean_recovery_timeout: None,
             rebalance_interval: None,
+            min_rebalance_wave: 50,
             unclean_election_interval: None,
             token_expiry_interval: None,
             max_idle_interval: None,

@@ -14,14 +14,14 @@ use crate::{Decision, ElectionKind, MAX_ELECTIONS_PER_ROUND, Now, View, Why};
 
 /// The pause between two waves. An election stalls `acks=all` writes for about a second.
 pub(super) const WAVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A wave moves at most 2% of the cluster's partitions, unless those are fewer than this.
-const MIN_WAVE: usize = 50;
 /// How long leadership is kept away from a broker that is suspect, or does not catch up.
 const MAX_CATCH_UP_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// The state of automatic rebalancing. One pass over the partitions takes several waves.
 #[derive(Debug, Default)]
 pub(super) struct Rebalancer {
+    /// A wave moves at most 2% of the cluster's partitions, unless those are fewer than this.
+    min_wave: usize,
     /// The last partition of the previous wave, if the pass is unfinished.
     cursor: Option<Place>,
     /// Whether this pass found each broker to have a replica outside the ISR.
@@ -31,6 +31,13 @@ pub(super) struct Rebalancer {
 }
 
 impl Rebalancer {
+    pub(super) fn new(min_wave: usize) -> Self {
+        Self {
+            min_wave: min_wave.clamp(1, MAX_ELECTIONS_PER_ROUND),
+            ..Self::default()
+        }
+    }
+
     /// Runs the next wave. Brokers for which `is_suspect` is true wait like those that are catching
     /// up. The response is whether another wave must follow.
     pub(super) fn wave(
@@ -45,7 +52,7 @@ impl Rebalancer {
             let checked = std::mem::take(&mut self.is_catching_up);
             self.lagging_since.retain(|id, _| checked.contains_key(id));
         }
-        let size = (topics.partition_count() / 50).clamp(MIN_WAVE, MAX_ELECTIONS_PER_ROUND);
+        let size = (topics.partition_count() / 50).clamp(self.min_wave, MAX_ELECTIONS_PER_ROUND);
         let is_due = |(_, partition): &(Place, &Partition)| {
             let is_ready = |id| self.check(view, id, is_suspect(id), now);
             partition.leader().known().is_none()
@@ -118,14 +125,14 @@ mod tests {
 
     #[test]
     fn leadership_returns_in_waves() {
-        let (mut rebalancer, mut fixture) = (Rebalancer::default(), unbalanced(120));
+        let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(120));
         let waves = [0; 3].map(|minute| wave(&mut rebalancer, &mut fixture, minute));
         assert_eq!(waves, [(50, true), (50, true), (20, false)]);
     }
 
     #[test]
     fn broker_gets_no_leadership_until_it_is_in_every_isr() {
-        let (mut rebalancer, mut fixture) = (Rebalancer::default(), unbalanced(3));
+        let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(3));
         set_isr(&mut fixture, &[2]);
         assert_eq!(wave(&mut rebalancer, &mut fixture, 0), (0, false));
         set_isr(&mut fixture, &[2, 1]);
@@ -134,7 +141,7 @@ mod tests {
 
     #[test]
     fn replica_that_never_catches_up_delays_rebalancing_only_for_a_time() {
-        let (mut rebalancer, mut fixture) = (Rebalancer::default(), unbalanced(3));
+        let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(3));
         set_isr(&mut fixture, &[2]);
         let waves = [0, 29, 30].map(|minute| wave(&mut rebalancer, &mut fixture, minute).0);
         assert_eq!(waves, [0, 0, 2]);
@@ -142,7 +149,7 @@ mod tests {
 
     #[test]
     fn suspect_broker_gets_no_leadership_for_a_time() {
-        let (mut rebalancer, fixture) = (Rebalancer::default(), unbalanced(3));
+        let (mut rebalancer, fixture) = (Rebalancer::new(50), unbalanced(3));
         let waves = [0, 29, 30].map(|minute| {
             let now = Now(Duration::from_secs(60 * minute));
             let decision = rebalancer.wave(&fixture.view(), |id| id == BrokerId(1), now);
