@@ -6,6 +6,7 @@ mod controllers;
 mod events;
 mod faults;
 mod mail;
+mod milestones;
 mod network;
 mod node;
 mod probes;
@@ -29,6 +30,7 @@ use klamm_raft::{DurableRaft, Effect, Now, ReplicaKey};
 use self::clients::Client;
 use self::controllers::{Controller, PendingResponse};
 use self::events::{Alarm, Event, Queue};
+use self::milestones::Activity;
 use self::network::Network;
 use self::node::Node;
 use self::producers::Producers;
@@ -36,7 +38,7 @@ use self::storage::{Halt, NodeStorage};
 use crate::broker::Broker;
 use crate::checker::{Answers, Checker, Truth};
 use crate::plan::Plan;
-use crate::{Failure, Report, RuntimeFault};
+use crate::{Coverage, Failure, Report, RuntimeFault};
 
 /// The name of the controller listener.
 const LISTENER: &str = "CONTROLLER";
@@ -55,6 +57,8 @@ pub(crate) struct Cluster {
     queue: Queue,
     checker: Checker,
     report: Report,
+    coverage: Coverage,
+    activity: Activity,
     trace: Option<Vec<String>>,
     failed: Option<String>,
     healed: bool,
@@ -94,6 +98,8 @@ impl Cluster {
             queue: Queue::default(),
             checker: Checker::default(),
             report: Report::default(),
+            coverage: Coverage::new(),
+            activity: Activity::default(),
             trace: traced.then(Vec::new),
             failed: None,
             healed: false,
@@ -102,9 +108,14 @@ impl Cluster {
         }
     }
 
+    /// The milestones that the run has reached.
+    pub(crate) fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
     /// Runs the fault injection phase and then the recovery phase. Returns the result and the event
     /// trace, which is empty unless tracing is enabled.
-    pub(crate) fn run(mut self) -> (Result<Report, Failure>, Vec<String>) {
+    pub(crate) fn run(&mut self) -> (Result<Report, Failure>, Vec<String>) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for id in &ids {
             self.queue.push(Duration::ZERO, Event::Start(*id));
@@ -122,7 +133,7 @@ impl Cluster {
         self.report.unclean = self.truth.unclean;
         self.report.acknowledged = self.truth.data.acknowledged;
         let trace = self.trace.take().unwrap_or_default();
-        let result = match self.failed {
+        let result = match self.failed.take() {
             None => Ok(self.report),
             Some(what) => Err(Failure {
                 seed: self.plan.seed,
@@ -227,7 +238,11 @@ impl Cluster {
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),
-            Event::Resign => self.resign_one(),
+            Event::Resign => {
+                self.again(self.plan.resign_every, Event::Resign);
+                self.resign_leader();
+            }
+            Event::Failover => self.resign_leader(),
             Event::Stall => self.stall_disks(),
             Event::ChangeVoters => self.change_voters(),
             Event::Snapshot => self.snapshot_one(),
@@ -305,6 +320,7 @@ impl Cluster {
             runtime.tick(raft, now, queued_since);
             self.drain(id)?;
             self.check_standby(id)?;
+            self.observe_activity(id);
         }
         Ok(())
     }

@@ -30,9 +30,11 @@
 //! - only a broker that stopped fetching is fenced as hung, and without other faults a hung broker
 //!   is detected;
 //! - an unclean election that compares logs elects the best one, and only where Kafka would elect;
+//! - automatic preferred elections keep the size of their waves;
 //! - after recovery, every partition that can have its preferred leader and a full ISR has them.
 //!
-//! Tests inject a [`Flaw`] or a [`RuntimeFault`] to show that the checkers catch it.
+//! Tests inject a [`Flaw`] or a [`RuntimeFault`] to show that the checkers catch it. [`Coverage`]
+//! shows that runs reach the rare situations.
 //!
 //! # Group runs
 //!
@@ -43,6 +45,7 @@ mod broker;
 mod checker;
 mod cluster;
 mod controller;
+mod coverage;
 mod disk;
 mod groups;
 mod plan;
@@ -56,6 +59,7 @@ use std::time::Duration;
 use klamm_protocol::Offset;
 use thiserror::Error;
 
+pub use coverage::{Coverage, Milestone};
 pub use groups::{GroupFault, GroupReport, run_groups};
 pub use plan::{BrokerPlan, Flaw, Plan};
 
@@ -161,6 +165,16 @@ pub struct Failure {
 /// violation.
 pub fn run(plan: Plan) -> Result<Report, Failure> {
     cluster::Cluster::new(plan, false, None).run().0
+}
+
+/// Like [`run`], and adds the milestones that the run reaches to `coverage`.
+pub fn run_with_coverage(plan: Plan, coverage: &mut Coverage) -> Result<Report, Failure> {
+    let mut cluster = cluster::Cluster::new(plan, false, None);
+    let (result, _) = cluster.run();
+    for (milestone, count) in cluster.coverage() {
+        *coverage.entry(*milestone).or_default() += count;
+    }
+    result
 }
 
 /// A bug to inject into the production controller runtime, to test that the checkers catch it. See

@@ -8,7 +8,7 @@
 
 use std::process::ExitCode;
 
-use klamm_sim::{Plan, Report, run, trace};
+use klamm_sim::{Coverage, Plan, Report, run_with_coverage, trace};
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -63,9 +63,9 @@ fn show(plan: Plan) -> ExitCode {
 }
 
 fn check(plan: fn(u64) -> Plan, first: u64, end: u64) -> ExitCode {
-    let mut total = Report::default();
+    let (mut total, mut coverage) = (Report::default(), Coverage::new());
     for seed in first..end {
-        match run(plan(seed)) {
+        match run_with_coverage(plan(seed), &mut coverage) {
             Ok(report) => total.add(report),
             Err(failure) => {
                 println!("{failure}");
@@ -74,5 +74,8 @@ fn check(plan: fn(u64) -> Plan, first: u64, end: u64) -> ExitCode {
         }
     }
     println!("{} runs passed: {total:#?}", end.saturating_sub(first));
+    for (milestone, count) in coverage {
+        println!("{milestone:?}: {count}");
+    }
     ExitCode::SUCCESS
 }

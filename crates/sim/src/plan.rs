@@ -79,7 +79,7 @@ impl Plan {
     pub fn controller(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed ^ 0xc0de);
         let millis = |value| Duration::from_millis(value);
-        Self {
+        let plan = Self {
             voters: [1, 1, 3][rng.usize(..3)],
             observers: rng.usize(3..=4),
             faulty: millis(rng.u64(3_000..7_000)),
@@ -90,7 +90,39 @@ impl Plan {
             partition_every: often(rng, 1_500..6_000),
             brokers: Some(BrokerPlan::new(rng)),
             ..Self::new(seed)
+        };
+        match plan.favors_hangs() {
+            true => plan.with_rarer_faults(),
+            false => plan,
         }
+    }
+
+    /// Whether other faults are rare and no broker is behind a firewall. A hung broker is fenced
+    /// only while the other brokers work and can be probed.
+    pub(crate) fn favors_hangs(&self) -> bool {
+        self.seed % 8 == 4
+    }
+
+    fn with_rarer_faults(mut self) -> Self {
+        let rarer = |every: &mut Option<Duration>| *every = every.map(|every| every * 6);
+        self.faulty = Duration::from_secs(16);
+        (self.lost, self.slow) = (self.lost / 10, self.slow / 10);
+        rarer(&mut self.crash_every);
+        rarer(&mut self.partition_every);
+        if let Some(brokers) = &mut self.brokers {
+            brokers.lag = brokers.session * 3;
+            brokers.request_every *= 2;
+            brokers.produce_every /= 2;
+            rarer(&mut brokers.reset_every);
+            rarer(&mut brokers.stop_every);
+            rarer(&mut brokers.directory_every);
+        }
+        self
+    }
+
+    /// The most automatic preferred elections in one wave. Runs have few partitions.
+    pub(crate) fn rebalance_wave(&self) -> usize {
+        [1, 2, 3, 50, 50][(self.seed % 5) as usize]
     }
 
     /// The average time between changes to the voter set; `None` if this run has none. Changes
@@ -117,7 +149,8 @@ impl Plan {
     /// occur in a quarter of the runs with brokers.
     pub(crate) fn hang_every(&self) -> Option<Duration> {
         let brokers = self.brokers.as_ref();
-        Some(brokers.filter(|_| self.seed.is_multiple_of(4))?.session)
+        let session = brokers.filter(|_| self.seed.is_multiple_of(4))?.session;
+        Some(session * if self.favors_hangs() { 2 } else { 1 })
     }
 
     /// Creates the parameters of a simulation without faults, for liveness tests.

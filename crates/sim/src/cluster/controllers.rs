@@ -82,6 +82,7 @@ impl Cluster {
         }
         let generation = self.nodes[&id].generation;
         let mut config = controller::config(self.broker_plan(), self.plan.seed, id, generation);
+        config.min_rebalance_wave = self.plan.rebalance_wave();
         if self.plan.has_replica_probes() {
             config.stall_timeout = Some(controller::stall_timeout(self.broker_plan()));
             config.unclean_recovery_timeout = Some(config.session_timeout);
@@ -284,6 +285,7 @@ impl Cluster {
                 self.node(id).runtime().snapshot_finished();
             }
             Output::LeadersChanged(changes) => {
+                self.check_wave(&changes)?;
                 for (_, change) in changes.iter() {
                     let mut history = self
                         .truth

@@ -35,6 +35,8 @@ pub(super) enum Event {
     Crash,
     Partition,
     Resign,
+    /// The Raft leader resigns once, outside the regular schedule.
+    Failover,
     /// The disk of one voter, or of every voter, stops completing flushes.
     Stall,
     ChangeVoters,

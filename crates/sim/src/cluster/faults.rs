@@ -73,8 +73,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn resign_one(&mut self) {
-        self.again(self.plan.resign_every, Event::Resign);
+    pub(super) fn resign_leader(&mut self) {
         let leader = self.nodes.iter().find_map(|(id, node)| {
             let raft = node.raft.as_ref()?;
             raft.is_leader()

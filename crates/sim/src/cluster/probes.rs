@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Whether a firewall rejects all probes of this broker.
     pub(super) fn is_firewalled(&self, broker: BrokerId) -> bool {
-        (self.plan.seed ^ broker.0 as u64).is_multiple_of(5)
+        !self.plan.favors_hangs() && (self.plan.seed ^ broker.0 as u64).is_multiple_of(5)
     }
 
     /// Checks the controller's reason for declaring a broker failed. Probes that a firewall

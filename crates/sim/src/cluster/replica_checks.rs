@@ -22,6 +22,7 @@ impl Cluster {
         if self.trace.is_some() {
             self.log(Some(controller), &format!("{event:?}"));
         }
+        self.count_replica_event(event);
         match event {
             ReplicaEvent::HungFenced(broker, _) => self.check_hung(controller, *broker),
             ReplicaEvent::LogsCompared(comparison) => self.check_best_log(controller, comparison),

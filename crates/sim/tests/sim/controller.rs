@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use klamm_sim::{BrokerPlan, Flaw, Plan, Report, RuntimeFault, run, run_with_fault, trace};
+use klamm_sim::{
+    BrokerPlan, Coverage, Flaw, Milestone, Plan, Report, RuntimeFault, run, run_with_coverage,
+    run_with_fault, trace,
+};
 
 use super::hold;
 
@@ -264,6 +267,25 @@ fn hung_brokers_are_fenced_and_readmitted_across_failovers() {
         events.extend(lines);
     }
     assert!(events.contains("HungFenced") && events.contains("CaughtUp"));
+}
+
+#[test]
+fn seeds_reach_the_probe_rules_with_failovers_in_the_middle() {
+    let wanted = [
+        Milestone::HungFenced,
+        Milestone::HungNotFenced,
+        Milestone::ReadmittedAfterProgress,
+        Milestone::BetterLogElected,
+        Milestone::FailoverDuringHold,
+        Milestone::FailoverDuringRecoveryWait,
+        Milestone::FailoverBetweenWaves,
+    ];
+    let mut coverage = Coverage::new();
+    let is_covered = (0..1_000).map(Plan::controller).any(|plan| {
+        run_with_coverage(plan, &mut coverage).unwrap();
+        wanted.iter().all(|it| coverage.contains_key(it))
+    });
+    assert!(is_covered, "{coverage:?}");
 }
 
 #[test]
