@@ -1,6 +1,7 @@
 //! Runs klamm's controller and Apache Kafka's alternately, on the same requests of the same driver.
 
 mod failover;
+mod replicas;
 mod scale;
 mod scripted;
 mod server;

@@ -4,16 +4,17 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use klamm_metadata::{Feature, MetadataVersion};
-use klamm_net::ServerAddress;
-use klamm_protocol::Uuid;
+use klamm_net::{DEFAULT_MAX_FRAME_BYTES, FrameReader, ServerAddress};
 use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use klamm_protocol::messages::broker_registration::{
     BrokerRegistrationRequest, Feature as FeatureRange, Listener,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use klamm_protocol::{EpochEnd, Uuid};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use crate::{Client, Error, MetadataFollower, TIMEOUT};
@@ -177,18 +178,30 @@ pub struct BackgroundBroker {
 }
 
 impl BackgroundBroker {
-    /// Registers, and returns when the broker is unfenced.
+    /// Registers, and returns when the broker is unfenced. It responds only to liveness probes.
     pub async fn start(controller: &ServerAddress, cluster_id: &str, id: i32) -> Self {
+        let incarnation = Incarnation::new(cluster_id, id);
+        Self::start_with(controller, incarnation, None, offer_no_apis).await
+    }
+
+    /// Like `start`, for a broker whose metadata log already ends at `log_end`. `respond` maps each
+    /// request frame to a response with its length prefix, or to `None` to close the connection.
+    pub async fn start_with(
+        controller: &ServerAddress,
+        mut incarnation: Incarnation,
+        log_end: Option<EpochEnd>,
+        respond: impl Fn(&Bytes) -> Option<Bytes> + Clone + Send + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("a loopback port is free");
-        let incarnation = Incarnation {
-            port: listener.local_addr().expect("the listener is bound").port(),
-            ..Incarnation::new(cluster_id, id)
-        };
-        let tasks = vec![tokio::spawn(serve_probes(listener))];
+        incarnation.port = listener.local_addr().expect("the listener is bound").port();
+        let tasks = vec![tokio::spawn(serve(listener, respond))];
         let mut this = Self { tasks };
         let mut broker = ScriptedBroker::connect(controller, incarnation).await;
         broker.follower.discard_records();
+        if let Some(log_end) = log_end {
+            broker.follower.skip_to(log_end);
+        }
         broker.register().await.expect("the broker registers");
         broker.unfence().await;
 
@@ -247,18 +260,38 @@ async fn send_heartbeat(
     Ok(response)
 }
 
-/// Responds to the ApiVersions v0 request on each connection with an empty list of APIs.
-async fn serve_probes(listener: TcpListener) -> Result<(), Error> {
-    while let Ok((mut stream, _)) = listener.accept().await {
-        let mut request = [0; 256];
-        if let Ok(12..) = stream.read(&mut request).await {
-            let correlation_id = &request[8..12];
-            let response = [&10u32.to_be_bytes(), correlation_id, &[0; 6]].concat();
-            // The controller repeats a failed probe.
-            let _ = stream.write_all(&response).await;
-        }
+async fn serve(
+    listener: TcpListener,
+    respond: impl Fn(&Bytes) -> Option<Bytes> + Clone + Send + 'static,
+) -> Result<(), Error> {
+    // Dropping the set closes the connections.
+    let mut connections = JoinSet::new();
+    while let Ok((stream, _)) = listener.accept().await {
+        while connections.try_join_next().is_some() {}
+        let respond = respond.clone();
+        connections.spawn(async move {
+            let (reads, mut writes) = stream.into_split();
+            let mut frames = FrameReader::new(reads, DEFAULT_MAX_FRAME_BYTES);
+            loop {
+                let frame = frames.next().await.ok()??;
+                let response = respond(&frame)?;
+                if writes.write_all(&response).await.is_err() {
+                    return None::<()>;
+                }
+            }
+        });
     }
     Ok(())
+}
+
+/// Responds to an ApiVersions v0 request with an empty list of APIs.
+fn offer_no_apis(request: &Bytes) -> Option<Bytes> {
+    let correlation_id = request.get(4..8)?;
+    Some(
+        [&10u32.to_be_bytes(), correlation_id, &[0; 6]]
+            .concat()
+            .into(),
+    )
 }
 
 /// The ID of a scripted broker's only log directory.

@@ -9,7 +9,7 @@ use klamm_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, RequestPartitionSnapshot, RequestSnapshotId, RequestTopicSnapshot,
 };
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
-use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Uuid};
+use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Uuid};
 
 use crate::broker::directory_id;
 use crate::{Client, Error, Poll};
@@ -58,6 +58,18 @@ impl MetadataFollower {
     /// Stops applying records, so that only the offsets advance.
     pub fn discard_records(&mut self) {
         self.applies_records = false;
+    }
+
+    /// The log end offset, and the epoch of the last record.
+    pub fn log_end(&self) -> EpochEnd {
+        EpochEnd {
+            epoch: self.last_epoch,
+            end: self.end,
+        }
+    }
+
+    pub(crate) fn skip_to(&mut self, log_end: EpochEnd) {
+        (self.last_epoch, self.end) = (log_end.epoch, log_end.end);
     }
 
     /// The committed metadata fetched so far.
