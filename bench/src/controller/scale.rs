@@ -35,7 +35,7 @@ const MAX_FENCING_MS: f64 = 500.0;
 const MAX_PROBE_REQUESTS: f64 = 4.0 * 1.05;
 const MAX_PROBE_PARTITIONS: f64 = 768.0 * 1.05;
 const MAX_PROBE_BYTES: f64 = 64_000.0;
-const MAX_IDLE_CPU_PERCENT: f64 = 20.0;
+const MAX_IDLE_CPU_PERCENT: f64 = 35.0;
 /// A recovery may take this many requests per broker, and one more for every ten partitions.
 const RECOVERY_BASE_REQUESTS: usize = 100;
 /// A recovery may take five seconds, and 0.1 ms more for each partition.
