@@ -243,9 +243,10 @@ impl<S: Service> Connection<S> {
         self.wait_while_paused().await;
         let (response, result) = match sasl.handle(&self.service, origin, frame).await {
             Ok(response) => (response, Ok(())),
-            Err(Failure { reason, response }) => {
-                (response, Err(CloseReason::Unauthenticated(reason)))
-            }
+            Err(Failure { reason, response }) => (
+                response.map(|it| *it),
+                Err(CloseReason::Unauthenticated(reason)),
+            ),
         };
         match response {
             Some(response) => result.and(response.write(write).await.map_err(Into::into)),

@@ -62,7 +62,7 @@ struct Session {
 pub(super) struct Failure {
     pub(super) reason: String,
     /// The error response to send before the connection is closed, if the protocol defines one.
-    pub(super) response: Option<Response>,
+    pub(super) response: Option<Box<Response>>,
 }
 
 type Outcome = Result<Option<Response>, Failure>;
@@ -148,7 +148,10 @@ impl<'a> Authenticator<'a> {
                         );
                         let response =
                             respond(request.error_response(api.version, code, Some(&text)))?;
-                        Err(Failure { reason, response })
+                        Err(Failure {
+                            reason,
+                            response: response.map(Box::new),
+                        })
                     }
                 }
             }
@@ -179,7 +182,7 @@ impl<'a> Authenticator<'a> {
         let Some(mechanism) = enabled.iter().find(|mechanism| mechanism.name == name) else {
             return Err(Failure {
                 reason: format!("mechanism '{name:.20}' is not in sasl.enabled.mechanisms"),
-                response: respond(ErrorCode::UNSUPPORTED_SASL_MECHANISM)?,
+                response: respond(ErrorCode::UNSUPPORTED_SASL_MECHANISM)?.map(Box::new),
             });
         };
         self.state = State::Exchange(Box::new(Exchange {
