@@ -2,16 +2,15 @@
 //! that it has created, but starts to fetch only after the last.
 
 use std::thread::sleep;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use klamm_harness::Cluster;
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Wire};
 use klamm_protocol::ErrorCode;
-use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 
 use crate::healthy::assert_no_fencing;
 use crate::hung::{DISTURBANCE, VICTIM};
+use crate::produce::produce_until;
 use crate::{TOPIC, start_producer, stop_producer};
 
 const LARGE: &str = "large";
@@ -28,10 +27,9 @@ pub(crate) fn slow_follower(cluster: &mut Cluster) {
         names.filter(|name| name.starts_with(LARGE)).count() as i32
     };
     let wait_for_produce = |expected: ErrorCode| {
-        for leader in [1, 2] {
-            cluster.wait(&format!("writes to end with {expected}"), || {
-                produce(cluster, leader).all(|error| error == expected)
-            });
+        for id in [1, 2] {
+            let led = Vec::from_iter((0..PARTITIONS).filter(|index| leader(*index) == id));
+            produce_until(cluster, id, LARGE, &led, expected);
         }
     };
     assert_no_fencing(cluster, "the creation of a large topic", || {
@@ -42,7 +40,6 @@ pub(crate) fn slow_follower(cluster: &mut Cluster) {
             "create_topic",
             json!({ "topic": LARGE, "replicas": replicas }),
         );
-        // The leaders have appended the records, and wait for the follower.
         wait_for_produce(ErrorCode::REQUEST_TIMED_OUT);
         // The controller needs offsets from the follower to suspect it.
         cluster.wait("some of the logs", || created_logs() > PARTITIONS / 8);
@@ -62,38 +59,4 @@ pub(crate) fn slow_follower(cluster: &mut Cluster) {
 
 fn leader(partition: i32) -> u32 {
     1 + partition as u32 % 2
-}
-
-/// Writes a record with `acks=all` to each partition that `broker` leads. A Java producer would
-/// hide the error codes.
-fn produce(cluster: &Cluster, broker: u32) -> impl Iterator<Item = ErrorCode> {
-    let mut batch = BatchBuilder::new(BatchOptions::default());
-    let record = NewRecord {
-        timestamp: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64,
-        key: None,
-        value: None,
-        headers: &[],
-    };
-    batch.append(&record).unwrap();
-    let batch = batch.finish().unwrap().into_bytes();
-    let led = (0..PARTITIONS).filter(|index| leader(*index) == broker);
-    let partitions = led.map(|index| PartitionProduceData {
-        index,
-        records: Some(batch.clone()),
-        ..Default::default()
-    });
-    let request = ProduceRequest {
-        acks: -1,
-        timeout_ms: 1_000,
-        topic_data: vec![TopicProduceData {
-            name: LARGE.into(),
-            partition_data: partitions.collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let response = Wire::connect(&cluster.broker(broker)).call(9, &request);
-    let topics = response.responses.into_iter();
-    let partitions = topics.flat_map(|topic| topic.partition_responses);
-    partitions.map(|partition| ErrorCode(partition.error_code))
 }

@@ -11,6 +11,7 @@ mod firewall;
 mod healthy;
 mod hung;
 mod large_topic;
+mod produce;
 mod secured;
 mod starved;
 mod throttled;

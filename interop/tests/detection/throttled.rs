@@ -4,9 +4,11 @@ use std::thread::sleep;
 
 use klamm_harness::Cluster;
 use klamm_harness::java::json;
+use klamm_protocol::ErrorCode;
 
 use crate::healthy::assert_no_fencing;
 use crate::hung::{DISTURBANCE, elect_preferred_leaders};
+use crate::produce::produce_until;
 use crate::{TOPIC, start_producer, stop_producer, wait_for_writes};
 
 const TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
@@ -32,6 +34,7 @@ pub(crate) fn reassignment(cluster: &mut Cluster) {
         reassign(cluster, ADDED, [[1, 2, 3], [2, 1, 3]], Some("1"));
         assert_held_back(cluster, ADDED, 2);
     });
+    stop_producer(cluster, IN_SYNC);
     // A follower counts itself as out of sync until its first fetch from a new leader, so the
     // throttle now stops the high watermarks of two leaders.
     assert_no_fencing(cluster, "throttled in-sync replicas", || {
@@ -40,6 +43,15 @@ pub(crate) fn reassignment(cluster: &mut Cluster) {
             elect_preferred_leaders(cluster);
             (all[0].leader, all[1].leader) == (2, 1)
         });
+        for (leader, index) in [(2, 0), (1, 1)] {
+            produce_until(
+                cluster,
+                leader,
+                IN_SYNC,
+                &[index],
+                ErrorCode::REQUEST_TIMED_OUT,
+            );
+        }
         assert_held_back(cluster, IN_SYNC, 3);
     });
     assert_no_fencing(cluster, "catch-up after a throttle", || {
@@ -48,9 +60,9 @@ pub(crate) fn reassignment(cluster: &mut Cluster) {
             cluster.wait_for_topic(topic, "full ISRs", |all| {
                 all.iter().all(|p| p.isr.len() == 3)
             });
-            stop_producer(cluster, topic);
         }
     });
+    stop_producer(cluster, ADDED);
     cluster.admin("delete_topics", json!({ "topics": [ADDED, IN_SYNC] }));
     start_producer(cluster, TOPIC);
 }
