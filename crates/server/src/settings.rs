@@ -45,7 +45,7 @@ pub use broker::BrokerSettings;
 pub use connections::ConnectionSettings;
 pub(crate) use connections::max_request_memory;
 pub(crate) use coordinators::{CoordinatorSettings, HostConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs};
+pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs, prefixed};
 pub(crate) use features::{KRAFT_VERSIONS, supported_features};
 pub use listeners::Listener;
 pub use metadata_log::MetadataLogSettings;

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use klamm_net::{Connection, ConnectionOptions, NetError, ServerAddress, TcpConnector};
+use klamm_protocol::messages::describe_quorum::{
+    DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
+};
 use klamm_protocol::{ErrorCode, Request};
 use tokio::time::Instant;
 
@@ -91,4 +94,16 @@ impl Client {
 /// Sends one request in its latest stable version on a new connection.
 pub async fn call<R: Request>(server: &ServerAddress, request: &R) -> R::Response {
     Client::connect(server).await.call(request).await
+}
+
+/// A DescribeQuorum request for the metadata log.
+pub fn describe_quorum_request() -> DescribeQuorumRequest {
+    DescribeQuorumRequest {
+        topics: vec![RequestTopicData {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![RequestPartitionData::default()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
 }

@@ -14,6 +14,6 @@ mod follower;
 mod poll;
 
 pub use broker::{BackgroundBroker, Incarnation, ScriptedBroker, closing_port};
-pub use client::{Client, Error, call};
+pub use client::{Client, Error, call, describe_quorum_request};
 pub use follower::MetadataFollower;
 pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};

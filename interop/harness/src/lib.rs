@@ -73,7 +73,7 @@ pub use spec::Spec;
 pub use tls::KeyStores;
 pub use topics::Partition;
 pub use up::Up;
-pub use wire::{Wire, describe_quorum_request};
+pub use wire::Wire;
 
 /// Polls every 50 ms until the timeout. Many conditions cost a request to a JVM.
 pub const fn poll(timeout: Duration) -> Poll {

@@ -6,9 +6,6 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
-};
 use klamm_protocol::{Request, frame};
 
 /// Longer than any request takes on a busy machine.
@@ -99,16 +96,4 @@ fn unless_closed(result: io::Result<()>) -> Option<()> {
     let is_closed = closed.contains(&error.kind());
     assert!(is_closed, "neither a response nor a disconnect: {error}");
     None
-}
-
-/// A DescribeQuorum request for the metadata log.
-pub fn describe_quorum_request() -> DescribeQuorumRequest {
-    DescribeQuorumRequest {
-        topics: vec![RequestTopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![RequestPartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
 }

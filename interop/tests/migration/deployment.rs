@@ -6,9 +6,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use klamm_harness::java::parse;
-use klamm_harness::{
-    Cluster, KeyStores, Program, Role, Spec, Wire, describe_quorum_request, directory_id,
-};
+use klamm_harness::{Cluster, KeyStores, Program, Role, Spec, Wire, directory_id};
+use klamm_testkit::describe_quorum_request;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QuorumKind {

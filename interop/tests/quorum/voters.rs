@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use expect_test::{Expect, expect};
-use klamm_harness::{Cluster, Program, Spec, Wire, describe_quorum_request, directory_id};
+use klamm_harness::{Cluster, Program, Spec, Wire, directory_id};
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -12,6 +12,7 @@ use klamm_protocol::messages::update_raft_voter::{
     self, KRaftVersionFeature, UpdateRaftVoterRequest,
 };
 use klamm_protocol::{ErrorCode, Uuid};
+use klamm_testkit::describe_quorum_request;
 
 use crate::{CONTROLLER, Context};
 

@@ -282,7 +282,8 @@ fn split_listener(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix("listener.name.")?.split_once('.')
 }
 
-fn prefixed(listener: &str, key: &str) -> String {
+/// The key that overrides `key` for a listener, whose name must be in lower case.
+pub(crate) fn prefixed(listener: &str, key: &str) -> String {
     format!("listener.name.{listener}.{key}")
 }
 

@@ -3,10 +3,10 @@
 use klamm_metadata::{Image, Record};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::{BrokerId, ErrorCode};
-use klamm_testkit::{MetadataFollower, eventually};
+use klamm_testkit::{MetadataFollower, describe_quorum_request, eventually};
 
 use crate::fixture::requests::{
-    ControllerClient, describe_quorum, preferred, registration_error, topic, topic_with,
+    ControllerClient, preferred, registration_error, topic, topic_with,
 };
 use crate::fixture::{CONTROLLER, Cluster};
 
@@ -164,7 +164,7 @@ async fn second_incarnation_of_a_live_broker_is_rejected() {
 async fn quorum_reports_its_observers() {
     let cluster = Cluster::start_controller().await;
     let _broker = cluster.scripted_broker(1).await;
-    let request = describe_quorum();
+    let request = describe_quorum_request();
     let response = cluster.connect(CONTROLLER).await.call(&request).await;
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.leader_id, partition.leader_epoch), (100, 1));

@@ -3,14 +3,13 @@
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::{ErrorCode, Uuid};
-use klamm_testkit::Client;
+use klamm_testkit::{Client, describe_quorum_request};
 
-use crate::fixture::requests::describe_quorum;
 use crate::fixture::{CLUSTER_ID, CONTROLLER, Cluster};
 
 /// The only voter's directory ID, from DescribeQuorum.
 async fn directory(client: &Client) -> Uuid {
-    let response = client.call(&describe_quorum()).await;
+    let response = client.call(&describe_quorum_request()).await;
     let [voter] = &response.topics[0].partitions[0].current_voters[..] else {
         panic!("{response:?}");
     };

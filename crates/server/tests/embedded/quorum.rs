@@ -12,9 +12,9 @@ use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_server::format::InitialQuorum;
-use klamm_testkit::{call, eventually};
+use klamm_testkit::{call, describe_quorum_request, eventually};
 
-use crate::fixture::requests::{call_until, call_with_retries, describe_quorum, set_config};
+use crate::fixture::requests::{call_until, call_with_retries, set_config};
 use crate::fixture::{Cluster, Role};
 
 async fn wait_for_registrations(cluster: &Cluster, count: usize) {
@@ -110,7 +110,7 @@ async fn combined_and_dedicated_brokers_follow_a_failover() {
     cluster.kill(leader).await;
     for id in cluster.nodes.keys() {
         let broker = cluster.broker_address(*id);
-        let response = call(&broker, &describe_quorum()).await;
+        let response = call(&broker, &describe_quorum_request()).await;
         let status = &response.topics[0].partitions[0];
         assert_eq!(status.error_code, 0);
         assert_ne!(status.leader_id, leader);
@@ -176,7 +176,7 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
     let code = call_with_retries(&broker, &removal, |it| it.error_code).await;
     // The broker resends the request if the leader changes before it has the response.
     assert!(code.is_ok() || code == ErrorCode::VOTER_NOT_FOUND, "{code}");
-    let response = call(&broker, &describe_quorum()).await;
+    let response = call(&broker, &describe_quorum_request()).await;
     let voters = response.topics[0].partitions[0].current_voters.iter();
     assert_eq!(Vec::from_iter(voters.map(|it| it.replica_id)), [2, 3]);
     cluster.kill(1).await;
@@ -317,7 +317,7 @@ async fn standby_serves_ordinary_users_once_it_has_caught_up() {
     cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");
     cluster.start_observer(2).await;
-    let request = describe_quorum();
+    let request = describe_quorum_request();
     let response = call(&cluster.controller_address(2), &request).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NOT_CONTROLLER);
 

@@ -104,8 +104,7 @@ fn notes_on(row: &Row, dry_run: bool) -> Vec<(Note, String)> {
         let advice = "copy that log before the broker starts again: it will be truncated";
         add(false, text, advice, row.name());
     }
-    let chosen = row.replicas.iter().find(|it| Some(it.broker) == row.choice);
-    if row.result == RowResult::Recovered && chosen.and_then(|it| it.discards) > Some(0) {
+    if row.result == RowResult::Recovered && row.chosen().and_then(|it| it.discards) > Some(0) {
         let text = "the election discards records that another running replica has".to_owned();
         let advice = match dry_run {
             true => "if you need those records, copy that replica's log first",
@@ -220,7 +219,7 @@ fn table(rows: &[Row], dry_run: bool, look: Look) -> String {
 }
 
 fn plain(row: &Row) -> String {
-    let chosen = row.replicas.iter().find(|it| Some(it.broker) == row.choice);
+    let chosen = row.chosen();
     format!(
         "topic={} partition={} result={} reason={} leader={} choice={} kafka_choice={} \
          last_epoch={} end_offset={} discards={}\n",

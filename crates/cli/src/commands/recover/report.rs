@@ -181,6 +181,13 @@ impl Row {
         };
     }
 
+    /// The replica that klamm elects.
+    pub(super) fn chosen(&self) -> Option<&Replica> {
+        self.replicas
+            .iter()
+            .find(|it| Some(it.broker) == self.choice)
+    }
+
     pub(super) fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }

@@ -10,7 +10,7 @@ use klamm_metadata::config_keys::{
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Image};
 
 use super::report::{CheckFinding, CheckKind, CheckReport};
-use crate::settings::{DynamicConfigs, NodeSettings, Review};
+use crate::settings::{DynamicConfigs, NodeSettings, Review, prefixed};
 
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
@@ -63,7 +63,7 @@ pub(super) fn check_principal_builders(
         .filter(|it| it.is_plaintext())
     {
         let name = &listener.name;
-        let own = format!("listener.name.{}.{PRINCIPAL_BUILDER}", name.to_lowercase());
+        let own = prefixed(&name.to_lowercase(), PRINCIPAL_BUILDER);
         let class = value(&own).or_else(|| value(PRINCIPAL_BUILDER));
         let is_custom = |class: &&str| !class.is_empty() && Some(*class) != default;
         if let Some(class) = class.map(str::trim).filter(is_custom) {

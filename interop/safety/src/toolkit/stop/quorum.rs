@@ -114,7 +114,7 @@ pub(super) async fn set_broker_config(
 
 /// Returns the response of the running leader with the highest epoch.
 async fn describe(cluster: &Cluster) -> Attempt<ResponsePartitionData> {
-    let request = klamm_harness::describe_quorum_request();
+    let request = klamm_testkit::describe_quorum_request();
     let mut responses = Vec::new();
     for voter in CONTROLLERS.into_iter().filter(|id| cluster.is_running(*id)) {
         let response = call(&cluster.nodes.controller(voter), 1, &request).await;
