@@ -38,7 +38,10 @@ impl Raft {
         leader.skip_epoch_during = Some(skip_at..until);
         // A skip admits every replica, so one with later records must prevent it for all of them.
         leader.is_superseded |= fetch.tip.epoch > self.epoch;
-        let is_due = now.is_past(skip_at) && !leader.is_superseded;
+        if !now.is_past(skip_at) {
+            return;
+        }
+        let may_skip = !leader.is_superseded;
         self.diagnose(Diagnostic::FetchFromFutureEpoch {
             replica,
             replica_epoch: fetch.epoch,
@@ -48,7 +51,7 @@ impl Raft {
         // truncate them if it could fetch.
         let is_prefix = !matches!(self.log.locate(fetch.tip), Position::Diverging(_));
         let epoch = LeaderEpoch(fetch.epoch.0.saturating_add(MARGIN));
-        if is_due && is_prefix && epoch.0 <= MAX_EPOCH && !self.is_flush_overdue() {
+        if may_skip && is_prefix && epoch.0 <= MAX_EPOCH && !self.is_flush_overdue() {
             self.diagnose(Diagnostic::EpochSkipped { replica, epoch });
             self.become_unattached(epoch, None, now);
             // No voter has a longer log, so this node need not wait for its election timeout.

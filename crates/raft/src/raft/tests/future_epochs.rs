@@ -33,15 +33,18 @@ fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
     for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
         let mut world = World::new([1]);
         world.elected();
-        for _ in 0..20 {
+        for round in 0..20 {
             world.request(17, Request::Fetch(fetch(5, epoch, tip)));
-            world.wait(3_000);
+            world.wait(4_000);
             let expected = Diagnostic::FetchFromFutureEpoch {
                 replica: BrokerId(5),
                 replica_epoch: LeaderEpoch(epoch),
                 epoch: LeaderEpoch(1),
             };
-            assert_eq!(world.raft.poll_diagnostic(), Some(expected));
+            assert_eq!(
+                world.raft.poll_diagnostic(),
+                (round >= 2).then_some(expected)
+            );
         }
         assert_eq!(world.raft.epoch(), LeaderEpoch(1), "{epoch} {tip:?}");
     }
@@ -83,4 +86,6 @@ fn replaced_leader_does_not_disturb_its_successor() {
         network.run(100);
     }
     assert!(network.node(old).epoch().0 <= epoch + 1);
+    let mut diagnostics = network.diagnostics.iter();
+    assert!(!diagnostics.any(|(_, it)| matches!(it, Diagnostic::FetchFromFutureEpoch { .. })));
 }
