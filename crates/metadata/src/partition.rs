@@ -2,6 +2,7 @@
 
 use klamm_protocol::data::metadata::{PartitionChangeRecord, PartitionRecord};
 use klamm_protocol::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, Uuid};
+use triomphe::Arc;
 
 use crate::{ApplyError, MetadataVersion, Replicas};
 
@@ -66,8 +67,9 @@ pub const NO_RECOVERY_CHANGE: i8 = -1;
 pub struct Partition {
     replicas: Replicas,
     isr: Replicas,
-    /// The log directory id of each replica; empty if all are [`directory::MIGRATING`].
-    directories: Box<[Uuid]>,
+    /// The log directory id of each replica; `None` if all are [`directory::MIGRATING`]. Copies
+    /// of the image share it.
+    directories: Option<Arc<[Uuid]>>,
     rare: Option<Box<RareState>>,
     leader: BrokerId,
     leader_epoch: LeaderEpoch,
@@ -80,10 +82,22 @@ static NONE: Replicas = Replicas::NONE;
 /// State that exists only during a reassignment or while the ISR is too small.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct RareState {
-    removing: Replicas,
-    adding: Replicas,
     elr: Replicas,
     last_known_elr: Replicas,
+    /// Boxed again, because a power failure gives every partition the other fields.
+    reassignment: Option<Box<Reassignment>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Reassignment {
+    removing: Replicas,
+    adding: Replicas,
+}
+
+impl Reassignment {
+    fn of(removing: Replicas, adding: Replicas) -> Option<Box<Self>> {
+        (!removing.is_empty() || !adding.is_empty()).then(|| Box::new(Self { removing, adding }))
+    }
 }
 
 impl Partition {
@@ -113,12 +127,16 @@ impl Partition {
 
     /// The replicas that an ongoing reassignment is removing.
     pub fn removing(&self) -> &Replicas {
-        self.rare.as_ref().map_or(&NONE, |rare| &rare.removing)
+        self.reassignment().map_or(&NONE, |it| &it.removing)
     }
 
     /// The replicas that an ongoing reassignment is adding.
     pub fn adding(&self) -> &Replicas {
-        self.rare.as_ref().map_or(&NONE, |rare| &rare.adding)
+        self.reassignment().map_or(&NONE, |it| &it.adding)
+    }
+
+    fn reassignment(&self) -> Option<&Reassignment> {
+        self.rare.as_ref()?.reassignment.as_deref()
     }
 
     /// The leader, or [`BrokerId::NONE`].
@@ -148,7 +166,7 @@ impl Partition {
 
     /// Whether replicas are being added or removed.
     pub fn is_reassigning(&self) -> bool {
-        !self.removing().is_empty() || !self.adding().is_empty()
+        self.reassignment().is_some()
     }
 
     /// The log directory id of the replica on `broker`, or `None` if the broker is not a replica.
@@ -157,21 +175,20 @@ impl Partition {
             .replicas
             .iter()
             .position(|replica| *replica == broker)?;
-        Some(
-            self.directories
-                .get(position)
-                .copied()
-                .unwrap_or(directory::MIGRATING),
-        )
+        let id = self.stored_directories().get(position);
+        Some(id.copied().unwrap_or(directory::MIGRATING))
     }
 
     /// The log directories, one for each replica.
     pub fn directories(&self) -> Vec<Uuid> {
-        if self.directories.is_empty() {
-            vec![directory::MIGRATING; self.replicas.len()]
-        } else {
-            self.directories.to_vec()
+        match &self.directories {
+            Some(directories) => directories.to_vec(),
+            None => vec![directory::MIGRATING; self.replicas.len()],
         }
+    }
+
+    fn stored_directories(&self) -> &[Uuid] {
+        self.directories.as_deref().unwrap_or_default()
     }
 
     /// Iterates over the broker ids in the replica list, the ISR and the ELR, followed by the
@@ -191,7 +208,7 @@ impl Partition {
         Self {
             replicas: record.replicas[..].into(),
             isr: record.isr[..].into(),
-            directories: Box::default(),
+            directories: None,
             rare: None,
             leader: BrokerId(record.leader),
             leader_epoch: LeaderEpoch(record.leader_epoch),
@@ -199,8 +216,10 @@ impl Partition {
             recovery: recovery(record.leader_recovery_state, place)?,
         }
         .with_rare(RareState {
-            removing: record.removing_replicas[..].into(),
-            adding: record.adding_replicas[..].into(),
+            reassignment: Reassignment::of(
+                record.removing_replicas[..].into(),
+                record.adding_replicas[..].into(),
+            ),
             elr: list(&record.eligible_leader_replicas),
             last_known_elr: list(&record.last_known_elr),
         })
@@ -216,11 +235,14 @@ impl Partition {
             ids.as_deref().map_or_else(|| old.clone(), Replicas::from)
         };
         let leads = record.leader != NO_LEADER_CHANGE;
-        let directories = record.directories.as_deref().unwrap_or(&self.directories);
+        let directories = record
+            .directories
+            .as_deref()
+            .unwrap_or(self.stored_directories());
         Self {
             replicas: list(&record.replicas, &self.replicas),
             isr: list(&record.isr, &self.isr),
-            directories: Box::default(),
+            directories: self.directories.clone(),
             rare: None,
             leader: if leads {
                 BrokerId(record.leader)
@@ -235,8 +257,10 @@ impl Partition {
             },
         }
         .with_rare(RareState {
-            removing: list(&record.removing_replicas, self.removing()),
-            adding: list(&record.adding_replicas, self.adding()),
+            reassignment: Reassignment::of(
+                list(&record.removing_replicas, self.removing()),
+                list(&record.adding_replicas, self.adding()),
+            ),
             elr: list(&record.eligible_leader_replicas, self.elr()),
             last_known_elr: list(&record.last_known_elr, self.last_known_elr()),
         })
@@ -280,6 +304,7 @@ impl Partition {
 
     fn with_directories(mut self, directories: &[Uuid], place: Place) -> Result<Self, ApplyError> {
         if directories.iter().all(|id| *id == directory::MIGRATING) {
+            self.directories = None;
             return Ok(self);
         }
         if directories.len() != self.replicas.len() {
@@ -289,7 +314,9 @@ impl Partition {
                 directories: directories.len(),
             });
         }
-        self.directories = directories.into();
+        if self.stored_directories() != directories {
+            self.directories = Some(directories.into());
+        }
         Ok(self)
     }
 }

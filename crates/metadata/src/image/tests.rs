@@ -249,6 +249,26 @@ fn a_partition_with_its_indexes_takes_little_memory() {
 }
 
 #[test]
+fn copy_of_a_changed_image_shares_the_directories() {
+    const PARTITIONS: i32 = 20_000;
+    let mut image = at_level(33);
+    fill(&mut image, PARTITIONS);
+    let _copy = image.clone();
+    let allocated = allocation_counter::measure(|| {
+        for partition_id in 0..PARTITIONS {
+            let change = PartitionChangeRecord {
+                partition_id,
+                topic_id: uuid(1),
+                ..Default::default()
+            };
+            image.apply(&change.into()).unwrap();
+        }
+    });
+    let each = allocated.bytes_current / i64::from(PARTITIONS);
+    assert!((50..100).contains(&each), "{each} bytes");
+}
+
+#[test]
 fn names_that_metrics_do_not_tell_apart_collide() {
     let mut image = at_level(33);
     for (number, name) in [(1, "a.b_c"), (2, "plain")] {
