@@ -9,9 +9,6 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// The most leaderless partitions that are all retried whenever any broker is unfenced.
-const MAX_RETRIED: usize = 10_000;
-
 /// The broker state change that triggers elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
@@ -43,41 +40,27 @@ pub fn fence(view: &View<'_>, broker: &Broker, why: Why) -> Decision<()> {
 /// Unfences a broker and retries the elections of leaderless partitions.
 pub(crate) fn unfence<R>(view: &View<'_>, broker: &Broker, decision: &mut Decision<R>) {
     decision.records.push(fencing(broker, false));
-    let places = leaderless_for(view, broker.id);
-    let view = view.with_unfencing(broker.id);
-    decision.move_leaders(&view, Event::Unfenced(broker.id), Why::Unfenced, places);
+    if view.retries_elections() {
+        let places = view.image().topics().leaderless();
+        let view = view.with_unfencing(broker.id);
+        decision.move_leaders(&view, Event::Unfenced(broker.id), Why::Unfenced, places);
+    }
 }
 
 /// Elects leaders for leaderless partitions, subject to each topic's unclean election setting.
 pub fn elect_leaderless(view: &View<'_>, why: Why) -> Decision<()> {
+    retry_elections(view, why, view.image().topics().leaderless())
+}
+
+/// Like [`elect_leaderless`], for some of the leaderless partitions.
+pub(crate) fn retry_elections<'a>(
+    view: &View<'_>,
+    why: Why,
+    places: impl Iterator<Item = (Place, &'a Partition)>,
+) -> Decision<()> {
     let mut decision = Decision::answer(());
-    let places = view.image().topics().leaderless();
     decision.move_leaders(view, Event::Nothing, why, places);
     decision
-}
-
-/// Runs the elections that were deferred for an early-fenced broker.
-pub(crate) fn stop_awaiting(view: &View<'_>, broker: BrokerId) -> Decision<()> {
-    let mut decision = Decision::answer(());
-    let places = leaderless_for(view, broker);
-    decision.move_leaders(view, Event::Nothing, Why::SessionTimedOut, places);
-    decision
-}
-
-/// The partitions whose elections are retried when `broker` returns or is given up. Apache Kafka
-/// retries all leaderless ones. After a large outage, they stay leaderless while logs are compared,
-/// so each returning broker would cost a scan of the whole cluster.
-fn leaderless_for<'a>(
-    view: &View<'a>,
-    broker: BrokerId,
-) -> Box<dyn Iterator<Item = (Place, &'a Partition)> + 'a> {
-    let topics = view.image().topics();
-    match topics.leaderless_count() <= MAX_RETRIED {
-        true => Box::new(topics.leaderless()),
-        false => {
-            Box::new((topics.of_broker(broker)).filter(|(_, it)| it.leader() == BrokerId::NONE))
-        }
-    }
 }
 
 /// Unregisters a broker and removes it from all ISRs. Its id may then register again as a new

@@ -55,18 +55,10 @@ impl Lost {
     /// [`elect_leaderless`](crate::elect_leaderless) to run the unclean elections that were
     /// deferred for those brokers.
     pub fn end_sessions(&mut self, cluster: &Cluster, now: Now) -> bool {
-        !self.take_ended(cluster, now).is_empty()
-    }
-
-    /// Like [`Lost::end_sessions`], and returns the removed brokers.
-    pub(crate) fn take_ended(&mut self, cluster: &Cluster, now: Now) -> Vec<BrokerId> {
-        let mut ended = Vec::new();
-        self.brokers.retain(|id, end| {
-            let is_awaited = is_fenced(cluster, *id) && *end > now;
-            ended.extend((!is_awaited).then_some(*id));
-            is_awaited
-        });
-        ended
+        let count = self.brokers.len();
+        self.brokers
+            .retain(|id, end| is_fenced(cluster, *id) && *end > now);
+        self.brokers.len() < count
     }
 
     /// When to call [`Lost::end_sessions`] next.

@@ -29,9 +29,11 @@ mod activation;
 mod active;
 mod basis;
 mod batches;
+mod checkpoints;
 mod config;
 mod connections;
 mod detector;
+mod leaderless;
 mod output;
 mod periodic;
 mod probes;
@@ -67,14 +69,11 @@ pub use replicas::{
 pub use snapshot::{Snapshot, SnapshotPolicy};
 
 use active::ActiveState;
+use checkpoints::Checkpoints;
 use output::{Deferred, Outbox};
 use probes::Probes;
 use replay::Replay;
 
-/// How many bytes the active controller appends to the log between two in-memory checkpoints of the
-/// metadata image. After stepping down, the controller replays the log from the last checkpoint, so
-/// this value limits the replay.
-const CHECKPOINT_BYTES: usize = 1 << 20;
 /// The minimum duration of a controller stall (a period in which it did not run) that is reported.
 const REPORTED_STALL: Duration = Duration::from_secs(1);
 
@@ -105,8 +104,7 @@ pub enum Error<E> {
 #[derive(Debug)]
 pub struct Runtime<T> {
     config: Config,
-    /// The committed metadata. On a standby, this is the current state. On the active controller,
-    /// it is an earlier checkpoint, from which the controller replays the log if it steps down.
+    /// The committed metadata of a standby. It is empty on the active controller.
     committed: Replay,
     active: Option<ActiveState>,
     /// The earliest time at which a standby may send ControllerRegistration again.
@@ -148,7 +146,7 @@ impl<T> Runtime<T> {
             }
             match &mut self.active {
                 Some(state) if state.is_poisoned => {
-                    let mut replay = self.committed.clone();
+                    let mut replay = state.checkpoints.committed.clone();
                     replay.advance(raft.log().end(), raft, storage)?;
                     state.image = replay.loader.into_image();
                     state.is_poisoned = false;
@@ -180,10 +178,8 @@ impl<T> Runtime<T> {
         now: Now,
     ) -> Result<(), Error<S::Error>> {
         let committed_features = self.committed_features().clone();
-        let mut replay = match needs_checkpoints(raft) {
-            true => self.committed.clone(),
-            false => std::mem::take(&mut self.committed),
-        };
+        let mut replay = std::mem::take(&mut self.committed);
+        let checkpoint = needs_checkpoints(raft).then(|| replay.clone());
         let bytes = replay.advance(raft.log().end(), raft, storage)?;
         self.snapshots.add_bytes(bytes, now.elapsed);
         let records =
@@ -194,6 +190,7 @@ impl<T> Runtime<T> {
         self.active = Some(ActiveState::new(
             image,
             committed_features,
+            Checkpoints::new(checkpoint.unwrap_or_default()),
             &self.config,
             raft,
             now,
@@ -207,9 +204,10 @@ impl<T> Runtime<T> {
         #[cfg(feature = "testing")]
         let is_committed =
             is_committed || matches!(self.config.fault, Some(testing::Fault::KeepUncommitted));
-        if is_committed {
-            self.committed = Replay::new(state.image, state.committed_end);
-        }
+        self.committed = match is_committed {
+            true => Replay::new(state.image, state.committed_end),
+            false => state.checkpoints.committed,
+        };
         for (end, deferred) in self.outbox.take_deferred() {
             match deferred {
                 Deferred::Response(token) => self.outbox.push(Output::NotController(token)),
@@ -219,7 +217,7 @@ impl<T> Runtime<T> {
                         .defer(end, Deferred::InDoubt(state.epoch, changes));
                 }
                 Deferred::InDoubt(..) => self.outbox.defer(end, deferred),
-                Deferred::Features(_) | Deferred::Checkpoint(_) => {}
+                Deferred::Features(_) => {}
             }
         }
     }
@@ -229,15 +227,14 @@ impl<T> Runtime<T> {
     fn capture_image(&mut self, raft: &Raft, now: Now) {
         let end = self.end(raft);
         let is_snapshot_due = self.can_snapshot(raft) && self.snapshots.start_if_due(now.elapsed);
-        // A snapshot allows the log after an older checkpoint to be deleted.
         if let Some(state) = &mut self.active
-            && (is_snapshot_due || state.bytes_since_checkpoint >= CHECKPOINT_BYTES)
             && needs_checkpoints(raft)
         {
-            state.bytes_since_checkpoint = 0;
-            let checkpoint = Replay::new(state.image.clone(), end);
-            self.outbox
-                .defer(end, Deferred::Checkpoint(Box::new(checkpoint)));
+            // A snapshot allows the log after an older checkpoint to be deleted.
+            state
+                .checkpoints
+                .capture(&state.image, end, is_snapshot_due);
+            state.checkpoints.commit(state.committed_end);
         }
         if is_snapshot_due {
             let snapshot = Snapshot::at(end, self.image(), raft);
@@ -267,7 +264,6 @@ impl<T> Runtime<T> {
                     }
                 }
                 Deferred::Snapshot(snapshot) => self.outbox.push(Output::Snapshot(snapshot)),
-                Deferred::Checkpoint(checkpoint) => self.committed = *checkpoint,
                 Deferred::Features(features) => {
                     if let Some(state) = &mut self.active {
                         state.committed_features = features;

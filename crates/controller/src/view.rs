@@ -78,6 +78,7 @@ pub struct View<'a> {
     comparable: Option<&'a BTreeSet<BrokerId>>,
     coming: Option<BrokerId>,
     leaving: Option<BrokerId>,
+    retries_elections: bool,
 }
 
 impl<'a> View<'a> {
@@ -93,6 +94,7 @@ impl<'a> View<'a> {
             comparable: None,
             coming: None,
             leaving: None,
+            retries_elections: true,
         })
     }
 
@@ -122,6 +124,19 @@ impl<'a> View<'a> {
     pub(crate) fn with_departing(self, broker: BrokerId) -> Self {
         let leaving = Some(broker);
         Self { leaving, ..self }
+    }
+
+    /// Returns a view in which unfencing a broker retries the elections of leaderless partitions
+    /// only if `retries_elections` is true. Otherwise the caller must retry them afterwards.
+    pub(crate) fn retrying_elections(self, retries_elections: bool) -> Self {
+        Self {
+            retries_elections,
+            ..self
+        }
+    }
+
+    pub(crate) fn retries_elections(&self) -> bool {
+        self.retries_elections
     }
 
     /// Whether an unclean election for `partition` must wait for a broker that may have the only

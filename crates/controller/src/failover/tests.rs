@@ -220,17 +220,3 @@ fn rejoin(fixture: &mut Fixture, id: i32) -> Decision<()> {
     }
     decision
 }
-
-#[test]
-fn after_a_large_outage_a_broker_retries_only_its_own_partitions() {
-    let mut fixture = Fixture::new(2);
-    fixture.topic("t", &[&[1]]);
-    fixture.topic("others", &vec![&[2][..]; MAX_RETRIED]);
-    let retried = |fixture: &Fixture| leaderless_for(&fixture.view(), BrokerId(1)).count();
-    fenced(&mut fixture, 2, Why::SessionTimedOut);
-    assert_eq!(retried(&fixture), MAX_RETRIED);
-    fenced(&mut fixture, 1, Why::SessionTimedOut);
-    assert_eq!(retried(&fixture), 1);
-    unfenced(&mut fixture, 1);
-    assert_eq!(state(&fixture, 0).0, 1);
-}

@@ -14,7 +14,9 @@ use klamm_raft::{AppendError, DurableRaft, KRaftVersion, Raft, UpgradeError};
 use thiserror::Error;
 
 use super::batches::{Target, batches, is_transaction_marker};
+use super::checkpoints::Checkpoints;
 use super::detector::FailureDetector;
+use super::leaderless::{LeaderlessScan, MAX_RETRIED};
 use super::output::{Deferred, Outbox};
 use super::periodic::{Schedule, Task};
 use super::probes::Probes;
@@ -23,11 +25,14 @@ use super::replicas::ReplicaMonitor;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
-use crate::failover::stop_awaiting;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
     View, Why, elect_uncleanly, fence, heartbeat, remove_expired_tokens, unregister,
 };
+
+/// A tick fences no further broker once it has written this many records, so that Raft runs
+/// between the failovers of a whole rack.
+const MAX_FENCING_RECORDS: i64 = 10_000;
 
 /// The reason why a handler's records could not be appended to the metadata log.
 #[derive(Debug, Error)]
@@ -104,7 +109,7 @@ pub(super) struct ActiveState {
     pub(super) committed_end: Offset,
     pub(super) committed_features: Features,
     pub(super) activation_end: Offset,
-    pub(super) bytes_since_checkpoint: usize,
+    pub(super) checkpoints: Checkpoints,
     pub(super) detector: FailureDetector,
     /// `None` if replica probes are disabled.
     pub(super) replicas: Option<ReplicaMonitor>,
@@ -117,12 +122,14 @@ pub(super) struct ActiveState {
     pub(super) is_deciding: bool,
     schedule: Schedule,
     rebalancer: Rebalancer,
+    leaderless: LeaderlessScan,
 }
 
 impl ActiveState {
     pub(super) fn new(
         image: Image,
         committed_features: Features,
+        checkpoints: Checkpoints,
         config: &Config,
         raft: &Raft,
         now: klamm_raft::Now,
@@ -137,6 +144,7 @@ impl ActiveState {
                 .collect(),
             replicas,
             rebalancer: Rebalancer::new(config.min_rebalance_wave),
+            leaderless: LeaderlessScan::default(),
             detector: FailureDetector::new(config, image.cluster(), Offset(end.0 - 1), now),
             schedule: Schedule::new(config, now),
             image,
@@ -145,7 +153,7 @@ impl ActiveState {
             committed_end: high_watermark(raft),
             committed_features,
             activation_end: end,
-            bytes_since_checkpoint: 0,
+            checkpoints,
             changes: 0,
             is_deciding: false,
         }
@@ -156,6 +164,9 @@ impl ActiveState {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
+        if self.leaderless.is_due() {
+            return Some(Duration::ZERO);
+        }
         let task = self.next_task().map(|(_, due)| due);
         let detector = self.detector.deadline(self.image.cluster());
         task.into_iter().chain(detector).min().map(|at| at.0)
@@ -175,6 +186,13 @@ impl ActiveState {
         let is_suspect = |id| health(id).is_some_and(|it| it.is_slow || it.is_hung);
         let decision = rebalancer.wave(&self.view(config)?, is_suspect, now);
         self.rebalancer = rebalancer;
+        Ok(decision)
+    }
+
+    fn retry_elections(&mut self, config: &Config) -> Result<Option<Decision<()>>, WriteError> {
+        let mut scan = std::mem::take(&mut self.leaderless);
+        let decision = scan.step(&self.view(config)?);
+        self.leaderless = scan;
         Ok(decision)
     }
 
@@ -284,6 +302,7 @@ impl<T> Active<'_, T> {
         let bytes = batches.len();
 
         state.changes += 1;
+        state.checkpoints.prepare_write(records.len(), bytes);
         // Apply first: a record that the image rejects must never reach the log.
         let was_poisoned = std::mem::replace(&mut state.is_poisoned, true);
         let mut changes_features = false;
@@ -298,7 +317,6 @@ impl<T> Active<'_, T> {
             let features = state.image.features().clone();
             self.outbox.defer(state.end, Deferred::Features(features));
         }
-        state.bytes_since_checkpoint = state.bytes_since_checkpoint.saturating_add(bytes);
         state.schedule.reschedule(Task::NoOp, false, now);
         self.snapshots.add_bytes(bytes as u64, now.0);
         self.outbox.push(Output::Appended(state.end));
@@ -378,8 +396,15 @@ impl<T> Active<'_, T> {
                 request.to_mut().want_fence = true;
             }
         }
-        let decision = heartbeat(&self.view()?, &self.state.detector.sessions, &request);
+        let is_fenced = |image: &Image| image.cluster().broker(id).is_some_and(|it| it.fenced);
+        let defers_elections =
+            is_fenced(self.image()) && self.image().topics().leaderless_count() > MAX_RETRIED;
+        let view = self.view()?.retrying_elections(!defers_elections);
+        let decision = heartbeat(&view, &self.state.detector.sessions, &request);
         let pending = self.write(decision, principal)?;
+        if defers_elections && !is_fenced(self.image()) {
+            self.state.leaderless.request(Why::Unfenced);
+        }
         if pending.response.handing_over {
             // Brokers report the offset of their last record, not their log end.
             let last = Offset(pending.at.0 - 1);
@@ -420,6 +445,11 @@ impl<T> Active<'_, T> {
         self.append(records, true)?;
         self.register_self()?;
         self.state.activation_end = self.state.end;
+        // The previous controller may have committed an unfencing without all of its elections.
+        // Without early fencing, unclean elections would not wait for the fenced brokers.
+        if self.config.fences_early() && self.image().topics().leaderless_count() > 0 {
+            self.state.leaderless.request(Why::Unfenced);
+        }
         self.resume_elections();
         Ok(())
     }
@@ -432,6 +462,9 @@ impl<T> Active<'_, T> {
 
     pub(super) fn tick(&mut self, handled_until: Now) -> Result<(), WriteError> {
         self.fence_failed_brokers(handled_until)?;
+        if let Some(elections) = self.state.retry_elections(self.config)? {
+            let _ = self.write(elections, None)?;
+        }
         self.monitor_replicas()?;
         self.register_self()?;
         // One task per tick, so that requests are served between the rounds of a long rebalance.
@@ -453,10 +486,12 @@ impl<T> Active<'_, T> {
         self.state
             .detector
             .probe_suspects(cluster, self.probes, self.outbox, handled_until, now);
-        while let Some((id, evidence)) = self
-            .state
-            .detector
-            .next_failed(&self.state.image, handled_until)
+        let limit = Offset(self.state.end.0 + MAX_FENCING_RECORDS);
+        while self.state.end < limit
+            && let Some((id, evidence)) = self
+                .state
+                .detector
+                .next_failed(&self.state.image, handled_until)
             && let Some(broker) = self.image().cluster().broker(id)
         {
             let why = evidence.map_or(Why::SessionTimedOut, |_| Why::ConnectionLost);
@@ -469,10 +504,10 @@ impl<T> Active<'_, T> {
         }
         // Run the unclean elections that were waiting for an early-fenced broker.
         let early_fenced = &mut self.state.detector.early_fenced;
-        for id in early_fenced.take_ended(self.state.image.cluster(), handled_until) {
+        if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
             self.state.changes += 1;
             self.resume_elections();
-            let _ = self.write(stop_awaiting(&self.view()?, id), None)?;
+            self.state.leaderless.request(Why::SessionTimedOut);
         }
         Ok(())
     }

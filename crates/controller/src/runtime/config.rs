@@ -89,4 +89,9 @@ impl Config {
             fault: None,
         }
     }
+
+    /// Whether a broker can be fenced before its session expires.
+    pub(super) fn fences_early(&self) -> bool {
+        self.probes || self.connection_loss_grace.is_some() || self.stall_timeout.is_some()
+    }
 }

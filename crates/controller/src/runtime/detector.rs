@@ -154,7 +154,7 @@ impl FailureDetector {
         Self {
             sessions: Sessions::new(session_timeout, cluster, last_offset, now),
             // The previous controller may have fenced any of the fenced brokers early.
-            early_fenced: match policy.is_enabled || config.stall_timeout.is_some() {
+            early_fenced: match config.fences_early() {
                 true => Lost::new(cluster, now.after(session_timeout)),
                 false => Lost::default(),
             },

@@ -9,7 +9,6 @@ use klamm_protocol::messages::controller_registration::ControllerRegistrationReq
 use klamm_protocol::{BrokerId, LeaderEpoch, Offset, Uuid};
 use klamm_raft::{Effect, Node};
 
-use super::replay::Replay;
 use super::{Evidence, Probe, ReplicaEvent, ReplicaProbe, Snapshot, WriteError};
 use crate::{LeaderChange, Reason, Why};
 
@@ -121,7 +120,6 @@ pub(super) enum Deferred<T> {
     InDoubt(LeaderEpoch, LeaderChanges),
     Features(Features),
     Snapshot(Box<Snapshot>),
-    Checkpoint(Box<Replay>),
 }
 
 #[derive(Debug)]

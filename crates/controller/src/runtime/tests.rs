@@ -274,6 +274,23 @@ fn step_down_fails_pending_responses_and_reports_no_leader_change() {
 }
 
 #[test]
+fn step_down_after_a_large_write_restores_the_committed_metadata() {
+    let mut node = Node::active();
+    let mut fixture = Fixture::new(2);
+    fixture.topic("large", &vec![&[1][..]; checkpoints::LARGE_WRITE_RECORDS]);
+    let is_topic = |it: &Record| matches!(it, Record::Topic(_) | Record::Partition(_));
+    let committed = node.runtime.image().clone();
+    let state = node.runtime.active.as_mut().unwrap();
+    state.checkpoints = Checkpoints::new(Replay::new(committed.clone(), state.end));
+    node.write(fixture.image.snapshot().filter(is_topic).collect())
+        .unwrap();
+    node.drain();
+    node.raft.resign(node.raft.epoch(), node.now);
+    node.drain();
+    assert_eq!(*node.runtime.image(), committed);
+}
+
+#[test]
 fn step_down_before_the_first_commit_takes_no_snapshot() {
     let mut node = Node::new(1, &Fixture::new(2));
     node.runtime.snapshots = SnapshotPolicy::new(u64::MAX, Some(Duration::from_millis(10)));
@@ -365,6 +382,23 @@ fn sessions_expire_only_up_to_the_oldest_queued_request() {
         outputs[..],
         [Output::Fencing(..), Output::Fencing(..)]
     ));
+}
+
+#[test]
+fn large_failovers_take_one_tick_each() {
+    let mut fixture = Fixture::new(3);
+    fixture.topic("orders", &vec![&[1, 2, 3][..]; 10_000]);
+    let mut node = Node::new(1, &fixture);
+    node.bootstrap();
+    for millis in (100..9_000).step_by(100) {
+        node.tick(millis, None);
+    }
+    for fenced in 1..=3 {
+        assert!(node.runtime.deadline(&node.raft) <= Some(Duration::from_millis(9_001)));
+        node.tick(9_001, None);
+        let brokers = node.runtime.image().cluster().brokers();
+        assert_eq!(brokers.filter(|it| it.fenced).count(), fenced);
+    }
 }
 
 #[test]
