@@ -158,8 +158,12 @@ impl ReplicaMonitor {
             if !link.is_ready(now) || !(is_serving || self.holds.contains(broker.id)) {
                 return None;
             }
-            let mut replicas = wanted.remove(&broker.id).unwrap_or_default();
-            replicas.extend(sampled.remove(&broker.id).into_iter().flatten());
+            let repeat = |&(place, query)| ProbedReplica::new(view, place, query);
+            let mut replicas: Vec<_> = link.denied.iter().filter_map(repeat).collect();
+            if replicas.is_empty() {
+                replicas = wanted.remove(&broker.id).unwrap_or_default();
+                replicas.extend(sampled.remove(&broker.id).into_iter().flatten());
+            }
             if replicas.is_empty() {
                 if !link.is_check_due(now) {
                     return None;

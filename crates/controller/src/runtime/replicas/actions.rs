@@ -283,7 +283,7 @@ impl<T> Monitoring<'_, T> {
             return;
         }
         let (id, failure) = (probe.broker.id, result.as_ref().err());
-        let event = self.monitor.links.finish(id, failure, self.now);
+        let event = self.monitor.links.finish(probe, failure, self.now);
         self.report(event);
         match result {
             Ok(readings) => self.record(probe, &readings),

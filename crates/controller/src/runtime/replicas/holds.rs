@@ -220,6 +220,12 @@ fn directory(view: &View<'_>, broker: BrokerId, place: Place) -> Option<Uuid> {
 fn could_restore_min_isr(view: &View<'_>, broker: BrokerId, stalled: &BTreeSet<Place>) -> bool {
     let stalled = stalled.iter().map(|place| directory(view, broker, *place));
     let stalled: BTreeSet<_> = stalled.collect();
+    let registered = view.image().cluster().broker(broker);
+    let directories = registered.map_or(&[][..], |broker| &broker.log_dirs);
+    // This spares a broker with one log directory the scan at every heartbeat.
+    if directories.iter().all(|id| stalled.contains(&Some(*id))) {
+        return false;
+    }
     let topics = view.image().topics();
     topics.of_broker(broker).any(|(place, partition)| {
         let is_below_min_isr = |topic| partition.isr().len() < view.likely_min_isr(topic);

@@ -5,13 +5,13 @@
 //! controller presumes access to the brokers that it inherits: after a power failure it has had no
 //! chance to probe them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_metadata::{Broker, BrokerEpoch, Cluster};
+use klamm_metadata::{Broker, BrokerEpoch, Cluster, Place};
 use klamm_protocol::{BrokerId, LeaderEpoch};
 
-use super::{ProbeFailure, ProbedReplica, ReplicaEvent, ReplicaProbe};
+use super::{ProbeFailure, ProbedReplica, ReplicaEvent, ReplicaProbe, ReplicaQuery};
 use crate::Now;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -46,6 +46,11 @@ pub(super) struct Link {
     is_fenced: bool,
     /// When the broker last registered, or was fenced or unfenced.
     pub(super) changed_at: Now,
+    /// When a probe last succeeded, if one has since the registration.
+    pub(super) responded_at: Option<Now>,
+    /// One query of each kind for each topic of the last denied probe. ACLs can differ by topic and
+    /// request, so only these queries show that access has returned.
+    pub(super) denied: Vec<(Place, ReplicaQuery)>,
     /// Whether the broker has registered, and is not ready to be unfenced yet.
     is_starting: bool,
     /// The time of the last heartbeat or registration, and the end of the session that it began.
@@ -66,6 +71,8 @@ impl Link {
             epoch: broker.epoch,
             is_fenced: broker.fenced,
             changed_at: now,
+            responded_at: None,
+            denied: Vec::new(),
             is_starting: false,
             session: None,
             in_flight: None,
@@ -115,9 +122,17 @@ impl Link {
     }
 
     fn succeeded(&mut self, now: Now) {
-        self.access = Access::Granted;
+        (self.access, self.responded_at, self.denied) = (Access::Granted, Some(now), Vec::new());
         (self.unanswered_since, self.failing_since, self.failures) = (None, None, 0);
         self.check_at = now.after(CHECK_INTERVAL);
+    }
+
+    fn remember_denied(&mut self, replicas: &[ProbedReplica]) {
+        let mut seen = BTreeSet::new();
+        let is_new =
+            |it: &&ProbedReplica| seen.insert((it.place.topic, it.query.is_for_election()));
+        let queries = replicas.iter().filter(is_new);
+        self.denied = queries.map(|it| (it.place, it.query)).collect();
     }
 
     fn failed(&mut self, failure: &ProbeFailure, session_timeout: Duration, now: Now) {
@@ -184,7 +199,10 @@ impl Links {
             let link = self.brokers.entry(broker.id);
             let link = link.or_insert_with(|| Link::new(broker, Access::Untested, now));
             if link.epoch != broker.epoch {
-                *link = Link::new(broker, link.access, now);
+                *link = Link {
+                    denied: std::mem::take(&mut link.denied),
+                    ..Link::new(broker, link.access, now)
+                };
             } else if link.is_fenced != broker.fenced {
                 (link.is_fenced, link.changed_at) = (broker.fenced, now);
                 (link.failing_since, link.failures) = (None, 0);
@@ -237,13 +255,17 @@ impl Links {
     /// Records the result of the broker's outstanding probe, and reports a change of access.
     pub(super) fn finish(
         &mut self,
-        id: BrokerId,
+        probe: &ReplicaProbe,
         failure: Option<&ProbeFailure>,
         now: Now,
     ) -> Option<ReplicaEvent> {
+        let id = probe.broker.id;
         let link = self.brokers.get_mut(&id)?;
         let before = link.access;
         link.in_flight = None;
+        if let Some(ProbeFailure::Denied(_)) = failure {
+            link.remember_denied(&probe.replicas);
+        }
         match failure {
             Some(failure) => link.failed(failure, self.session_timeout, now),
             None => link.succeeded(now),

@@ -21,6 +21,8 @@ use crate::{Change, Decision, ElectionKind, How, Now, View, WantedChange, Why};
 
 /// How long an election waits for a broker that has registered and is recovering its logs.
 const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long logs are still read after that, which limits the delay that a slow broker causes.
+const MAX_READING_TIME: Duration = Duration::from_secs(300);
 /// The most elections that are pending at a time, and the most partitions that one step scans.
 pub(super) const MAX_PENDING: usize = 10_000;
 /// The most logs that one probe reads.
@@ -320,13 +322,14 @@ impl<'a> Election<'a> {
         let wait_for = |id: BrokerId| {
             let link = links.get(id).filter(|link| link.is_accessible())?;
             if self.view.is_live(self.partition, id) {
-                // An election that spent its wait in the queue still gets one attempt.
-                let began = match pending.failed.contains(&id) {
-                    true => link.changed_at,
-                    false => link.changed_at.max(pending.found_at),
-                };
+                let mut began = link.changed_at.clamp(since, latest);
+                // A log that queues behind other elections still gets one attempt.
+                if !pending.failed.contains(&id) {
+                    let queued_until = pending.found_at.max(link.responded_at.unwrap_or(began));
+                    began = queued_until.clamp(began, latest.after(MAX_READING_TIME));
+                }
                 let is_awaited = pending.next_query(id).is_some()
-                    && now < began.clamp(since, latest).after(timeout)
+                    && now < began.after(timeout)
                     && !link.is_unanswered_for(timeout, now);
                 return is_awaited.then_some(Wait::Reading);
             }

@@ -51,6 +51,10 @@ enum Fault {
     FailingBelow(i32),
     Refusing,
     Denying,
+    /// It denies the probes that read this topic.
+    DenyingTopic(&'static str),
+    /// It responds only at multiples of this many milliseconds.
+    RespondingEvery(u64),
 }
 
 struct Model {
@@ -151,10 +155,21 @@ impl Model {
         })
     }
 
-    fn tick(&mut self) {
+    /// Like `run`, without running the controller's timers.
+    fn skip(&mut self, millis: u64) {
+        for _ in 0..millis / TICK_MS {
+            self.advance_clock();
+        }
+    }
+
+    fn advance_clock(&mut self) {
         self.millis += TICK_MS;
         self.node.now.elapsed = Duration::from_millis(self.millis);
         self.send_heartbeats();
+    }
+
+    fn tick(&mut self) {
+        self.advance_clock();
         for index in self.written.clone() {
             self.replicate(index);
         }
@@ -178,7 +193,11 @@ impl Model {
             }
         }
         for (id, probe) in std::mem::take(&mut self.outstanding) {
-            if self.has(id, &[Fault::Silent]) {
+            let is_delayed = self.faults.iter().any(|fault| {
+                matches!(*fault, (broker, Fault::RespondingEvery(period))
+                    if broker == id.0 && !self.millis.is_multiple_of(period))
+            });
+            if is_delayed || self.has(id, &[Fault::Silent]) {
                 self.outstanding.insert(id, probe);
             } else {
                 let result = self.respond(&probe);
@@ -248,7 +267,11 @@ impl Model {
         if self.has(id, &[Fault::Down, Fault::Starting, Fault::Refusing]) {
             return Err(ProbeFailure::Disconnected("refused".into()));
         }
-        if self.has(id, &[Fault::Denying]) {
+        let is_denied = self.faults.iter().any(|fault| {
+            matches!(*fault, (broker, Fault::DenyingTopic(topic))
+                if broker == id.0 && probe.replicas.iter().any(|it| it.topic == topic))
+        });
+        if is_denied || self.has(id, &[Fault::Denying]) {
             return Err(ProbeFailure::Denied("denied".into()));
         }
         let first_readable = self.faults.iter().find_map(|fault| match *fault {

@@ -450,12 +450,22 @@ fn probes_of_a_busy_cluster_are_bounded() {
 
 #[test]
 fn denied_probes_back_off_and_are_reported_once() {
-    let mut model = loaded();
-    model.inject(3, &[Denying]);
-    (model.probes, model.events) = Default::default();
-    model.run(120_000);
-    assert!(model.probes.iter().filter(|(id, _)| *id == 3).count() <= 12);
-    let failure = ProbeFailure::Denied("denied".into());
-    let expected = [ReplicaEvent::AccessLost(BrokerId(3), failure)];
-    assert_eq!(model.events, expected);
+    for fault in [Denying, DenyingTopic(TOPIC), DenyingTopic("audit")] {
+        let mut fixture = fixture(3, &ROTATED);
+        fixture.topic("audit", &ROTATED);
+        let mut model = start(&fixture, 3);
+        model.inject(3, &[fault]);
+        (model.probes, model.events) = Default::default();
+        model.run(120_000);
+        let probes = model.probes.iter().filter(|(id, _)| *id == 3).count();
+        assert!(probes <= 12, "{fault:?}: {probes}");
+        model.repair(3);
+        model.run(61_000);
+        let (id, failure) = (BrokerId(3), ProbeFailure::Denied("denied".into()));
+        let expected = [
+            ReplicaEvent::AccessLost(id, failure),
+            ReplicaEvent::AccessGained(id),
+        ];
+        assert_eq!(model.events, expected, "{fault:?}");
+    }
 }

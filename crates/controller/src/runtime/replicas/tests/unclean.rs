@@ -3,8 +3,9 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::Fault::*;
 use super::*;
-use crate::ElectLeaders;
+use crate::runtime::leaderless::MAX_RETRIED;
 use crate::runtime::replicas::recovery::{MAX_LOGS_PER_PROBE, MAX_PENDING};
+use crate::{ElectLeaders, Why};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -275,4 +276,71 @@ fn elections_that_await_a_broker_do_not_delay_others() {
     model.repair(3);
     assert!(model.run_until(1_000, is_online).is_some());
     assert_eq!(model.partition(0).leader(), BrokerId(3));
+}
+
+#[test]
+fn logs_that_queue_behind_slow_probes_are_still_read() {
+    let last = 3 * MAX_LOGS_PER_PROBE as i32;
+    let mut model = with_short_wait(&offline(last + 1, &[1]), RespondingEvery(700));
+    model.logs.insert((3, last), vec![0]);
+    assert!(model.run_until(5_000, is_online).is_some());
+    assert_eq!(model.partition(last).leader(), BrokerId(3));
+}
+
+#[test]
+fn queued_logs_are_read_after_the_longest_wait_for_a_broker() {
+    let last = MAX_PENDING as i32;
+    let mut model = with_short_wait(&offline(last + 1, &[1]), Starting);
+    model.inject(2, &[RespondingEvery(700)]);
+    model.logs.insert((2, last), vec![0]);
+    model.run(300);
+    // Five minutes of steps over so many elections would take too long.
+    model.skip(299_000);
+    assert!(model.run_until(10_000, is_online).is_some());
+    assert_eq!(model.partition(last).leader(), BrokerId(2));
+}
+
+#[test]
+fn slow_broker_delays_elections_for_at_most_ten_minutes() {
+    let count = 3 * MAX_LOGS_PER_PROBE as i32;
+    let mut model = with_short_wait(&offline(count, &[1]), RespondingEvery(700));
+    model.run(800);
+    model.skip(601_000);
+    assert!(model.run_until(TICK_MS, is_online).is_some());
+}
+
+#[test]
+fn many_leaderless_partitions_are_retried_in_steps() {
+    let count = MAX_RETRIED + 1;
+    let mut model = start(&with_eligible(count), [&[]; 3], &[(2, Down), (3, Down)]);
+    model.inject(1, &[Down]);
+    model.run(1_000);
+    model.repair(1);
+    let leaderless = [(); 2].map(|()| {
+        model.tick();
+        model.node.runtime.image().topics().leaderless_count()
+    });
+    assert_eq!(leaderless, [1, 0]);
+    assert_eq!(model.reasons, [Why::Unfenced.name()].into());
+}
+
+#[test]
+fn new_controller_completes_the_elections_of_an_unfencing() {
+    let mut fixture = with_eligible(1);
+    (1..=3).for_each(|id| fixture.fence(id, false));
+    let mut model = start(&fixture, [&[]; 3], &[]);
+    assert_eq!(prompt_leader(&mut model), Some(1));
+}
+
+/// Like `offline`, with broker 1 as the eligible leader of every partition.
+fn with_eligible(count: usize) -> Fixture {
+    let mut fixture = offline(count as i32, &[1]);
+    for index in 0..count as i32 {
+        let change = PartitionChangeRecord {
+            eligible_leader_replicas: Some([1][..].into()),
+            ..Default::default()
+        };
+        fixture.change(TOPIC, index, change);
+    }
+    fixture
 }
