@@ -1,7 +1,7 @@
 //! Drives the controller [`Runtime`] with real time, sockets and files.
 //!
 //! One task, on its own thread, owns the runtime and the quorum, so no handler takes a lock.
-//! Connections submit cheap work as closures through the bounded queue of a [`Handle`], and all
+//! Connections submit cheap work as closures through the bounded queues of a [`Handle`], and all
 //! other requests through [`decisions`]. This module decides nothing: it passes inputs to the
 //! runtime, and turns its outputs into I/O, log lines and metrics.
 
@@ -27,7 +27,7 @@ use klamm_controller::runtime::Runtime;
 use klamm_metadata::{Features, Image};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 use klamm_raft::VoterSet;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep_until;
 
 use crate::metrics::{LogLimiter, MetricsRecorder};
@@ -51,6 +51,8 @@ pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.
 const MAX_BATCH: usize = 100;
+/// The time after which a batch ends early. A broker failover is one request, however large.
+const MAX_BATCH_TIME: Duration = Duration::from_millis(20);
 /// The maximum number of broker ids in the rate limiter for rejected-registration warnings. The
 /// limit is needed because a peer can send any number of different ids.
 const MAX_REJECTED_BROKERS: usize = 1_000;
@@ -131,9 +133,8 @@ impl Controller {
         }
 
         tokio::spawn(inputs.decisions.run());
-        let mut batch = Vec::with_capacity(MAX_BATCH);
-        // All work that was queued before this time has been handled.
-        let mut handled_until = Duration::ZERO;
+        // All work that entered each queue before these times has been handled.
+        let (mut raft_until, mut work_until) = (Duration::ZERO, Duration::ZERO);
         // Set during a graceful shutdown, while this node waits for its successor.
         let mut exit_at = None;
         while exit_at.is_none_or(|at| self.clock.elapsed() < at && !self.has_successor()) {
@@ -147,16 +148,18 @@ impl Controller {
                 }
             };
             let idle_since = self.clock.elapsed();
+            let (mut closed, mut work, mut raft) = (None, None, None);
             tokio::select! {
                 biased;
                 shutdown = &mut inputs.stop, if exit_at.is_none() => {
                     if shutdown != Ok(Shutdown::Graceful) || !self.resign() {
                         return Ok(());
                     }
+                    // Stepping down can replay the log, and no request is sent meanwhile.
+                    self.drain_outputs()?;
                     // The successor may need this node's vote. Exit before it would campaign again.
                     let timeout = self.node.settings.node.quorum.election_timeout / 2;
                     exit_at = Some(self.clock.elapsed() + timeout);
-                    self.drain_outputs()?;
                 }
                 Some(event) = inputs.disk.recv() => {
                     self.record_idle_time(idle_since);
@@ -169,41 +172,78 @@ impl Controller {
                 }
                 Some(id) = inputs.closed.recv() => {
                     self.record_idle_time(idle_since);
-                    if let Some(mut active) = self.active() {
-                        active.runtime.connection_closed(id);
-                    }
-                    self.drain_outputs()?;
+                    closed = Some(id);
                 }
-                count = inputs.work.recv_many(&mut batch, MAX_BATCH) => {
-                    if count == 0 {
+                received = inputs.work.recv() => {
+                    if received.is_none() {
                         // Every handle has been dropped.
                         return Ok(());
                     }
-                    let mut started = self.record_idle_time(idle_since);
-                    for Work { queued, is_event, run } in batch.drain(..) {
-                        run(&mut self);
-                        // The disk writes these records while the next request is decided.
-                        self.drain_outputs()?;
-                        let now = self.clock.elapsed();
-                        if is_event {
-                            self.metrics.record_event(queued, started, now);
-                        }
-                        (handled_until, started) = (queued, now);
-                    }
-                }
-                () = timer => {
                     self.record_idle_time(idle_since);
+                    work = received;
                 }
+                Some(received) = inputs.raft.recv() => {
+                    self.record_idle_time(idle_since);
+                    raft = Some(received);
+                }
+                () = timer => self.record_idle_time(idle_since),
+            }
+            // Every queue has a turn, whichever input ended the wait, so that none starves.
+            while let Some(id) = closed.take().or_else(|| inputs.closed.try_recv().ok()) {
+                if let Some(mut active) = self.active() {
+                    active.runtime.connection_closed(id);
+                }
+                self.drain_outputs()?;
+            }
+            if let Some(first) = work.or_else(|| inputs.work.try_recv().ok()) {
+                work_until = self.run_batch(first, &mut inputs.work)?;
+            }
+            if let Some(first) = raft.or_else(|| inputs.raft.try_recv().ok()) {
+                raft_until = self.run_batch(first, &mut inputs.raft)?;
             }
             let now = self.clock.now();
-            if inputs.work.is_empty() && inputs.closed.is_empty() {
-                handled_until = now.elapsed;
+            if inputs.raft.is_empty() {
+                raft_until = now.elapsed;
             }
+            if inputs.work.is_empty() && inputs.closed.is_empty() {
+                work_until = now.elapsed;
+            }
+            let handled_until = raft_until.min(work_until);
             self.runtime
                 .tick(&mut self.quorum.raft, now.into(), Some(handled_until));
             self.drain_outputs()?;
         }
         Ok(())
+    }
+
+    /// Runs `first` and a batch of the work that follows it. Returns when the last was queued.
+    fn run_batch(
+        &mut self,
+        first: Work,
+        queue: &mut mpsc::Receiver<Work>,
+    ) -> Result<Duration, Fatal> {
+        let (mut started, mut last_queued) = (self.clock.elapsed(), first.queued);
+        let end = started + MAX_BATCH_TIME;
+        let batch = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
+        for Work {
+            queued,
+            is_event,
+            run,
+        } in batch.take(MAX_BATCH)
+        {
+            run(self);
+            // The disk writes these records while the next request is decided.
+            self.drain_outputs()?;
+            let now = self.clock.elapsed();
+            if is_event {
+                self.metrics.record_event(queued, started, now);
+            }
+            (last_queued, started) = (queued, now);
+            if now >= end {
+                break;
+            }
+        }
+        Ok(last_queued)
     }
 
     /// Resigns if this node is the leader and another voter can take over. Returns whether it did.
@@ -223,11 +263,9 @@ impl Controller {
         leader.is_some_and(|leader| leader != self.node.settings.node.id)
     }
 
-    /// Records the time since `since` as idle time in the metrics, and returns the current time.
-    fn record_idle_time(&mut self, since: Duration) -> Duration {
-        let now = self.clock.elapsed();
-        self.metrics.record_idle(since, now);
-        now
+    /// Records the time since `since` as idle time in the metrics.
+    fn record_idle_time(&mut self, since: Duration) {
+        self.metrics.record_idle(since, self.clock.elapsed());
     }
 
     fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {

@@ -31,6 +31,15 @@ impl fmt::Debug for Work {
     }
 }
 
+/// A queue of [`Work`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// Raft requests. They must not wait for a series of large broker failovers, because the other
+    /// voters would elect a new leader, and the failovers would never commit.
+    Raft,
+    Other,
+}
+
 /// One attempt to decide a request and write its records.
 pub(super) type Attempt = Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send>>;
 
@@ -51,6 +60,7 @@ impl DecisionQueue {
 /// Submits work to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
+    raft: mpsc::Sender<Work>,
     work: mpsc::Sender<Work>,
     decisions: mpsc::Sender<Attempt>,
     closed: mpsc::UnboundedSender<ConnectionId>,
@@ -65,16 +75,25 @@ pub(crate) struct Stopped;
 
 impl Handle {
     /// Submits work, and waits if the queue is full. The work must be cheap, because Raft traffic
-    /// waits behind it; see [`Handle::decide`].
+    /// waits while it runs; see [`Handle::decide`].
     pub(crate) async fn run(
         &self,
         work: impl FnOnce(&mut Controller) + Send + 'static,
     ) -> Result<(), Stopped> {
-        self.submit(true, work).await
+        self.run_in(Lane::Other, work).await
+    }
+
+    pub(super) async fn run_in(
+        &self,
+        lane: Lane,
+        work: impl FnOnce(&mut Controller) + Send + 'static,
+    ) -> Result<(), Stopped> {
+        self.submit(lane, true, work).await
     }
 
     async fn submit(
         &self,
+        lane: Lane,
         is_event: bool,
         work: impl FnOnce(&mut Controller) + Send + 'static,
     ) -> Result<(), Stopped> {
@@ -83,7 +102,11 @@ impl Handle {
             is_event,
             run: Box::new(work),
         };
-        self.work.send(work).await.map_err(|_| Stopped)
+        let queue = match lane {
+            Lane::Raft => &self.raft,
+            Lane::Other => &self.work,
+        };
+        queue.send(work).await.map_err(|_| Stopped)
     }
 
     /// Runs `read` on the controller's task and returns its result.
@@ -105,8 +128,10 @@ impl Handle {
         step: impl FnOnce(&mut Controller) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
         let (respond, response) = oneshot::channel();
-        self.submit(false, |controller| drop(respond.send(step(controller))))
-            .await?;
+        self.submit(Lane::Other, false, |controller| {
+            drop(respond.send(step(controller)))
+        })
+        .await?;
         response.await.map_err(|_| Stopped)
     }
 
@@ -121,9 +146,9 @@ impl Handle {
         let _ = self.closed.send(peer.id);
     }
 
-    /// The total length of both queues.
+    /// The total length of the queues.
     pub(crate) fn queued(&self) -> usize {
-        2 * MAX_QUEUED - self.work.capacity() - self.decisions.capacity()
+        3 * MAX_QUEUED - self.raft.capacity() - self.work.capacity() - self.decisions.capacity()
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -143,6 +168,7 @@ pub(crate) enum Shutdown {
 /// The receiving ends of the controller's channels.
 #[derive(Debug)]
 pub(crate) struct Inputs {
+    pub(super) raft: mpsc::Receiver<Work>,
     pub(super) work: mpsc::Receiver<Work>,
     pub(super) decisions: DecisionQueue,
     pub(super) closed: mpsc::UnboundedReceiver<ConnectionId>,
@@ -158,10 +184,12 @@ pub(crate) fn channels(
     responses: mpsc::UnboundedReceiver<Outcome>,
     stop: oneshot::Receiver<Shutdown>,
 ) -> (Handle, Inputs) {
+    let (raft, raft_queue) = mpsc::channel(MAX_QUEUED);
     let (work, queue) = mpsc::channel(MAX_QUEUED);
     let (decisions, attempts) = mpsc::channel(MAX_QUEUED);
     let (closed, closings) = mpsc::unbounded_channel();
     let handle = Handle {
+        raft,
         work,
         decisions,
         closed,
@@ -169,6 +197,7 @@ pub(crate) fn channels(
         requests: RequestMetrics::default(),
     };
     let inputs = Inputs {
+        raft: raft_queue,
         work: queue,
         decisions: DecisionQueue(attempts),
         closed: closings,

@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
+use crate::controller::handle::Lane;
 use crate::controller::{Active, CommitError, Controller, Handle, NodeInfo, Pending};
 use crate::rpc::{
     Access, Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route,
@@ -135,13 +136,14 @@ impl Call {
     /// result is `denied(error_response)` instead.
     pub(super) async fn submit<R: ErrorResponse, T: Send + 'static>(
         self,
+        lane: Lane,
         request: R,
         denied: fn(R::Response) -> T,
         work: impl FnOnce(&mut Controller, R, Self, Reply<T>) + Send + 'static,
     ) -> Result<T, RequestError> {
         let (reply, result) = oneshot::channel();
         let (reply, queue) = (Reply(reply), self.controller.clone());
-        let queued = queue.run(move |controller| {
+        let queued = queue.run_in(lane, move |controller| {
             let (node, image) = (controller.node(), controller.image());
             match self.denial(&request, node, image, controller.has_all_acls()) {
                 Some(denial) => reply.send(denial.map(denied)),
@@ -158,7 +160,10 @@ impl Call {
         work: fn(&mut Controller, R, Self, Reply<R::Response>),
     ) -> RequestResult {
         let (header, request) = self.decode_small::<R>(&frame)?;
-        respond::<R>(&header, &self.submit(request, identity, work).await?)
+        respond::<R>(
+            &header,
+            &self.submit(Lane::Other, request, identity, work).await?,
+        )
     }
 
     pub(super) fn fail<R: ErrorResponse>(

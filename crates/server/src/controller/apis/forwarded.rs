@@ -14,6 +14,7 @@ use klamm_protocol::{ErrorCode, Message, decode as decode_message, frame};
 use super::call::{Call, with_frame};
 use super::error_counts::respond;
 use super::route;
+use crate::controller::handle::Lane;
 use crate::rpc::{
     Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode,
     is_forwardable,
@@ -40,13 +41,18 @@ pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
         // The request may have failed before the broker was authorized, and a denial takes
         // precedence.
         let envelope = EnvelopeRequest::default();
-        let response = call.submit(envelope, identity, |_, envelope, call, reply| {
-            reply.send(Ok(envelope.error_response(
-                call.version,
-                error_code(error),
-                None,
-            )));
-        });
+        let response = call.submit(
+            Lane::Other,
+            envelope,
+            identity,
+            |_, envelope, call, reply| {
+                reply.send(Ok(envelope.error_response(
+                    call.version,
+                    error_code(error),
+                    None,
+                )));
+            },
+        );
         respond::<EnvelopeRequest>(&header, &response.await?)
     })
 }

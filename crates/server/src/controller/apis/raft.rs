@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::call::Call;
 use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
+use crate::controller::handle::Lane;
 use crate::quorum::{RaftResponse, Records};
 use crate::rpc::{Authorization, RequestError, RequestResult, Route};
 
@@ -120,19 +121,24 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     let is_forwarded = call.is_forwarded();
     let changes = AdminChanges::new(&call.origin.client, request.admin_change());
     let (sender, receiver) = oneshot::channel();
-    let submitted = call.submit(request, Err, |controller, request, call, reply| {
-        if let Some(broker) = request.broker() {
-            controller.broker_fetched(&call.origin.peer, broker);
-        }
-        let is_leader = controller.quorum().raft().is_leader();
-        controller.submit_to_raft(
-            &call.origin.listener,
-            call.version,
-            request.into_raft(),
-            sender,
-        );
-        reply.send(Ok(Ok(is_leader)));
-    });
+    let submitted = call.submit(
+        Lane::Raft,
+        request,
+        Err,
+        |controller, request, call, reply| {
+            if let Some(broker) = request.broker() {
+                controller.broker_fetched(&call.origin.peer, broker);
+            }
+            let is_leader = controller.quorum().raft().is_leader();
+            controller.submit_to_raft(
+                &call.origin.listener,
+                call.version,
+                request.into_raft(),
+                sender,
+            );
+            reply.send(Ok(Ok(is_leader)));
+        },
+    );
     let was_leader = match submitted.await? {
         Ok(was_leader) => was_leader,
         Err(denial) => return respond::<R>(&header, &denial),
