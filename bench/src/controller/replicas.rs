@@ -26,7 +26,7 @@ use klamm_testkit::MetadataFollower;
 use crate::Result;
 
 /// The replica id with which the shared copy of the metadata is fetched.
-const OBSERVER: i32 = 99;
+const OBSERVER: i32 = 1;
 /// The ListOffsets timestamp of the log start offset.
 const EARLIEST: i64 = -2;
 /// The end offset of a complete log of an offline partition.

@@ -1,5 +1,5 @@
-//! klamm's controller with 100 scripted brokers: its probe traffic, fencing time, recovery from a
-//! power failure, and memory.
+//! klamm's controller with 100 scripted brokers: its probe traffic, fencing time, rack and power
+//! failures, and memory.
 
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,15 @@ use crate::{Client, Report, Result, Samples, Target, Unit, check, usage};
 const BROKERS: std::ops::Range<i32> = 101..201;
 const TOPIC_PARTITIONS: usize = 100;
 const TOPICS_PER_REQUEST: usize = 100;
-const SIZES: [(usize, &str); 3] = [
-    (10_000, "10,000"),
-    (100_000, "100,000"),
-    (1_000_000, "1,000,000"),
+/// The numbers of partitions and of voters.
+const SIZES: [(usize, usize, &str); 4] = [
+    (10_000, 1, "10,000 partitions"),
+    (100_000, 1, "100,000 partitions"),
+    (1_000_000, 1, "1,000,000 partitions"),
+    (1_000_000, 3, "1,000,000 partitions, 3 voters"),
 ];
+/// The number of brokers that fail together in a rack failure.
+const RACK: usize = 30;
 const FENCING_SAMPLES: usize = 5;
 /// 600 MB.
 const MAX_MIB: f64 = 572.0;
@@ -49,11 +53,12 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Measures every size with a new controller.
 pub(crate) async fn measure(klamm: &Program, report: &mut Report) -> Result<()> {
-    for (partitions, label) in SIZES {
-        let mut server = Server::format(klamm)?;
-        server.start().await?;
+    for (partitions, voters, label) in SIZES {
+        let servers = Server::start_quorum(klamm, voters).await?;
+        let server = &servers[0];
         let mut scenario = Scenario {
-            server: &server,
+            server,
+            voters: &servers,
             metadata: SharedMetadata::follow(&server.address)?,
             brokers: Vec::new(),
             partitions,
@@ -68,7 +73,9 @@ pub(crate) async fn measure(klamm: &Program, report: &mut Report) -> Result<()> 
 
 /// The measurements of one size.
 struct Scenario<'a> {
+    /// The active controller. The scripted brokers fail if it loses its leadership.
     server: &'a Server,
+    voters: &'a [Server],
     metadata: SharedMetadata,
     /// The running brokers, in the order of their ids.
     brokers: Vec<(i32, BackgroundBroker, Replicas)>,
@@ -86,6 +93,7 @@ impl Scenario<'_> {
         self.wait_for("all partitions", is_complete).await?;
         self.steady_state().await?;
         self.fencing(&client).await?;
+        self.rack_failure(&client).await?;
         self.add_peak_memory("peak memory")?;
         self.power_failure().await?;
         self.add_peak_memory("peak memory with the recovery")
@@ -135,6 +143,33 @@ impl Scenario<'_> {
         }
         self.check_brokers()?;
         self.add("fencing", samples, Unit::Milliseconds, MAX_FENCING_MS);
+        Ok(())
+    }
+
+    async fn rack_failure(&mut self, client: &Client) -> Result<()> {
+        let start = Instant::now();
+        // Replicas are placed on consecutive brokers, so every partition keeps one in another rack.
+        let mut index = 0;
+        let is_in_rack = |_: &mut _| {
+            index += 1;
+            index % 3 == 0 && index <= 3 * RACK
+        };
+        let rack: Vec<_> = self
+            .brokers
+            .extract_if(.., is_in_rack)
+            .map(|(id, ..)| id)
+            .collect();
+        for id in rack {
+            wait_until_fenced(client, id).await?;
+        }
+        let time = Samples::of_klamm(start.elapsed().as_secs_f64() * 1e3);
+        self.check_brokers()?;
+        self.add(
+            "rack failure",
+            time,
+            Unit::Milliseconds,
+            RACK as f64 * MAX_FENCING_MS,
+        );
         Ok(())
     }
 
@@ -219,14 +254,22 @@ impl Scenario<'_> {
     }
 
     fn add_peak_memory(&mut self, what: &str) -> Result<()> {
-        let peak = usage::peak_resident_mib(self.server.process_id()?)?;
+        let mut peak = 0.0;
+        for voter in self.voters {
+            peak = usage::peak_resident_mib(voter.process_id()?)?.max(peak);
+        }
         self.add(what, Samples::of_klamm(peak), Unit::MiB, MAX_MIB);
         Ok(())
     }
 
     fn add(&mut self, what: &str, samples: Samples, unit: Unit, most: f64) {
-        let name = format!("100 brokers, {} partitions: {what}", self.label);
-        self.report.add(samples.row(name, unit, Target::most(most)));
+        let name = format!("100 brokers, {}: {what}", self.label);
+        // Several voters compete for the machine's cores.
+        let target = match unit {
+            Unit::Milliseconds if self.voters.len() > 1 => Target::NONE,
+            _ => Target::most(most),
+        };
+        self.report.add(samples.row(name, unit, target));
     }
 }
 

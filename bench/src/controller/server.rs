@@ -13,6 +13,7 @@ use crate::Result;
 use crate::cluster::HEAP_MIB;
 
 pub(crate) const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+/// The first controller's id. The ids of other voters are lower.
 const NODE: u32 = 100;
 
 #[derive(Debug)]
@@ -26,16 +27,59 @@ pub(crate) struct Server {
 impl Server {
     /// Formats a directory, without starting the process.
     pub(crate) fn format(program: &Program) -> Result<Self> {
+        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let quorum = format!("controller.quorum.bootstrap.servers={address}");
+        Self::format_voter(
+            program,
+            NODE,
+            address,
+            &quorum,
+            &["--standalone".to_owned()],
+        )
+    }
+
+    /// Starts a static quorum, and returns its active controller first.
+    pub(crate) async fn start_quorum(program: &Program, voters: usize) -> Result<Vec<Self>> {
+        let addresses = free_ports(voters)
+            .into_iter()
+            .map(|port| format!("127.0.0.1:{port}"));
+        let voters: Vec<_> = (0..=NODE).rev().zip(addresses).collect();
+        let list = Vec::from_iter(voters.iter().map(|(id, address)| format!("{id}@{address}")));
+        let quorum = format!("controller.quorum.voters={}", list.join(","));
+        let format = |(id, address)| Self::format_voter(program, id, address, &quorum, &[]);
+        let mut servers = voters.into_iter().map(format).collect::<Result<Vec<_>>>()?;
+        servers.iter_mut().for_each(|server| server.node.start());
+        let find_active = async || {
+            for (index, server) in servers.iter().enumerate() {
+                if server.commits_change().await {
+                    return Some(index);
+                }
+            }
+            None
+        };
+        let active = Poll::default()
+            .until("an active controller", find_active)
+            .await?;
+        servers.swap(0, active);
+        Ok(servers)
+    }
+
+    fn format_voter(
+        program: &Program,
+        id: u32,
+        address: String,
+        quorum: &str,
+        format_args: &[String],
+    ) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let node_dir = dir.path().join("node");
-        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
         let properties = format!(
-            "node.id={NODE}\n\
+            "node.id={id}\n\
              process.roles=controller\n\
              listeners=CONTROLLER://{address}\n\
              controller.listener.names=CONTROLLER\n\
              listener.security.protocol.map=CONTROLLER:PLAINTEXT\n\
-             controller.quorum.bootstrap.servers={address}\n\
+             {quorum}\n\
              auto.leader.rebalance.enable=false\n\
              broker.session.timeout.ms=120000\n\
              log.dirs={}\n",
@@ -47,8 +91,8 @@ impl Server {
             ..Launch::default()
         };
         let role = Role::Controller;
-        let node = Node::new(NODE, role, program.clone(), &node_dir, &properties, launch);
-        node.format(CLUSTER, &["--standalone".to_owned()]);
+        let node = Node::new(id, role, program.clone(), &node_dir, &properties, launch);
+        node.format(CLUSTER, format_args);
         Ok(Self {
             node,
             address,
