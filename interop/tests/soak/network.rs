@@ -98,8 +98,8 @@ impl Network {
             let (_, rest) = output.split_once(text).unwrap();
             rest.split([' ', '/']).next().unwrap().parse().unwrap()
         };
-        // A round trip crosses two links twice.
-        let min_ms = f64::from(4 * (DELAY_MS - JITTER_MS));
+        // A round trip crosses two links twice. Each can round its delay down to a millisecond.
+        let min_ms = f64::from(4 * (DELAY_MS - JITTER_MS - 1));
         assert!(number_after("mdev = ") >= min_ms, "no delay: {output}");
         let received = number_after("transmitted, ");
         assert!(received < f64::from(PINGS), "no loss: {output}");
