@@ -13,19 +13,29 @@ const VICTIM: u32 = 1;
 fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repair: impl FnOnce()) {
     wait_for_full_isrs(cluster);
     let mut survivor = Wire::connect(&cluster.broker(2));
-    let mut is_victim_listed = || {
-        let brokers = survivor.call(12, &MetadataRequest::default()).brokers;
-        brokers.iter().any(|it| it.node_id == VICTIM as i32)
+    let mut metadata = || {
+        let request = MetadataRequest {
+            topics: None,
+            ..MetadataRequest::default()
+        };
+        survivor.call(12, &request)
     };
-    // The survivor may not have applied the recovery from the previous failure yet.
-    cluster.wait("the survivor to list the victim", &mut is_victim_listed);
+    // After the previous failure, the victim's own metadata can be stale and show full ISRs. A
+    // broker that is in no ISR is not fenced early.
+    cluster.wait("the survivor to list the victim in an ISR", || {
+        let mut partitions = metadata().topics.into_iter().flat_map(|it| it.partitions);
+        partitions.any(|it| it.isr_nodes.len() > 1 && it.isr_nodes.contains(&(VICTIM as i32)))
+    });
     let logs = Logs::from_now(cluster);
     let start = Instant::now();
     fail();
     let line = format!("broker={VICTIM} evidence={evidence}");
     let mut detected_after = None;
     let check = || {
-        let is_fenced = !is_victim_listed();
+        let is_fenced = metadata()
+            .brokers
+            .iter()
+            .all(|it| it.node_id != VICTIM as i32);
         detected_after =
             detected_after.or_else(|| (logs.count(&line) > 0).then(|| start.elapsed()));
         // The controller logs asynchronously, so the line may appear after the fencing.
