@@ -122,7 +122,7 @@ impl Answers {
                                         asked,
                                         arrived,
                                         model,
-                                    )
+                                    ) || arrived_before_topic(model, id, arrived)
                                 })
                         })
                 }),
