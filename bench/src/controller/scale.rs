@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use klamm_harness::Program;
 use klamm_metadata::Image;
-use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
-use klamm_testkit::{BackgroundBroker, Incarnation, Poll};
+use klamm_protocol::{EpochEnd, ErrorCode};
+use klamm_testkit::{BackgroundBroker, Incarnation, MetadataFollower, Poll};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -92,8 +93,10 @@ impl Scenario<'_> {
         let is_complete = |image: &Image| image.topics().partition_count() == self.partitions;
         self.wait_for("all partitions", is_complete).await?;
         self.steady_state().await?;
+        let before_failures = self.metadata.latest().1.ok_or("no metadata was fetched")?;
         self.fencing(&client).await?;
         self.rack_failure(&client).await?;
+        let _frozen = self.freeze_fetchers(before_failures).await?;
         self.add_peak_memory("peak memory")?;
         self.power_failure().await?;
         self.add_peak_memory("peak memory with the recovery")
@@ -171,6 +174,19 @@ impl Scenario<'_> {
             RACK as f64 * MAX_FENCING_MS,
         );
         Ok(())
+    }
+
+    /// Opens a connection for every broker, which fetches from `log_end` and reads nothing.
+    async fn freeze_fetchers(&self, log_end: EpochEnd) -> Result<Vec<TcpStream>> {
+        let (controller, mut frozen) = (self.server.address.parse()?, Vec::new());
+        for _ in BROKERS {
+            let (stream, size) = MetadataFollower::freeze_in_fetch(&controller, log_end).await;
+            if (size as usize) < 8 * self.partitions {
+                return Err(format!("a frozen fetcher got only {size} bytes").into());
+            }
+            frozen.push(stream);
+        }
+        Ok(frozen)
     }
 
     /// Takes every partition offline without a clean candidate, and times the brokers' return.

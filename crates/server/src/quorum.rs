@@ -8,6 +8,7 @@
 mod disk;
 mod identity;
 mod last_errors;
+mod region;
 mod replay;
 mod retention;
 pub(crate) mod shared;
@@ -37,6 +38,7 @@ use store::offset_and_epoch;
 pub(crate) use disk::{DiskEvent, Durability};
 pub(crate) use identity::{check_identity, voters};
 pub(crate) use last_errors::LastErrors;
+pub(crate) use region::Payload;
 pub use replay::ReplayError;
 pub(crate) use replay::records;
 pub(crate) use snapshots::snapshot_policy;

@@ -33,5 +33,5 @@ pub(crate) use limits::{Limits, ListenerRegistry};
 pub(crate) use listener::{BoundListener, Origin, Service, listen};
 pub(crate) use memory::RequestMemory;
 pub(crate) use peer::{ConnectionId, Peer};
-pub(crate) use response::{FileRegion, Response};
+pub(crate) use response::{CHUNK_BYTES, ChunkFuture, FileRegion, Response};
 pub(crate) use tokens::{created_token_in, describe_tokens};

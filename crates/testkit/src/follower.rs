@@ -4,17 +4,22 @@ use std::time::Duration;
 
 use klamm_metadata::{Image, Loader, Partition, Record};
 use klamm_net::ServerAddress;
+use klamm_protocol::frame::encode_request;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use klamm_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, RequestPartitionSnapshot, RequestSnapshotId, RequestTopicSnapshot,
 };
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Uuid};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::broker::directory_id;
 use crate::{Client, Error, Poll};
 
 const METADATA_TOPIC_ID: Uuid = Uuid::from_bytes(1u128.to_be_bytes());
+/// The size that Apache Kafka 4.0 requests, eight times the default of 4.4.
+const MAX_FETCH_BYTES: i32 = 8 << 20;
 
 /// Fetches the metadata log as a broker does, and applies the committed records.
 #[derive(Debug)]
@@ -100,15 +105,45 @@ impl MetadataFollower {
         result.unwrap_or_else(|error| panic!("replica {}: {error}", self.replica));
     }
 
-    pub(crate) async fn try_fetch(&mut self, max_wait_ms: i32) -> Result<(), Error> {
-        let request = FetchRequest {
+    /// Fetches the records after `log_end`, or the snapshot that has replaced them, like a broker
+    /// that then freezes. Returns the connection and the size of its unread response.
+    pub async fn freeze_in_fetch(
+        controller: &ServerAddress,
+        log_end: EpochEnd,
+    ) -> (TcpStream, u32) {
+        let mut follower = Self::connect(controller, -1).await;
+        follower.skip_to(log_end);
+        follower.epoch = log_end.epoch;
+        let fetch = follower.fetch_request(0);
+        let response = follower.client.call(&fetch).await;
+        let snapshot = &response.responses[0].partitions[0].snapshot_id;
+        let request = match snapshot.end_offset {
+            ..0 => encode_request(0, None, 17, &fetch),
+            end => encode_request(
+                0,
+                None,
+                1,
+                &follower.snapshot_request(end, snapshot.epoch, 0),
+            ),
+        };
+        let request = request.expect("a valid request");
+        let stream = TcpStream::connect((controller.host(), controller.port())).await;
+        let mut stream = stream.expect("a connection");
+        let sent = stream.write_all(&request.into_bytes()).await;
+        sent.expect("the request is sent");
+        let size = stream.read_u32().await.expect("a response");
+        (stream, size)
+    }
+
+    fn fetch_request(&self, max_wait_ms: i32) -> FetchRequest {
+        FetchRequest {
             cluster_id: None,
             replica_state: ReplicaState {
                 replica_id: self.replica,
                 ..ReplicaState::default()
             },
             max_wait_ms,
-            max_bytes: 8 << 20,
+            max_bytes: MAX_FETCH_BYTES,
             topics: vec![FetchTopic {
                 topic_id: METADATA_TOPIC_ID,
                 partitions: vec![FetchPartition {
@@ -122,7 +157,11 @@ impl MetadataFollower {
                 ..FetchTopic::default()
             }],
             ..FetchRequest::default()
-        };
+        }
+    }
+
+    pub(crate) async fn try_fetch(&mut self, max_wait_ms: i32) -> Result<(), Error> {
+        let request = self.fetch_request(max_wait_ms);
         let response = self.client.try_call(&request).await?;
         Error::check::<FetchRequest>(response.error_code)?;
         let partition = response.responses[0].partitions[0].clone();
@@ -164,29 +203,33 @@ impl MetadataFollower {
         Ok(())
     }
 
+    fn snapshot_request(&self, end: i64, epoch: i32, position: i64) -> FetchSnapshotRequest {
+        FetchSnapshotRequest {
+            replica_id: self.replica,
+            max_bytes: MAX_FETCH_BYTES,
+            topics: vec![RequestTopicSnapshot {
+                name: "__cluster_metadata".into(),
+                partitions: vec![RequestPartitionSnapshot {
+                    current_leader_epoch: self.epoch.0,
+                    snapshot_id: RequestSnapshotId {
+                        end_offset: end,
+                        epoch,
+                        ..RequestSnapshotId::default()
+                    },
+                    position: position,
+                    replica_directory_id: directory_id(self.replica),
+                    ..RequestPartitionSnapshot::default()
+                }],
+                ..RequestTopicSnapshot::default()
+            }],
+            ..FetchSnapshotRequest::default()
+        }
+    }
+
     async fn fetch_snapshot(&mut self, end: i64, epoch: i32) -> Result<(), Error> {
         let mut bytes = Vec::new();
         loop {
-            let request = FetchSnapshotRequest {
-                replica_id: self.replica,
-                max_bytes: 1 << 20,
-                topics: vec![RequestTopicSnapshot {
-                    name: "__cluster_metadata".into(),
-                    partitions: vec![RequestPartitionSnapshot {
-                        current_leader_epoch: self.epoch.0,
-                        snapshot_id: RequestSnapshotId {
-                            end_offset: end,
-                            epoch,
-                            ..RequestSnapshotId::default()
-                        },
-                        position: bytes.len() as i64,
-                        replica_directory_id: directory_id(self.replica),
-                        ..RequestPartitionSnapshot::default()
-                    }],
-                    ..RequestTopicSnapshot::default()
-                }],
-                ..FetchSnapshotRequest::default()
-            };
+            let request = self.snapshot_request(end, epoch, bytes.len() as i64);
             let response = self.client.try_call(&request).await?;
             Error::check::<FetchSnapshotRequest>(response.error_code)?;
             let part = &response.topics[0].partitions[0];

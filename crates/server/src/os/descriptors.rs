@@ -19,7 +19,7 @@ const LOW_LIMIT: u64 = 4_096;
 const RESERVED: usize = 128;
 /// The maximum number of cached log file handles.
 const MAX_OPEN_FILES: usize = 2_048;
-/// The maximum number of segment file ranges that pending responses hold for zero-copy transfer.
+/// The maximum number of file ranges that pending responses keep open.
 const MAX_FILE_REGIONS: usize = 256;
 
 /// Raises the process's open file limit as far as the system allows, and warns if it remains low.
@@ -57,7 +57,7 @@ fn limit() -> u64 {
 pub(crate) struct Descriptors {
     /// One permit per accepted connection.
     pub(crate) connections: Arc<Semaphore>,
-    /// One permit per segment file range that a pending response holds for zero-copy transfer.
+    /// One permit per file range that a pending response keeps open.
     pub(crate) file_regions: Arc<Semaphore>,
     /// The total number of permits in `file_regions`, including those in use.
     pub(crate) max_file_regions: usize,

@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
-use bytes::Bytes;
 use klamm_log::{Dir, Log, LogError, QuorumState, SnapshotId, SnapshotWriter, Snapshots, Vote};
 use klamm_metadata::{ApplyError, Features, Loader, Record, SnapshotLoader};
 use klamm_protocol::Offset;
 use klamm_protocol::records::RecordBatch;
 use klamm_raft::{
-    ControlError, ControlRecord, ElectionState, KRaftVersion, OffsetAndEpoch, Read, VoterSet,
+    ControlError, ControlRecord, ElectionState, KRaftVersion, OffsetAndEpoch, VoterSet,
 };
 use thiserror::Error;
 
@@ -199,27 +198,6 @@ impl Store {
         };
         stored.write(&*self.dir)?;
         Ok(self.checkpoint.set_election(state)?)
-    }
-
-    /// Reads the records of a Fetch or FetchSnapshot response.
-    pub(crate) fn read(&self, read: Read) -> Result<Bytes, StoreError> {
-        match read {
-            Read::Log { from, max_bytes } => {
-                let slice = {
-                    let log = self.log();
-                    log.read(from, log.end(), max_bytes as usize)?
-                };
-                Ok(slice.bytes()?)
-            }
-            Read::Snapshot {
-                id,
-                position,
-                max_bytes,
-            } => match self.snapshots.read(snapshot_id(id))? {
-                Some(snapshot) => Ok(snapshot.bytes(position, max_bytes as usize)?),
-                None => Ok(Bytes::new()),
-            },
-        }
     }
 
     /// Reads the Raft control records in snapshot `from` and in the log after that snapshot.

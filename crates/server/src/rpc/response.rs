@@ -1,6 +1,7 @@
 //! Writes a response, sending records straight from their files where the transport allows it.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::pin::Pin;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -16,7 +17,10 @@ use super::write_timeout::WriteTimeout;
 use crate::metrics::ErrorCounts;
 
 /// The chunk size for copying file contents to a connection when `sendfile` cannot be used.
-const READ_BYTES: usize = 256 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
+
+/// The result of [`FileRegion::read`].
+pub(crate) type ChunkFuture = Pin<Box<dyn Future<Output = io::Result<Bytes>> + Send>>;
 
 /// The writing half of a transport.
 pub(super) trait ResponseSink: AsyncWrite + Unpin {
@@ -47,10 +51,12 @@ pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
 
     /// Calls `sendfile`, starting `from` bytes into the region. Returns the number of bytes sent,
     /// which is 0 if the file was truncated. An error may come from the socket or the file.
-    fn send(&self, socket: BorrowedFd<'_>, from: usize) -> io::Result<usize>;
+    fn send(&self, _socket: BorrowedFd<'_>, _from: usize) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Reads at most `max` bytes, starting `from` bytes into the region.
-    fn read(&self, from: usize, max: usize) -> io::Result<Bytes>;
+    fn read(&self, from: usize, max: usize) -> ChunkFuture;
 }
 
 /// An encoded response.
@@ -199,9 +205,8 @@ async fn send(
             // Not every file system supports `sendfile`. Any other error recurs in the read or in
             // the write, which shows whether the file or the socket failed.
             Err(_) => {
-                let bytes = region
-                    .read(sent, READ_BYTES)
-                    .map_err(WriteError::Unreadable)?;
+                let bytes = region.read(sent, CHUNK_BYTES).await;
+                let bytes = bytes.map_err(WriteError::Unreadable)?;
                 stream.write_all(&bytes).await?;
                 bytes.len()
             }

@@ -1,6 +1,6 @@
 //! Snapshot creation, snapshot fetches and log prefix deletion.
 
-use klamm_metadata::Record;
+use klamm_metadata::{Image, Record};
 use klamm_testkit::eventually;
 
 use crate::fixture::requests::{ControllerClient, topic};
@@ -38,6 +38,25 @@ async fn empty_follower_fetches_a_snapshot() {
         .await;
     assert!(observer.has_snapshot);
     assert_eq!(observer.partition("topic-49", 1).leader().0, 1);
+}
+
+#[tokio::test]
+async fn large_snapshot_is_fetched_completely() {
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
+    for name in ["a", "b", "c"] {
+        client.create(&topic(name, &[&[1][..]; 9_000])).await;
+    }
+    let dir = cluster.metadata_dir(CONTROLLER);
+    let is_large = |name: &String| dir.join(name).metadata().is_ok_and(|it| it.len() > 1 << 20);
+    let has_large_snapshot = async || checkpoints(&cluster).iter().any(is_large);
+    eventually("a large snapshot", has_large_snapshot).await;
+    let mut observer = cluster.observer().await;
+    let is_complete = |image: &Image| image.topics().partition_count() == 27_000;
+    observer.fetch_until_image("all topics", is_complete).await;
+    assert!(observer.has_snapshot);
 }
 
 #[tokio::test]

@@ -9,8 +9,9 @@ use super::call::Call;
 use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
 use crate::controller::handle::Lane;
-use crate::quorum::{RaftResponse, Records};
-use crate::rpc::{Authorization, RequestError, RequestResult, Route};
+use crate::os::Descriptors;
+use crate::quorum::{Payload, RaftResponse};
+use crate::rpc::{Authorization, RequestError, RequestResult, Response, Route, encode_around};
 
 /// An API that Raft serves.
 pub(super) trait RaftHandler: CountErrors {
@@ -159,8 +160,17 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     if let Some(changes) = changes.filter(|_| R::is_changed(&response)) {
         changes.log(true);
     }
-    R::put_records(&mut response, read(records).await);
-    respond::<R>(&header, &response)
+    match records.open(&Descriptors::of_process().file_regions).await {
+        Payload::Memory(records) => {
+            R::put_records(&mut response, records);
+            respond::<R>(&header, &response)
+        }
+        Payload::File(region) => {
+            let gapped = encode_around::<R>(&header, &response, &[Some(region.len())])?;
+            let encoded = Response::with_regions(gapped, vec![region]);
+            Ok(Some(encoded.with_errors(R::error_counts(&response))))
+        }
+    }
 }
 
 /// Whether this is a NOT_LEADER_OR_FOLLOWER response to one of the Raft APIs that brokers forward:
@@ -176,24 +186,5 @@ fn is_not_leader(response: &klamm_raft::Response) -> bool {
             .flat_map(|topic| &topic.partitions)
             .any(|partition| partition.error_code == not_leader),
         _ => false,
-    }
-}
-
-/// Reads the records for a Fetch or FetchSnapshot response. The read can fail, for example if the
-/// records were deleted. The result is then empty, and the follower retries.
-async fn read(records: Records) -> Bytes {
-    match records {
-        Records::Memory(records) => records,
-        Records::Files(store, read) => {
-            let read = tokio::task::spawn_blocking(move || store.read(read));
-            match read.await {
-                Ok(Ok(records)) => records,
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "failed to read records for a follower");
-                    Bytes::new()
-                }
-                Err(_) => Bytes::new(),
-            }
-        }
     }
 }

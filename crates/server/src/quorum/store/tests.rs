@@ -1,5 +1,6 @@
 use std::ops::Range;
 
+use bytes::Bytes;
 use klamm_controller::runtime::testing::encode;
 use klamm_log::LogOptions;
 use klamm_log::testing::{Crash, Fault, MemDir, Operation};

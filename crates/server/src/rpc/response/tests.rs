@@ -41,11 +41,11 @@ impl FileRegion for Scripted {
         }
     }
 
-    fn read(&self, from: usize, max: usize) -> io::Result<Bytes> {
-        match self.can_be_read {
+    fn read(&self, from: usize, max: usize) -> ChunkFuture {
+        Box::pin(std::future::ready(match self.can_be_read {
             true => Ok(self.bytes.slice(from..(from + max).min(self.len()))),
             false => Err(io::ErrorKind::Other.into()),
-        }
+        }))
     }
 }
 
@@ -191,7 +191,7 @@ fn region_must_match_its_gap() {
 
 #[tokio::test]
 async fn other_transports_do_not_use_sendfile() {
-    let (response, whole) = response(vec![region(2 * READ_BYTES + 1, &[Attempt::Eof])]);
+    let (response, whole) = response(vec![region(2 * CHUNK_BYTES + 1, &[Attempt::Eof])]);
     let (mut client, server) = tokio::io::duplex(whole.len());
     let mut sink = WriteTimeout::new(tokio::io::split(server).1, None);
     response.write(&mut sink).await.unwrap();

@@ -13,14 +13,13 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use klamm_log::{LogError, Slice};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::super::Shared;
 use super::super::hosted::HostedReplica;
 use crate::os::Descriptors;
-use crate::rpc::FileRegion;
+use crate::rpc::{ChunkFuture, FileRegion};
 
 /// The smallest file range that is sent by zero-copy. For a smaller range, copying is cheaper than
 /// the extra system calls.
@@ -113,6 +112,11 @@ impl SegmentRegion {
             Err(_) => Err(slice),
         }
     }
+
+    #[cfg(test)]
+    pub(super) fn slice(&self) -> &Slice {
+        &self.slice
+    }
 }
 
 impl FileRegion for SegmentRegion {
@@ -129,13 +133,14 @@ impl FileRegion for SegmentRegion {
         Ok(sent)
     }
 
-    fn read(&self, from: usize, max: usize) -> io::Result<Bytes> {
-        self.slice.read(from, max).map_err(|error| {
+    fn read(&self, from: usize, max: usize) -> ChunkFuture {
+        let chunk = self.slice.read(from, max).map_err(|error| {
             if !is_truncated(&error) {
                 self.shared.fail_dir(&self.hosted.dir, &error);
             }
             io::Error::other(error)
-        })
+        });
+        Box::pin(std::future::ready(chunk))
     }
 }
 

@@ -88,7 +88,7 @@ impl Fetched {
         let partitions = topics.flat_map(|topic| &mut topic.partitions);
         for (partition, region) in partitions.zip(&self.regions) {
             if let Some(region) = region {
-                let records = region.read(0, region.len());
+                let records = region.slice().bytes();
                 partition.records =
                     Some(records.expect("the segment file of a fetched range is readable"));
             }

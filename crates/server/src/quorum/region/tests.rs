@@ -1,0 +1,109 @@
+use klamm_log::testing::MemDir;
+use klamm_log::{LogOptions, SnapshotId};
+use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_protocol::{LeaderEpoch, Offset};
+
+use super::*;
+use crate::quorum::store::offset_and_epoch;
+
+const BATCHES: i64 = 10;
+const SNAPSHOT: SnapshotId = SnapshotId {
+    end: Offset(BATCHES),
+    epoch: LeaderEpoch(1),
+};
+
+fn append(store: &Store, offset: i64, fill: u8) -> Bytes {
+    let mut batch = BatchBuilder::new(BatchOptions {
+        base_offset: Offset(offset),
+        partition_leader_epoch: LeaderEpoch(1),
+        ..BatchOptions::default()
+    });
+    let record = NewRecord {
+        value: Some(&vec![fill; CHUNK_BYTES / 3]),
+        ..NewRecord::default()
+    };
+    batch.append(&record).unwrap();
+    let batch = batch.finish().unwrap().bytes().clone();
+    store.log_mut().append(batch.clone(), 0).unwrap();
+    batch
+}
+
+/// A store whose log and snapshot both contain the returned bytes.
+fn store() -> (Arc<Store>, Vec<u8>) {
+    let opened = Store::open(Arc::new(MemDir::default()), LogOptions::METADATA);
+    let store = opened.unwrap().store;
+    let batches = (0..BATCHES).flat_map(|offset| append(&store, offset, offset as u8));
+    let bytes: Vec<u8> = batches.collect();
+    let mut snapshot = store.snapshots().create(SNAPSHOT).unwrap();
+    snapshot.append(&bytes).unwrap();
+    snapshot.finish().unwrap();
+    (Arc::new(store), bytes)
+}
+
+/// Reads of the log and of the snapshot, from the second batch.
+fn reads(bytes: &[u8], max_bytes: usize) -> [Read; 2] {
+    let max_bytes = max_bytes as u32;
+    let log = Read::Log {
+        from: Offset(1),
+        max_bytes,
+    };
+    let snapshot = Read::Snapshot {
+        id: offset_and_epoch(SNAPSHOT),
+        position: bytes.len() as u64 / BATCHES as u64,
+        max_bytes,
+    };
+    [log, snapshot]
+}
+
+async fn open(store: &Arc<Store>, read: Read, permits: &Arc<Semaphore>) -> Payload {
+    Records::Files(Arc::clone(store), read).open(permits).await
+}
+
+#[tokio::test]
+async fn large_range_is_read_in_chunks_under_a_permit() {
+    let (store, bytes) = store();
+    let permits = Arc::new(Semaphore::new(1));
+    let rest = &bytes[bytes.len() / BATCHES as usize..];
+    for max_bytes in [CHUNK_BYTES + 1, 8 << 20] {
+        for read in reads(&bytes, max_bytes) {
+            let Payload::File(region) = open(&store, read, &permits).await else {
+                panic!("{read:?} was read at once");
+            };
+            assert_eq!(permits.available_permits(), 0);
+            let mut sent = Vec::new();
+            while sent.len() < region.len() {
+                let chunk = region.read(sent.len(), CHUNK_BYTES).await.unwrap();
+                assert!((1..=CHUNK_BYTES).contains(&chunk.len()));
+                sent.extend(chunk);
+            }
+            assert!(sent == rest[..rest.len().min(max_bytes)], "{read:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn at_most_one_chunk_is_read_at_once() {
+    let (store, bytes) = store();
+    let expected = &bytes[bytes.len() / BATCHES as usize..][..CHUNK_BYTES];
+    for (count, max_bytes) in [(0, 8 << 20), (1, CHUNK_BYTES)] {
+        let permits = Arc::new(Semaphore::new(count));
+        for read in reads(&bytes, max_bytes) {
+            let payload = open(&store, read, &permits).await;
+            assert!(matches!(payload, Payload::Memory(it) if it == expected));
+            assert_eq!(permits.available_permits(), count);
+        }
+    }
+}
+
+#[tokio::test]
+async fn response_does_not_continue_with_records_that_replaced_its_own() {
+    let (store, bytes) = store();
+    let [read, _] = reads(&bytes, 8 << 20);
+    let Payload::File(region) = open(&store, read, &Arc::new(Semaphore::new(1))).await else {
+        panic!("the log was read at once");
+    };
+    assert!(region.read(0, CHUNK_BYTES).await.is_ok());
+    store.truncate(Offset(2)).unwrap();
+    (2..BATCHES).for_each(|offset| drop(append(&store, offset, u8::MAX)));
+    assert!(region.read(CHUNK_BYTES, CHUNK_BYTES).await.is_err());
+}
