@@ -10,14 +10,14 @@ use std::time::Duration;
 use klamm_metadata::{Broker, BrokerEpoch, Cluster, Partition, Place};
 use klamm_protocol::{BrokerId, Offset, Uuid};
 
+use super::Readmission;
 use super::links::Links;
-use super::{MAX_ROUND_INTERVAL, Readmission};
 use crate::{Now, View};
 
 /// The most stalled replicas that a hold waits for.
 const MAX_STALLED: usize = 16;
 /// The longest minimum hold of a flapping broker, the longest inherited hold, and how long a broker
-/// that otherwise works is held after its minimum hold.
+/// that applies metadata is held after its minimum hold.
 const MAX_HOLD: Duration = Duration::from_secs(300);
 /// A broker is flapping if it hangs again within this time after its minimum hold.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
@@ -194,15 +194,13 @@ impl Holds {
         let mut pairs = topics.leaderless().zip(topics.of_broker(broker));
         let is_needed = pairs.any(|(offline, own)| may_lead(offline) || may_lead(own));
         let follows = |(_, partition)| can_follow(view, links, broker, partition);
-        let is_responding = (links.get(broker))
-            .is_some_and(|link| !link.is_unanswered_for(MAX_ROUND_INTERVAL, now));
         let reason = match &hold.stalled {
             _ if is_needed => Readmission::OfflinePartition,
             _ if now < hold.not_before || offset < hold.offset => return None,
             Some(stalled) if stalled.is_empty() => Readmission::CaughtUp,
             None if !topics.of_broker(broker).any(follows) => Readmission::CaughtUp,
             _ if !links.is_accessible(broker) => Readmission::Expired,
-            _ if is_responding && hold.not_before.after(MAX_HOLD) <= now => Readmission::Expired,
+            _ if hold.not_before.after(MAX_HOLD) <= now => Readmission::Expired,
             Some(stalled) if could_restore_min_isr(view, broker, stalled) => Readmission::MinIsr,
             _ => return None,
         };

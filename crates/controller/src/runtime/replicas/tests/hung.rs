@@ -318,15 +318,24 @@ fn replicas_that_have_failed_do_not_hold_a_broker_for_good() {
     model.repair(3);
     model.inject(3, &[StalledOn(0), StalledOn(1)]);
     assert_eq!(until_unfenced(&mut model), Some(STALL_MS));
+}
 
-    // Without other writes, only a broker that does not respond stays fenced.
-    for (faults, is_held) in [(&[][..], false), (&[Silent], true)] {
+#[test]
+fn hold_without_evidence_of_progress_expires_if_the_broker_applies_metadata() {
+    for (faults, is_held) in [
+        (&[Stalled][..], false),
+        // A proxy may swallow the probes of a broker that has recovered.
+        (&[Silent], false),
+        (&[Stalled, MetadataStuck], true),
+        (&[Stalled, Silent, MetadataStuck], true),
+    ] {
         let mut model = with_fenced();
         model.written.clear();
+        model.repair(3);
         model.inject(3, faults);
         model.run(299_000);
-        assert!(model.broker(3).fenced);
-        assert_eq!(until_unfenced(&mut model).is_none(), is_held);
+        assert!(model.broker(3).fenced, "{faults:?}");
+        assert_eq!(until_unfenced(&mut model).is_none(), is_held, "{faults:?}");
     }
 }
 
