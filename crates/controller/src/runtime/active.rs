@@ -446,8 +446,11 @@ impl<T> Active<'_, T> {
         self.register_self()?;
         self.state.activation_end = self.state.end;
         // The previous controller may have committed an unfencing without all of its elections.
-        // Without early fencing, unclean elections would not wait for the fenced brokers.
-        if self.config.fences_early() && self.image().topics().leaderless_count() > 0 {
+        // Without early fencing it defers them only in a large cluster, and others keep the timing
+        // of Kafka's unclean elections.
+        let topics = self.image().topics();
+        let may_be_deferred = self.config.fences_early() || topics.partition_count() > MAX_RETRIED;
+        if may_be_deferred && topics.leaderless_count() > 0 {
             self.state.leaderless.request(Why::Unfenced);
         }
         self.resume_elections();

@@ -90,8 +90,13 @@ impl Config {
         }
     }
 
+    /// Whether a broker can be fenced because it is disconnected or silent.
+    pub(super) fn monitors_connections(&self) -> bool {
+        self.probes || self.connection_loss_grace.is_some()
+    }
+
     /// Whether a broker can be fenced before its session expires.
     pub(super) fn fences_early(&self) -> bool {
-        self.probes || self.connection_loss_grace.is_some() || self.stall_timeout.is_some()
+        self.monitors_connections() || self.stall_timeout.is_some()
     }
 }

@@ -141,7 +141,7 @@ impl FailureDetector {
     pub(super) fn new(config: &Config, cluster: &Cluster, last_offset: Offset, now: Now) -> Self {
         let session_timeout = config.session_timeout;
         let policy = Policy {
-            is_enabled: config.probes || config.connection_loss_grace.is_some(),
+            is_enabled: config.monitors_connections(),
             grace: config.connection_loss_grace,
             silence: config.silence_timeout,
             local_broker: config.local_broker,

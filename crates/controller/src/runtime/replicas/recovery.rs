@@ -67,8 +67,11 @@ struct Pending {
     /// The partition epoch in which `reports` were read. It changes with every leader epoch.
     partition_epoch: PartitionEpoch,
     reports: Vec<Report>,
-    /// The last known leader, if it is the default leader.
-    last_known_leader: Option<BrokerId>,
+    /// The replica that Kafka would have elected without the wait. Replicas that return during the
+    /// wait do not change it, as long as it is live.
+    default_leader: BrokerId,
+    /// Whether Kafka would have elected it as the last known leader.
+    is_last_known_leader: bool,
     /// The replicas that have returned an error or outdated metadata.
     failed: Vec<BrokerId>,
 }
@@ -194,13 +197,14 @@ impl Recovery {
             last = Some(place);
             if let Some(election) = Election::find(view, place) {
                 // The election was not possible before its default leader was unfenced.
-                let leader = links.get(election.default_leader);
+                let leader = links.get(election.leader);
                 self.pending.entry(place).or_insert_with(|| Pending {
                     since: leader.map_or(now, |link| link.changed_at.max(scanning_since)),
                     found_at: now,
                     partition_epoch: partition.partition_epoch(),
                     reports: Vec::new(),
-                    last_known_leader: None,
+                    default_leader: election.leader,
+                    is_last_known_leader: election.is_last_known_leader,
                     failed: Vec::new(),
                 });
             }
@@ -244,8 +248,11 @@ impl Pending {
     /// Follows the metadata, and discards the reports that it has outdated.
     fn update(&mut self, election: &Election<'_>) {
         let (view, partition) = (election.view, election.partition);
-        let default_leader = Some(election.default_leader);
-        self.last_known_leader = default_leader.filter(|_| election.is_last_known_leader);
+        if !view.is_live(partition, self.default_leader) {
+            self.default_leader = election.leader;
+        }
+        self.is_last_known_leader =
+            election.is_last_known_leader && election.leader == self.default_leader;
         let epoch = partition.partition_epoch();
         let is_same_epoch = std::mem::replace(&mut self.partition_epoch, epoch) == epoch;
         self.reports.retain(|report| {
@@ -261,7 +268,8 @@ impl Pending {
     }
 
     fn last_known_log(&self) -> Option<LogPosition> {
-        Some(self.report(self.last_known_leader?)?.position)
+        let report = self.report(self.default_leader)?;
+        self.is_last_known_leader.then_some(report.position)
     }
 
     /// What is still to be read from a live replica.
@@ -282,7 +290,7 @@ struct Election<'a> {
     place: Place,
     topic: &'a str,
     partition: &'a Partition,
-    default_leader: BrokerId,
+    leader: BrokerId,
     is_last_known_leader: bool,
 }
 
@@ -300,7 +308,7 @@ impl<'a> Election<'a> {
             place,
             topic: topic.name(),
             partition,
-            default_leader: election.leader,
+            leader: election.leader,
             is_last_known_leader: election.how == How::LastKnownLeader,
         })
     }
@@ -311,7 +319,8 @@ impl<'a> Election<'a> {
 
     /// What the election waits for; `None` if it must run now.
     fn wait(&self, pending: &Pending, links: &Links, timeout: Duration, now: Now) -> Option<Wait> {
-        if !links.is_accessible(self.default_leader) {
+        let default_leader = pending.default_leader;
+        if !links.is_accessible(default_leader) {
             return None;
         }
         let (since, latest) = (pending.since, pending.since.after(LOG_RECOVERY_TIMEOUT));
@@ -341,22 +350,22 @@ impl<'a> Election<'a> {
             };
             is_awaited.then_some(Wait::Broker)
         };
-        let others = self.replicas().filter(|id| *id != self.default_leader);
+        let others = self.replicas().filter(|id| *id != default_leader);
         // The default leader's log matters only if there is another one to compare it with.
-        let has_rival = (pending.reports.iter()).any(|it| it.broker != self.default_leader);
-        let default_leader = has_rival.then_some(self.default_leader);
+        let has_rival = (pending.reports.iter()).any(|it| it.broker != default_leader);
+        let default_leader = has_rival.then_some(default_leader);
         others.chain(default_leader).filter_map(wait_for).max()
     }
 
     fn best_replica(&self, pending: &Pending) -> Option<BrokerId> {
         // Kafka's choice is overridden only by a log that is known to be better.
-        pending.report(self.default_leader)?;
+        let default = pending.report(pending.default_leader)?;
         let reports = self.replicas().filter_map(|id| pending.report(id));
-        if !self.is_last_known_leader {
+        if !pending.is_last_known_leader {
             return LogPosition::best(reports.map(|report| (report.broker, report.position)));
         }
         // After earlier unclean elections, a log with a higher epoch can be the worse one.
-        let last_known = pending.last_known_log()?;
+        let last_known = default.position;
         let longer = reports.filter(|report| {
             let lookup = report
                 .lookup
@@ -365,16 +374,13 @@ impl<'a> Election<'a> {
             report.position.extends(last_known, epoch_end)
         });
         let longer = longer.map(|report| (report.broker, report.position));
-        LogPosition::best(
-            [(self.default_leader, last_known)]
-                .into_iter()
-                .chain(longer),
-        )
+        LogPosition::best([(default.broker, last_known)].into_iter().chain(longer))
     }
 
     fn run(&self, pending: &Pending, decision: &mut Decision<Vec<LogComparison>>) {
-        let leader = self.best_replica(pending).unwrap_or(self.default_leader);
-        let why = match self.is_last_known_leader {
+        let default_leader = pending.default_leader;
+        let leader = self.best_replica(pending).unwrap_or(default_leader);
+        let why = match pending.is_last_known_leader {
             true => Why::Unfenced,
             false => Why::UncleanAllowed,
         };
@@ -391,8 +397,8 @@ impl<'a> Election<'a> {
                 place: self.place,
                 topic: self.topic.to_owned(),
                 logs: self.replicas().map(log).collect(),
-                default_leader: self.default_leader,
-                is_last_known_leader: self.is_last_known_leader,
+                default_leader,
+                is_last_known_leader: pending.is_last_known_leader,
                 leader,
             });
         }

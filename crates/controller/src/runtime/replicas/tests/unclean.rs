@@ -92,6 +92,36 @@ fn unread_log_does_not_lose_to_another() {
 }
 
 #[test]
+fn unread_replica_that_returns_during_the_wait_is_not_elected() {
+    for last_known in [&[][..], &[1]] {
+        for fault in [Silent, Refusing, Denying] {
+            let mut fixture = offline(1, last_known);
+            fixture.config(2, TOPIC, UNCLEAN, "true");
+            let mut model = start(&fixture, [&[], &[0, 0], &[]], &[(1, Down), (3, Starting)]);
+            assert_eq!(election(&mut model, 2 * SESSION_MS), None);
+            model.repair(1);
+            model.inject(1, &[fault]);
+            assert_eq!(election(&mut model, 1_000), None);
+            model.repair(3);
+            let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
+            assert_eq!(leader, Some(2), "{last_known:?}, {fault:?}");
+        }
+    }
+}
+
+#[test]
+fn replica_that_fails_during_the_wait_is_not_elected() {
+    let mut fixture = offline(1, &[]);
+    fixture.config(2, TOPIC, UNCLEAN, "true");
+    let mut model = start(&fixture, [&[0, 0], &[0], &[]], &[(3, Starting)]);
+    assert_eq!(election(&mut model, 1_000), None);
+    model.inject(1, &[Down]);
+    assert_eq!(election(&mut model, 3 * SESSION_MS), None);
+    model.repair(3);
+    assert_eq!(prompt_leader(&mut model), Some(2));
+}
+
+#[test]
 fn partition_stays_offline_where_kafka_leaves_it_offline() {
     let mut model = after_power_failure(&[(1, Down)]);
     assert_eq!(election(&mut model, 400_000), None);
@@ -330,6 +360,17 @@ fn new_controller_completes_the_elections_of_an_unfencing() {
     (1..=3).for_each(|id| fixture.fence(id, false));
     let mut model = start(&fixture, [&[]; 3], &[]);
     assert_eq!(prompt_leader(&mut model), Some(1));
+}
+
+#[test]
+fn elections_of_a_large_unfencing_are_completed_without_early_fencing() {
+    let mut fixture = with_eligible(MAX_RETRIED + 1);
+    (1..=3).for_each(|id| fixture.fence(id, false));
+    let mut model = start(&fixture, [&[]; 3], &[]);
+    let config = &mut model.node.runtime.config;
+    (config.stall_timeout, config.unclean_recovery_timeout) = (None, None);
+    model.fail_over();
+    assert!(model.run_until(1_000, is_online).is_some());
 }
 
 /// Like `offline`, with broker 1 as the eligible leader of every partition.
