@@ -216,7 +216,7 @@ impl MetadataFollower {
                         epoch,
                         ..RequestSnapshotId::default()
                     },
-                    position: position,
+                    position,
                     replica_directory_id: directory_id(self.replica),
                     ..RequestPartitionSnapshot::default()
                 }],

@@ -67,10 +67,11 @@ struct Pending {
     /// The partition epoch in which `reports` were read. It changes with every leader epoch.
     partition_epoch: PartitionEpoch,
     reports: Vec<Report>,
-    /// The replica that Kafka would have elected without the wait. Replicas that return during the
-    /// wait do not change it, as long as it is live.
+    /// The replica that Kafka would have elected without the wait.
+    first_choice: BrokerId,
+    /// The first choice whenever it may be elected, and otherwise Kafka's current choice.
     default_leader: BrokerId,
-    /// Whether Kafka would have elected it as the last known leader.
+    /// Whether Kafka would elect the default leader as the last known leader.
     is_last_known_leader: bool,
     /// The replicas that have returned an error or outdated metadata.
     failed: Vec<BrokerId>,
@@ -158,7 +159,11 @@ impl Recovery {
         let mut elections = Decision::answer(Vec::new());
         self.pending.retain(|place, pending| {
             let Some(election) = Election::find(view, *place) else {
-                return false;
+                // An election that an early fencing interrupts keeps its first choice.
+                let is_interrupted =
+                    |it: &Partition| it.leader() == BrokerId::NONE && view.awaits(it);
+                let partition = view.image().topics().partition(*place);
+                return !is_full && partition.is_some_and(is_interrupted);
             };
             pending.update(&election);
             match election.wait(pending, links, self.timeout, now) {
@@ -203,6 +208,7 @@ impl Recovery {
                     found_at: now,
                     partition_epoch: partition.partition_epoch(),
                     reports: Vec::new(),
+                    first_choice: election.leader,
                     default_leader: election.leader,
                     is_last_known_leader: election.is_last_known_leader,
                     failed: Vec::new(),
@@ -248,9 +254,12 @@ impl Pending {
     /// Follows the metadata, and discards the reports that it has outdated.
     fn update(&mut self, election: &Election<'_>) {
         let (view, partition) = (election.view, election.partition);
-        if !view.is_live(partition, self.default_leader) {
-            self.default_leader = election.leader;
-        }
+        let is_electable =
+            election.kind == ElectionKind::Unclean && view.is_live(partition, self.first_choice);
+        self.default_leader = match is_electable {
+            true => self.first_choice,
+            false => election.leader,
+        };
         self.is_last_known_leader =
             election.is_last_known_leader && election.leader == self.default_leader;
         let epoch = partition.partition_epoch();
@@ -290,6 +299,7 @@ struct Election<'a> {
     place: Place,
     topic: &'a str,
     partition: &'a Partition,
+    kind: ElectionKind,
     leader: BrokerId,
     is_last_known_leader: bool,
 }
@@ -308,6 +318,7 @@ impl<'a> Election<'a> {
             place,
             topic: topic.name(),
             partition,
+            kind,
             leader: election.leader,
             is_last_known_leader: election.how == How::LastKnownLeader,
         })

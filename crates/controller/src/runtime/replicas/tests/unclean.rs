@@ -1,11 +1,11 @@
-use klamm_protocol::data::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
+use klamm_protocol::data::metadata::{ConfigRecord, PartitionChangeRecord, RegisterBrokerRecord};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::Fault::*;
 use super::*;
 use crate::runtime::leaderless::MAX_RETRIED;
 use crate::runtime::replicas::recovery::{MAX_LOGS_PER_PROBE, MAX_PENDING};
-use crate::{ElectLeaders, Why};
+use crate::{ElectLeaders, Why, fence};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -91,21 +91,65 @@ fn unread_log_does_not_lose_to_another() {
     }
 }
 
+/// Kafka would have elected broker 2, which has the only records. The election waits for broker 3,
+/// and broker 1 has returned meanwhile with a `fault`.
+fn with_late_replica(last_known: &[i32], fault: Fault) -> Model {
+    let mut fixture = offline(1, last_known);
+    fixture.config(2, TOPIC, UNCLEAN, "true");
+    let mut model = start(&fixture, [&[], &[0, 0], &[]], &[(1, Down), (3, Starting)]);
+    assert_eq!(election(&mut model, 2 * SESSION_MS), None);
+    model.repair(1);
+    model.inject(1, &[fault]);
+    assert_eq!(election(&mut model, 1_000), None);
+    model
+}
+
+/// The leader that is elected once broker 3 has recovered.
+fn final_leader(model: &mut Model) -> Option<i32> {
+    model.repair(3);
+    election(model, 2 * SESSION_MS).map(|(leader, _)| leader)
+}
+
 #[test]
 fn unread_replica_that_returns_during_the_wait_is_not_elected() {
-    for last_known in [&[][..], &[1]] {
+    for last_known in [&[][..], &[1], &[3]] {
         for fault in [Silent, Refusing, Denying] {
-            let mut fixture = offline(1, last_known);
-            fixture.config(2, TOPIC, UNCLEAN, "true");
-            let mut model = start(&fixture, [&[], &[0, 0], &[]], &[(1, Down), (3, Starting)]);
-            assert_eq!(election(&mut model, 2 * SESSION_MS), None);
-            model.repair(1);
-            model.inject(1, &[fault]);
-            assert_eq!(election(&mut model, 1_000), None);
-            model.repair(3);
-            let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
+            let leader = final_leader(&mut with_late_replica(last_known, fault));
             assert_eq!(leader, Some(2), "{last_known:?}, {fault:?}");
         }
+    }
+}
+
+#[test]
+fn short_early_fencing_does_not_change_the_default_leader() {
+    for (last_known, paused) in [(&[][..], 2), (&[1], 1), (&[1], 2)] {
+        let mut model = with_late_replica(last_known, Silent);
+        model.inject(paused, &[Down]);
+        let (broker, mut active) = (model.broker(paused).clone(), model.active());
+        let fencing = fence(&active.view().unwrap(), &broker, Why::ConnectionLost);
+        let _ = active.write(fencing, None).unwrap();
+        let now = active.now();
+        active.state.detector.fenced_early(broker.id, now);
+        assert_eq!(election(&mut model, 1_000), None);
+        model.faults.remove(&(paused, Down));
+        let leader = final_leader(&mut model);
+        assert_eq!(leader, Some(2), "{last_known:?}, {paused}");
+    }
+}
+
+#[test]
+fn disabling_unclean_elections_applies_to_a_waiting_election() {
+    for (last_known, leader) in [(&[][..], None), (&[1], Some(1))] {
+        let mut model = with_late_replica(last_known, Silent);
+        let config = ConfigRecord {
+            resource_type: 2,
+            resource_name: TOPIC.into(),
+            name: UNCLEAN.into(),
+            value: Some("false".into()),
+            ..Default::default()
+        };
+        model.node.write(vec![config.into()]).unwrap();
+        assert_eq!(final_leader(&mut model), leader);
     }
 }
 
