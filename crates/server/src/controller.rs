@@ -15,6 +15,7 @@ mod handle;
 mod node_info;
 mod outputs;
 mod probe;
+mod region;
 mod replica_events;
 mod replica_probe;
 mod status;

@@ -8,7 +8,6 @@
 mod disk;
 mod identity;
 mod last_errors;
-mod region;
 mod replay;
 mod retention;
 pub(crate) mod shared;
@@ -38,12 +37,11 @@ use store::offset_and_epoch;
 pub(crate) use disk::{DiskEvent, Durability};
 pub(crate) use identity::{check_identity, voters};
 pub(crate) use last_errors::LastErrors;
-pub(crate) use region::Payload;
 pub use replay::ReplayError;
 pub(crate) use replay::records;
 pub(crate) use snapshots::snapshot_policy;
 pub use store::StoreError;
-pub(crate) use store::{Loaded, Opened, Store};
+pub(crate) use store::{Loaded, Opened, Store, snapshot_id};
 pub(crate) use transport::{Outcome, Transport};
 
 /// The maximum number of distinct Raft error messages that the log rate limiter tracks. The limit

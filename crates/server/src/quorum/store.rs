@@ -375,7 +375,7 @@ fn damaged(file: PathBuf, problem: impl std::fmt::Display) -> StoreError {
     LogError::Unreadable { file, problem }.into()
 }
 
-pub(super) fn snapshot_id(OffsetAndEpoch { epoch, offset }: OffsetAndEpoch) -> SnapshotId {
+pub(crate) fn snapshot_id(OffsetAndEpoch { epoch, offset }: OffsetAndEpoch) -> SnapshotId {
     SnapshotId { end: offset, epoch }
 }
 

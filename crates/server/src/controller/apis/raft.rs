@@ -9,8 +9,9 @@ use super::call::Call;
 use super::error_counts::{CountErrors, respond};
 use crate::controller::admin_log::AdminChanges;
 use crate::controller::handle::Lane;
+use crate::controller::region::Payload;
 use crate::os::Descriptors;
-use crate::quorum::{Payload, RaftResponse};
+use crate::quorum::RaftResponse;
 use crate::rpc::{Authorization, RequestError, RequestResult, Response, Route, encode_around};
 
 /// An API that Raft serves.
@@ -160,7 +161,7 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     if let Some(changes) = changes.filter(|_| R::is_changed(&response)) {
         changes.log(true);
     }
-    match records.open(&Descriptors::of_process().file_regions).await {
+    match Payload::open(records, &Descriptors::of_process().file_regions).await {
         Payload::Memory(records) => {
             R::put_records(&mut response, records);
             respond::<R>(&header, &response)

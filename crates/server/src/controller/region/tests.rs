@@ -1,14 +1,14 @@
+use klamm_log::LogOptions;
 use klamm_log::testing::MemDir;
-use klamm_log::{LogOptions, SnapshotId};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_protocol::{LeaderEpoch, Offset};
+use klamm_raft::OffsetAndEpoch;
 
 use super::*;
-use crate::quorum::store::offset_and_epoch;
 
 const BATCHES: i64 = 10;
-const SNAPSHOT: SnapshotId = SnapshotId {
-    end: Offset(BATCHES),
+const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch {
+    offset: Offset(BATCHES),
     epoch: LeaderEpoch(1),
 };
 
@@ -34,7 +34,7 @@ fn store() -> (Arc<Store>, Vec<u8>) {
     let store = opened.unwrap().store;
     let batches = (0..BATCHES).flat_map(|offset| append(&store, offset, offset as u8));
     let bytes: Vec<u8> = batches.collect();
-    let mut snapshot = store.snapshots().create(SNAPSHOT).unwrap();
+    let mut snapshot = store.snapshots().create(snapshot_id(SNAPSHOT)).unwrap();
     snapshot.append(&bytes).unwrap();
     snapshot.finish().unwrap();
     (Arc::new(store), bytes)
@@ -48,7 +48,7 @@ fn reads(bytes: &[u8], max_bytes: usize) -> [Read; 2] {
         max_bytes,
     };
     let snapshot = Read::Snapshot {
-        id: offset_and_epoch(SNAPSHOT),
+        id: SNAPSHOT,
         position: bytes.len() as u64 / BATCHES as u64,
         max_bytes,
     };
@@ -56,7 +56,7 @@ fn reads(bytes: &[u8], max_bytes: usize) -> [Read; 2] {
 }
 
 async fn open(store: &Arc<Store>, read: Read, permits: &Arc<Semaphore>) -> Payload {
-    Records::Files(Arc::clone(store), read).open(permits).await
+    Payload::open(Records::Files(Arc::clone(store), read), permits).await
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn response_does_not_continue_with_records_that_replaced_its_own() {
         panic!("the log was read at once");
     };
     assert!(region.read(0, CHUNK_BYTES).await.is_ok());
-    store.truncate(Offset(2)).unwrap();
+    store.log_mut().truncate_to(Offset(2)).unwrap();
     (2..BATCHES).for_each(|offset| drop(append(&store, offset, u8::MAX)));
     assert!(region.read(CHUNK_BYTES, CHUNK_BYTES).await.is_err());
 }

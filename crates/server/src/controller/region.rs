@@ -13,13 +13,12 @@ use klamm_raft::Read;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 
-use super::Records;
-use super::store::{Store, StoreError, snapshot_id};
+use crate::quorum::{Records, Store, StoreError, snapshot_id};
 use crate::rpc::{CHUNK_BYTES, ChunkFuture, FileRegion};
 
 /// The records of a response that is ready to be sent.
 #[derive(Debug)]
-pub(crate) enum Payload {
+pub(super) enum Payload {
     Memory(Bytes),
     File(Box<dyn FileRegion>),
 }
@@ -41,26 +40,26 @@ struct Region {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Records {
-    /// Prepares the records for sending. Without one of the `permits` to keep a file open, they are
+impl Payload {
+    /// Prepares `records` for sending. Without one of the `permits` to keep a file open, they are
     /// limited to one chunk or batch.
     ///
     /// This can fail, for example if the records were deleted. The result is then empty, and the
     /// follower retries.
-    pub(crate) async fn open(self, permits: &Arc<Semaphore>) -> Payload {
-        let (store, read) = match self {
-            Self::Memory(records) => return Payload::Memory(records),
-            Self::Files(store, read) => (store, read),
+    pub(super) async fn open(records: Records, permits: &Arc<Semaphore>) -> Self {
+        let (store, read) = match records {
+            Records::Memory(records) => return Self::Memory(records),
+            Records::Files(store, read) => (store, read),
         };
         let permit = Arc::clone(permits).try_acquire_owned().ok();
         let open = move || {
             open(&store, read, permit).unwrap_or_else(|error| {
                 tracing::warn!(%error, "failed to read records for a follower");
-                Payload::Memory(Bytes::new())
+                Self::Memory(Bytes::new())
             })
         };
         let opened = spawn_blocking(open).await;
-        opened.unwrap_or(Payload::Memory(Bytes::new()))
+        opened.unwrap_or(Self::Memory(Bytes::new()))
     }
 }
 
