@@ -42,7 +42,9 @@ async fn empty_follower_fetches_a_snapshot() {
 
 #[tokio::test]
 async fn large_snapshot_is_fetched_completely() {
-    let mut cluster = prepare();
+    // The segments of `prepare` are smaller than these batches.
+    let mut cluster = Cluster::controller();
+    cluster.set("metadata.log.max.record.bytes.between.snapshots", "2000");
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
     let client = cluster.connect(CONTROLLER).await;
