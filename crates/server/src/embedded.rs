@@ -5,6 +5,7 @@ mod controllers;
 mod data_dir;
 mod elections;
 mod error;
+mod failover;
 mod faults;
 mod hosts;
 mod links;

@@ -12,7 +12,7 @@ use klamm_net::ServerAddress;
 use klamm_protocol::{BrokerId, Offset};
 use tokio::net::TcpSocket;
 
-use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, log_warnings};
+use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, failover, log_warnings};
 use crate::node::{ControllerNode, Network};
 use crate::settings::ControllerSettings;
 
@@ -158,7 +158,9 @@ impl EmbeddedCluster {
             "process.roles=controller\n\
              listeners=CONTROLLER://127.0.0.1:{port}\n"
         );
-        self.properties(id, &own)
+        let mut properties = self.properties(id, &own)?;
+        failover::set_defaults(&mut properties);
+        Ok(properties)
     }
 
     /// Returns the `server.properties` line that lists the controllers' addresses for every node.
