@@ -19,7 +19,7 @@ use crate::ui::output::Output;
 use crate::ui::properties;
 
 const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
-const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
+pub(crate) const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
 
 /// The default call timeout, as in `kafka-leader-election.sh`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);

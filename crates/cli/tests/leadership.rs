@@ -59,6 +59,15 @@ fn config(servers: &str) -> ClientConfig {
     ))
 }
 
+/// Removes the risks from a report of `check`, because they include this machine's disk usage.
+fn without_risks(report: String) -> String {
+    match (report.split_once(r#","risks":"#), report.split_once("\n\n")) {
+        (Some((json, _)), _) => json.to_owned(),
+        (_, Some((risks, rest))) if risks.starts_with("risks") => rest.to_owned(),
+        _ => report,
+    }
+}
+
 impl Fixture {
     async fn new(assignment: &[&[i32]]) -> Self {
         Self::with(assignment, &[]).await
@@ -532,10 +541,14 @@ async fn check_reports_what_a_stop_would_break() {
         partitions have too few replicas
           PARTITION  PROBLEM AFTER STOPPING
           single-0   offline: replicas [2], ISR []
-          t-0        under min ISR 2: replicas [1,2,3], ISR [3]
           next step: add replicas or lower min.insync.replicas, or accept this with --exclude-topic
 
-        not safe to stop 1,2: 2 problems
+        these nodes share too many replicas
+          PARTITION  PROBLEM AFTER STOPPING
+          t-0        under min ISR 2: replicas [1,2,3], ISR [3]
+          next step: stop fewer nodes together, or one at a time
+
+        not safe to stop 1,2: 2 problems (1 offline, 1 under_min_isr)
     "#]]
     .assert_eq(&f.expect("check --stop 1 2", 1, "").await);
     f.expect(
@@ -546,16 +559,16 @@ async fn check_reports_what_a_stop_would_break() {
     .await;
 
     f.kill(3).await;
-    expect![[r#"
-        {"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3, or check its disks and its connection to the controller"]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}]}
-    "#]].assert_eq(&f.expect("check --output json", 1, "").await);
+    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3, or check its disks and its connection to the controller"]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
     f.expect(
         "check --stop 1 --output plain",
         1,
         "kind=under_min_isr topic=t partition=0",
     )
     .await;
-    let check = f.start_until("check --wait 2m", "waiting up to 2m").await;
+    let check = f
+        .start_until("check --wait 2m --settle 0s", "waiting up to 2m")
+        .await;
     f.revive(3).await;
     assert_eq!(finish(check).await.code, Some(0));
 }
@@ -690,4 +703,21 @@ async fn restore_distinguishes_hidden_topics_from_deleted_ones() {
         assert_eq!(finished.code, Some(status), "{finished}");
         assert!(fs::read_to_string(&path).unwrap().contains(state));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_prompt_describes_the_wait() {
+    let mut f = Fixture::new(&[&[3, 1, 2]]).await;
+    f.run("drain 3 --plan @p").await;
+    f.kill(3).await;
+    let mut terminal = Terminal::start(&f.line("restore @p"), (140, 50));
+    terminal.expect("Continue? [y/N] ").await;
+    terminal.press(&format!("y{ENTER}")).await;
+    f.revive(3).await;
+    let (status, text) = terminal.end().await;
+    let is_described = text.contains("waits up to 5m for it, and then changes 1 partition");
+    assert!(
+        status.success() && is_described && !text.contains("skipped"),
+        "{text}"
+    );
 }

@@ -10,6 +10,7 @@ use klamm_protocol::messages::delete_topics::DeleteTopicsRequest;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use klamm_protocol::messages::describe_producers::DescribeProducersRequest;
 use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
@@ -72,6 +73,7 @@ pauses! {
     ListOffsetsRequest: client since 3,
     OffsetForLeaderEpochRequest: client since 2,
     DescribeLogDirsRequest: client since 1,
+    DescribeProducersRequest: client since 0,
     ListGroupsRequest: client since 2,
     OffsetFetchRequest: client since 4,
 }

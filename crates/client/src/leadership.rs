@@ -50,11 +50,13 @@ pub use file::{JournalFile, PlanFile, PlanFileError};
 pub use klamm_plan as plan;
 pub use observe::{observe, observe_with_elr};
 pub use recovery::{
-    GroupsBeyondEnd, PartitionRecovery, Recovery, RecoveryOutcome, compare_replicas,
+    Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
+    compare_replicas,
 };
+#[allow(deprecated, reason = "a released function")]
+pub use view::probe_brokers;
 pub use view::{
-    ViewOptions, confirm_quorum, observe_merged, probe_brokers, read_cluster, read_min_isr,
-    read_quorum, read_view,
+    ViewOptions, confirm_quorum, observe_merged, read_cluster, read_min_isr, read_quorum, read_view,
 };
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};

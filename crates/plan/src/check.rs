@@ -1,5 +1,4 @@
-//! Health checks: whether the cluster is healthy now, whether given nodes can be stopped safely,
-//! and whether its health has degraded since an earlier snapshot.
+//! The findings of the health checks, and the rules for one partition and for the quorum.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,7 +6,7 @@ use std::fmt;
 use klamm_protocol::{BrokerId, SmallString};
 
 use crate::cluster::id_list;
-use crate::{Cluster, Partition, PlanError, Topic};
+use crate::{Cluster, Partition, Topic};
 
 /// The state of the controller quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +38,7 @@ impl Quorum {
     }
 }
 
-/// A reason why a check fails.
+/// A reason why a check fails, or a [risk](crate::View::risks).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
@@ -51,8 +50,8 @@ pub struct Finding {
     pub detail: String,
 }
 
-/// The kinds of [`Finding`]: those that the metadata shows, most severe first, and then those that
-/// only a [`View`](crate::View) shows.
+/// The kinds of [`Finding`]: those that the metadata shows, most severe first, then those that only
+/// a [`View`](crate::View) shows, and then the [risks](crate::View::risks).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FindingKind {
@@ -70,7 +69,7 @@ pub enum FindingKind {
     UnderReplicated,
     /// A broker is listed as live, but does not respond.
     BrokerSilent,
-    /// A broker runs, but does not serve requests or does not replicate.
+    /// A broker sends heartbeats, but replicates nothing.
     BrokerHung,
     /// A broker's metadata does not advance.
     BrokerStale,
@@ -80,70 +79,42 @@ pub enum FindingKind {
     HiddenPartitions,
     /// A topic or its min ISR could not be read.
     Unreadable,
-}
-
-/// Lists everything that makes the cluster unhealthy, most severe first.
-pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> {
-    let none = BTreeSet::new();
-    let mut findings = Vec::new();
-    let mut down = BTreeSet::new();
-    for (name, topic, partition) in cluster.partitions() {
-        findings.extend(check_partition(cluster, name, topic, partition, &none));
-        down.extend(
-            partition
-                .replicas
-                .iter()
-                .filter(|id| !cluster.brokers.contains_key(id)),
-        );
-    }
-    findings.extend(down.into_iter().map(broker_down));
-    if let Some(quorum) = quorum {
-        findings.extend(check_majority(quorum, &none));
-        let lagging = quorum.voters.difference(&quorum.caught_up);
-        findings.extend(lagging.copied().map(voter_lagging));
-    }
-    findings.sort_by_key(|finding| finding.kind);
-    findings
-}
-
-/// Checks whether `nodes` can be stopped safely. Returns the availability problems that the cluster
-/// would then have, most severe first. Only partitions with an in-sync replica on `nodes` are
-/// checked, and offline ones with any replica there. The controller quorum is checked only if
-/// `nodes` includes a voter.
-pub fn check_stop(
-    cluster: &Cluster,
-    quorum: Option<&Quorum>,
-    nodes: &BTreeSet<BrokerId>,
-) -> Result<Vec<Finding>, PlanError> {
-    let in_quorum = |id| quorum.is_some_and(|quorum| quorum.contains(id));
-    cluster.require_brokers(nodes.iter().filter(|&&id| !in_quorum(id)))?;
-    let quorum = quorum.filter(|quorum| !quorum.voters.is_disjoint(nodes));
-    let mut findings: Vec<_> = cluster
-        .partitions()
-        .filter(|(_, _, partition)| is_exposed(partition, nodes))
-        .filter_map(|(name, topic, partition)| {
-            check_partition(cluster, name, topic, partition, nodes)
-        })
-        .filter(|finding| finding.kind != FindingKind::UnderReplicated)
-        .chain(quorum.and_then(|quorum| check_majority(quorum, nodes)))
-        .collect();
-    findings.sort_by_key(|finding| finding.kind);
-    Ok(findings)
+    /// A broker makes progress, but falls behind.
+    BrokerSlow,
+    /// A broker is fenced, but fetches the metadata log.
+    BrokerStarting,
+    /// An internal topic has only one replica.
+    UnreplicatedInternalTopic,
+    /// All replicas of a partition are in one of several racks.
+    SingleRack,
+    /// The min ISR needs every replica, so any restart blocks writes with `acks=all`.
+    MinIsrTooHigh,
+    /// A broker hosts no replica.
+    EmptyBroker,
+    /// A log directory's volume is nearly full.
+    DiskNearlyFull,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
 /// partition went offline, or an assigned replica dropped out of an ISR.
 pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
-    if let Some(&id) = before
-        .brokers
-        .keys()
-        .find(|id| !after.brokers.contains_key(id))
-    {
+    regression_except(before, after, &BTreeSet::new())
+}
+
+/// Like [`regression`], but the `ignored` brokers may be lost, and may leave ISRs.
+pub(crate) fn regression_except(
+    before: &Cluster,
+    after: &Cluster,
+    ignored: &BTreeSet<BrokerId>,
+) -> Option<Finding> {
+    let is_lost = |id: &&BrokerId| !after.brokers.contains_key(id) && !ignored.contains(id);
+    if let Some(&id) = before.brokers.keys().find(is_lost) {
         return Some(broker_down(id));
     }
     after.partitions().find_map(|(name, topic, new)| {
         let old = before.partition(name, new.index)?;
-        let dropped_out = |id| new.replicas.contains(id) && !new.isr.contains(id);
+        let dropped_out =
+            |id| new.replicas.contains(id) && !new.isr.contains(id) && !ignored.contains(id);
         let is_worse =
             (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out);
         is_worse.then(|| check_partition(after, name, topic, new, &BTreeSet::new()))?
@@ -174,11 +145,7 @@ pub(crate) fn check_partition(
     // The leader enforces the min ISR. A failover elects the first remaining in-sync replica.
     let leader = partition.leader.filter(|id| !stopped.contains(id));
     let leader = leader.or(isr.first().copied());
-    let own = leader.and_then(|id| topic.min_isr_by_broker.get(&id));
-    let mut min_isr = own.copied().unwrap_or(topic.min_isr);
-    if !leader.is_some_and(|id| cluster.uncapped_min_isr.contains(&id)) {
-        min_isr = min_isr.min(partition.replicas.len());
-    }
+    let min_isr = cluster.min_isr(topic, partition, leader);
     let (kind, summary) = if partition.leader.is_none() || isr.is_empty() {
         (FindingKind::Offline, "offline".to_owned())
     } else if isr.len() < min_isr {
@@ -213,18 +180,22 @@ pub(crate) fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> O
 }
 
 pub(crate) fn voter_lagging(id: BrokerId) -> Finding {
-    Finding {
-        kind: FindingKind::VoterLagging,
-        partition: None,
-        detail: format!("controller {id} is down or lags behind the quorum leader"),
-    }
+    let detail = format!("controller {id} is down or lags behind the quorum leader");
+    Finding::general(FindingKind::VoterLagging, detail)
 }
 
 pub(crate) fn broker_down(id: BrokerId) -> Finding {
-    Finding {
-        kind: FindingKind::BrokerDown,
-        partition: None,
-        detail: format!("broker {id} is down"),
+    Finding::general(FindingKind::BrokerDown, format!("broker {id} is down"))
+}
+
+impl Finding {
+    /// Creates a finding that concerns no single partition.
+    pub(crate) fn general(kind: FindingKind, detail: String) -> Self {
+        Self {
+            kind,
+            partition: None,
+            detail,
+        }
     }
 }
 
@@ -244,7 +215,26 @@ impl FindingKind {
             Self::LogDirFailed => "log_dir_failed",
             Self::HiddenPartitions => "hidden_partitions",
             Self::Unreadable => "unreadable",
+            Self::BrokerSlow => "broker_slow",
+            Self::BrokerStarting => "broker_starting",
+            Self::UnreplicatedInternalTopic => "unreplicated_internal_topic",
+            Self::SingleRack => "single_rack",
+            Self::MinIsrTooHigh => "min_isr_too_high",
+            Self::EmptyBroker => "empty_broker",
+            Self::DiskNearlyFull => "disk_nearly_full",
         }
+    }
+
+    /// Whether clients or failovers fail because of it. Other findings only reduce redundancy.
+    pub fn is_critical(self) -> bool {
+        matches!(
+            self,
+            Self::NoQuorum
+                | Self::Offline
+                | Self::UnderMinIsr
+                | Self::BrokerSilent
+                | Self::BrokerHung
+        )
     }
 }
 

@@ -27,6 +27,8 @@ pub struct Cluster {
     pub uncapped_min_isr: BTreeSet<BrokerId>,
     /// The brokers that [`View::usable_cluster`](crate::View::usable_cluster) made unelectable.
     pub(crate) faulty: BTreeMap<BrokerId, BrokerStatus>,
+    /// The [lagging](crate::BrokerState::is_lagging) brokers, which planners avoid as new leaders.
+    pub(crate) lagging: BTreeSet<BrokerId>,
 }
 
 /// A topic in a [`Cluster`].
@@ -85,6 +87,7 @@ impl Cluster {
             topic_errors: BTreeMap::new(),
             uncapped_min_isr: BTreeSet::new(),
             faulty: BTreeMap::new(),
+            lagging: BTreeSet::new(),
         }
     }
 
@@ -145,6 +148,17 @@ impl Cluster {
     /// Whether a replica's broker is live and its log directory is online.
     pub fn is_online(&self, partition: &Partition, replica: BrokerId) -> bool {
         self.brokers.contains_key(&replica) && !partition.offline.contains(&replica)
+    }
+
+    /// Returns the min ISR that `leader` enforces for a partition of `topic`.
+    pub fn min_isr(&self, topic: &Topic, partition: &Partition, leader: Option<BrokerId>) -> usize {
+        let own = leader.and_then(|id| topic.min_isr_by_broker.get(&id));
+        let min_isr = own.copied().unwrap_or(topic.min_isr);
+        if leader.is_some_and(|id| self.uncapped_min_isr.contains(&id)) {
+            min_isr
+        } else {
+            min_isr.min(partition.replicas.len())
+        }
     }
 
     /// Fails if a broker id is unknown: it is neither a live broker nor in any replica list.

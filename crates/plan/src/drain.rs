@@ -18,10 +18,11 @@ const MIN_LISTS: usize = 10;
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
 /// every replica list, and spreads their leaderships evenly over the other brokers.
 ///
-/// All other partitions keep their leader. Brokers in `avoided`, and brokers that
-/// [appear to be drained](drained_brokers) already, take over only as a last resort. The plan also
-/// lists partitions that cannot move, and [`Plan::step`] gives the reason. `previous` is the plan
-/// that this one will [supersede](Plan::supersede), if any.
+/// All other partitions keep their leader. Brokers in `avoided`, brokers that
+/// [lag](crate::BrokerState::is_lagging), and brokers that [appear to be drained](drained_brokers)
+/// already, take over only as a last resort. The plan also lists partitions that cannot move, and
+/// [`Plan::step`] gives the reason. `previous` is the plan that this one will
+/// [supersede](Plan::supersede), if any.
 pub fn drain(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
@@ -60,6 +61,7 @@ pub fn drain_selected(
         {
             candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
             prefer(candidates, |id| !avoided.contains(id));
+            prefer(candidates, |id| !cluster.lagging.contains(id));
             prefer(candidates, |id| !demoted.contains(id));
         }
     });

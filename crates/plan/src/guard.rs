@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
+use crate::check::regression_except;
 use crate::verdict::faulty;
-use crate::{
-    BrokerStatus, Cluster, Finding, FindingKind, Partition, PartitionId, View, regression,
-};
+use crate::{BrokerStatus, Cluster, Finding, FindingKind, Partition, PartitionId, View};
 
 /// A partition that a broker leads, or may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,11 +26,11 @@ impl View {
     /// avoid the faulty brokers, and [`Plan::step`](crate::Plan::step) blocks the moves to them.
     #[must_use]
     pub fn for_moves(mut self) -> Self {
-        self.cluster = self.usable_cluster();
+        self.cluster.apply_evidence(&self.brokers);
         self
     }
 
-    /// Describes a broker's fault, if it is stale, hung or silent.
+    /// Describes a broker's fault, if it is stale, hung, slow or silent.
     pub fn fault(&self, broker: BrokerId) -> Option<Finding> {
         faulty(broker, self.brokers.get(&broker)?).map(|(_, finding)| finding)
     }
@@ -50,7 +49,8 @@ impl View {
         }
     }
 
-    /// Like [`regression`], but also returns a broker that has become faulty or unreachable.
+    /// Like [`regression`](crate::regression), but also returns a broker that has become faulty or
+    /// unreachable.
     ///
     /// The loss of a broker, or of its place in an ISR, does not count if the broker is in
     /// `ignored` or was faulty before: that is often the reason for moving leadership away from it.
@@ -62,12 +62,7 @@ impl View {
                 let failed = before.faulty_brokers().chain(self.faulty_brokers());
                 let mut ignored = ignored.clone();
                 ignored.extend(failed.map(|(id, _)| id));
-                let mut before = before.cluster.clone();
-                before.brokers.retain(|id, _| !ignored.contains(id));
-                for partition in before.topics.values_mut().flat_map(|t| &mut t.partitions) {
-                    partition.isr.retain(|id| !ignored.contains(id));
-                }
-                regression(&before, &self.cluster)
+                regression_except(&before.cluster, &self.cluster, &ignored)
             })
     }
 

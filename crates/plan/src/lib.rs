@@ -24,6 +24,7 @@
 mod assign;
 mod check;
 mod cluster;
+mod compat;
 mod drain;
 mod error;
 mod forecast;
@@ -33,11 +34,14 @@ mod merge;
 mod plan;
 mod planners;
 mod recovery;
+mod risks;
 mod verdict;
 mod view;
 
-pub use check::{Finding, FindingKind, Quorum, check_health, check_stop, regression};
+pub use check::{Finding, FindingKind, Quorum, regression};
 pub use cluster::{Cluster, Partition, Topic};
+#[allow(deprecated, reason = "released functions")]
+pub use compat::{check_health, check_stop};
 pub use drain::{drain, drain_selected, drained_brokers};
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};

@@ -122,7 +122,7 @@ pub enum Obstacle {
     NotInSync(BrokerId),
     /// All replicas are on drained brokers.
     NoOtherReplica,
-    /// The change needs this broker, which is listed as live but is stale, hung or silent.
+    /// The change needs this broker, which is listed as live but is stale, hung, slow or silent.
     Faulty(BrokerId, BrokerStatus),
     /// The partition has no leader, and a preferred election cannot give it one.
     Offline,

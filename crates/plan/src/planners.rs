@@ -62,6 +62,9 @@ pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, Plan
                 .in_sync()
                 .filter(|id| !options.excluded.contains(id)),
         );
+        prefer(candidates, |&id| {
+            partition.leader == Some(id) || !cluster.lagging.contains(&id)
+        });
         prefer(candidates, |id| in_preferred_rack.contains(id));
     });
     let solution = problem.solve(options.goal, options.max_moves);

@@ -22,7 +22,7 @@ pub type ReplicaLogs = BTreeMap<BrokerId, Result<LogHistory, String>>;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RecoveryOptions {
-    /// Elect this replica, even if another one has a better log or cannot be read.
+    /// Elect this replica, even if another one has a better log, is starting or cannot be read.
     pub to: Option<BrokerId>,
     /// Stopped brokers to remove from every replica list that must be reordered, which lowers its
     /// replication factor. Kafka rejects a list with an unregistered broker.
@@ -52,6 +52,9 @@ pub struct RecoveryReplica {
     /// Whether the replica is in the ISR or, if that is empty, in the ELR. Such a replica has every
     /// committed record, and is elected cleanly once it is online.
     pub is_clean_candidate: bool,
+    /// Whether the replica is the last known leader, and no replica is a clean candidate. It had
+    /// every committed record, but may have lost the unflushed ones in a crash.
+    pub is_last_known_leader: bool,
     /// The most offsets that another readable replica would truncate if this one were elected.
     /// `None` if the logs could not be compared.
     pub discards: Option<u64>,
@@ -69,6 +72,8 @@ pub enum ReplicaState {
     LogDirOffline,
     /// The broker is stopped, fenced or unregistered.
     BrokerDown,
+    /// The broker is fenced, but fetches the metadata log.
+    BrokerStarting,
 }
 
 /// An unclean election with a known winner.
@@ -112,6 +117,9 @@ pub enum RecoveryObstacle {
     /// The partition was deleted, or its best replica is no longer the planned one.
     #[error("the partition has changed since the plan was made")]
     Changed,
+    /// This broker may have the best log, and can be read once it is unfenced.
+    #[error("broker {0} is starting, and may have the best log")]
+    Starting(BrokerId),
 }
 
 /// Chooses the new leader of an offline partition: the replica with the best log, as
@@ -146,6 +154,7 @@ fn describe(
 ) -> RecoveryReplica {
     let mut discards = None;
     let state = match logs.get(&broker) {
+        _ if view.starting.contains(&broker) => ReplicaState::BrokerStarting,
         // A mere pause of the broker with the best log must not make a worse log the leader.
         _ if view.just_fenced.contains(&broker) => ReplicaState::Unreadable(
             "the broker was fenced during this command, and may return".to_owned(),
@@ -170,6 +179,8 @@ fn describe(
         broker,
         state,
         is_clean_candidate: clean_candidates.contains(&broker),
+        is_last_known_leader: clean_candidates.is_empty()
+            && partition.last_known_elr.as_deref() == Some(&[broker]),
         discards,
     }
 }
@@ -203,11 +214,15 @@ impl RecoveryPlan {
         journal: Option<&JournalEntry>,
     ) -> Result<RecoveryElection, RecoveryObstacle> {
         for replica in &self.replicas {
-            if let ReplicaState::Unreadable(reason) = &replica.state
-                && options.to.is_none_or(|to| to == replica.broker)
-            {
-                let (broker, reason) = (replica.broker, reason.clone());
-                return Err(RecoveryObstacle::Unreadable { broker, reason });
+            let broker = replica.broker;
+            match &replica.state {
+                _ if options.to.is_some_and(|to| to != broker) => {}
+                ReplicaState::Unreadable(reason) => {
+                    let reason = reason.clone();
+                    return Err(RecoveryObstacle::Unreadable { broker, reason });
+                }
+                ReplicaState::BrokerStarting => return Err(RecoveryObstacle::Starting(broker)),
+                _ => {}
             }
         }
         let ranking = self.ranking();
@@ -267,6 +282,7 @@ impl ReplicaState {
             Self::Unreadable(_) => "unreadable",
             Self::LogDirOffline => "log_dir_offline",
             Self::BrokerDown => "broker_down",
+            Self::BrokerStarting => "broker_starting",
         }
     }
 }
@@ -282,6 +298,7 @@ impl RecoveryObstacle {
             Self::Overruled(_) => "overruled",
             Self::Reassigning => "reassigning",
             Self::Changed => "changed",
+            Self::Starting(_) => "broker_starting",
         }
     }
 }

@@ -32,7 +32,7 @@ pub enum Verdict {
     Unverified,
 }
 
-/// The cause of a [`Finding`]. A partition with several causes gets the first in this order.
+/// The cause of a [`Finding`]. A partition with several causes gets a broker's failure first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
@@ -42,7 +42,7 @@ pub enum Cause {
     MissingListener,
     /// The broker is fenced or not registered.
     BrokerDown(BrokerId),
-    /// The broker is listed as live, but is stale, hung or silent.
+    /// The broker is listed as live, but is stale, hung, slow or silent.
     BrokerFaulty(BrokerId, BrokerStatus),
     /// One of the broker's log directories has failed.
     LogDirFailed(BrokerId),
@@ -58,6 +58,19 @@ pub enum Cause {
     TooFewReplicas,
     /// The user may not describe a topic or its configuration.
     Unreadable,
+    /// The broker is fenced, but fetches the metadata log.
+    BrokerStarting(BrokerId),
+    /// A follower receives no records from a leader, and the evidence fits a fault of either.
+    ReplicationStalled {
+        /// The leader.
+        leader: BrokerId,
+        /// The follower.
+        follower: BrokerId,
+    },
+    /// The broker's replicas are behind, and a replication throttle applies to them.
+    Throttled(BrokerId),
+    /// With all replicas in sync, each node could stop alone, but not all of them together.
+    TooManyNodes,
 }
 
 impl Assessment {
@@ -79,6 +92,20 @@ impl Assessment {
     }
 }
 
+impl Cause {
+    /// Whether a broker or one of its disks does not work.
+    fn is_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::BrokerDown(_)
+                | Self::BrokerFaulty(..)
+                | Self::LogDirFailed(_)
+                | Self::BrokerStarting(_)
+                | Self::ReplicationStalled { .. }
+        )
+    }
+}
+
 impl Verdict {
     /// Returns a stable identifier for use in reports: `safe`, `unsafe` or `unverified`.
     pub fn name(self) -> &'static str {
@@ -91,7 +118,7 @@ impl Verdict {
 }
 
 impl View {
-    /// Like [`check_health`](crate::check_health), but also weighs the evidence about each broker.
+    /// Lists everything that makes the cluster unhealthy.
     pub fn check_health(&self) -> Assessment {
         let none = BTreeSet::new();
         let mut problems = Vec::from_iter(self.quorum_problem(&none));
@@ -101,7 +128,7 @@ impl View {
         }
         for id in self.cluster.broker_ids() {
             match self.brokers.get(&id) {
-                None => problems.push((Cause::BrokerDown(id), broker_down(id))),
+                None => problems.push(self.absence(id)),
                 Some(broker) => {
                     problems.extend(faulty(id, broker));
                     problems.extend(failed_log_dirs(id, broker));
@@ -129,9 +156,9 @@ impl View {
         }
     }
 
-    /// Like [`check_stop`](crate::check_stop), but also requires that the remaining in-sync
-    /// replicas work, that `nodes` host no hidden partition, and that the controllers can elect
-    /// new leaders. Unknown ids are ignored; see [`Self::require_nodes`].
+    /// Checks whether `nodes` can stop together: each of their partitions keeps a leader and its
+    /// min ISR, the remaining in-sync replicas work, `nodes` host no hidden partition, and the
+    /// controllers can elect new leaders. Unknown ids are ignored; see [`Self::require_nodes`].
     pub fn check_stop(&self, nodes: &BTreeSet<BrokerId>) -> Assessment {
         let mut problems = Vec::from_iter(self.quorum_problem(nodes));
         let (mut needed, mut topics) = (BTreeSet::new(), BTreeSet::new());
@@ -171,16 +198,19 @@ impl View {
         partition: &Partition,
         nodes: &BTreeSet<BrokerId>,
     ) -> Option<(Cause, Finding)> {
-        let check = |partition: &Partition| {
+        let check = |partition: &Partition, nodes: &BTreeSet<BrokerId>| {
             check_partition(&self.cluster, name, topic, partition, nodes)
                 .filter(|finding| finding.kind != FindingKind::UnderReplicated)
         };
-        let finding = check(partition)?;
+        let finding = check(partition, nodes)?;
         let repaired = Partition::new(partition.index, partition.replicas.clone());
-        Some(match check(&repaired) {
-            Some(_) => (Cause::TooFewReplicas, finding),
-            None => (self.cause(name, partition), finding),
-        })
+        let is_needed = |&id: &BrokerId| check(&repaired, &[id].into()).is_some();
+        let cause = match check(&repaired, nodes) {
+            None => self.cause(name, partition),
+            Some(_) if nodes.iter().any(is_needed) => Cause::TooFewReplicas,
+            Some(_) => Cause::TooManyNodes,
+        };
+        Some((cause, finding))
     }
 
     /// Explains why a partition lacks a leader or in-sync replicas.
@@ -189,26 +219,45 @@ impl View {
             return Cause::MissingListener;
         }
         let reassignment = self.reassignments.get(&(name.clone(), partition.index));
-        let cause = |&id: &BrokerId| match self.status(id) {
+        // No follower can catch up with a hung leader.
+        let hung_leader = partition.leader.and_then(|id| {
+            let leader = self.brokers.get(&id)?;
+            (leader.status == BrokerStatus::Hung).then(|| fault_cause(id, leader))
+        });
+        let cause = |&id: &BrokerId| match self.brokers.get(&id) {
             _ if reassignment.is_some_and(|r| r.adding.contains(&id)) => Cause::Reassignment,
-            None => Cause::BrokerDown(id),
-            Some(status) if !status.is_usable() => Cause::BrokerFaulty(id, status),
+            None => self.absence(id).0,
+            Some(broker) if !broker.status.is_usable() => fault_cause(id, broker),
             _ if partition.offline.contains(&id) => Cause::LogDirFailed(id),
             _ if partition.leader.is_none() => Cause::NoEligibleLeader,
-            _ => Cause::ReplicasLagging(id),
+            Some(broker) => hung_leader.clone().unwrap_or(match broker.is_throttled {
+                true => Cause::Throttled(id),
+                false => Cause::ReplicasLagging(id),
+            }),
         };
         let missing = (partition.replicas.iter()).filter(|id| !partition.isr.contains(id));
-        missing.map(cause).min().unwrap_or(match partition.leader {
+        let first = (missing.map(cause)).min_by_key(|cause| (!cause.is_failure(), cause.clone()));
+        first.unwrap_or(match partition.leader {
             Some(_) => Cause::TooFewReplicas,
             None => Cause::NoEligibleLeader,
         })
+    }
+
+    /// Describes a broker that the metadata does not list as live.
+    fn absence(&self, id: BrokerId) -> (Cause, Finding) {
+        if !self.starting.contains(&id) {
+            return (Cause::BrokerDown(id), broker_down(id));
+        }
+        let detail = format!("broker {id} is starting: it is fenced, but fetches the metadata log");
+        let finding = Finding::general(FindingKind::BrokerStarting, detail);
+        (Cause::BrokerStarting(id), finding)
     }
 
     fn quorum_problem(&self, stopped: &BTreeSet<BrokerId>) -> Option<(Cause, Finding)> {
         let finding = match &self.controllers {
             Controllers::Unknown => return None,
             Controllers::Quorum(quorum) => check_majority(quorum, stopped)?,
-            Controllers::Unavailable(error) => finding(
+            Controllers::Unavailable(error) => Finding::general(
                 FindingKind::NoQuorum,
                 format!("no active controller responded: {error}"),
             ),
@@ -226,7 +275,12 @@ impl View {
         let configs = (self.min_isr_errors.iter())
             .filter(|(name, _)| checked(name))
             .map(|(name, error)| format!("failed to read the min ISR of topic {name}: {error}"));
-        let problem = |detail| (Cause::Unreadable, finding(FindingKind::Unreadable, detail));
+        let problem = |detail| {
+            (
+                Cause::Unreadable,
+                Finding::general(FindingKind::Unreadable, detail),
+            )
+        };
         topics.chain(configs).map(problem).collect()
     }
 
@@ -242,23 +296,32 @@ pub(crate) fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Findi
         BrokerStatus::Responding | BrokerStatus::Unreachable => return None,
         BrokerStatus::Stale => (FindingKind::BrokerStale, "has stale metadata"),
         BrokerStatus::Hung => (FindingKind::BrokerHung, "is hung"),
+        BrokerStatus::Slow => (FindingKind::BrokerSlow, "is slow"),
         BrokerStatus::Silent => (
             FindingKind::BrokerSilent,
             "is not fenced, but does not respond",
         ),
     };
     let detail = format!("broker {id} {summary}: {}", broker.reason);
-    Some((
-        Cause::BrokerFaulty(id, broker.status),
-        finding(kind, detail),
-    ))
+    Some((fault_cause(id, broker), Finding::general(kind, detail)))
+}
+
+fn fault_cause(id: BrokerId, broker: &BrokerState) -> Cause {
+    match (broker.status, broker.suspect) {
+        (BrokerStatus::Hung, Some(leader)) => Cause::ReplicationStalled {
+            leader,
+            follower: id,
+        },
+        (BrokerStatus::Slow, _) if broker.is_throttled => Cause::Throttled(id),
+        (status, _) => Cause::BrokerFaulty(id, status),
+    }
 }
 
 fn failed_log_dirs(id: BrokerId, broker: &BrokerState) -> impl Iterator<Item = (Cause, Finding)> {
     broker.log_dirs.iter().flatten().filter_map(move |dir| {
         let (path, error) = (&dir.path, dir.error?);
         let detail = format!("log directory {path} of broker {id} has failed: {error}");
-        let finding = finding(FindingKind::LogDirFailed, detail);
+        let finding = Finding::general(FindingKind::LogDirFailed, detail);
         Some((Cause::LogDirFailed(id), finding))
     })
 }
@@ -272,14 +335,6 @@ fn hidden(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Finding)> {
             more => format!(" and {more} more"),
         }
     );
-    let finding = finding(FindingKind::HiddenPartitions, detail);
+    let finding = Finding::general(FindingKind::HiddenPartitions, detail);
     Some((Cause::Unreadable, finding))
-}
-
-fn finding(kind: FindingKind, detail: String) -> Finding {
-    Finding {
-        kind,
-        partition: None,
-        detail,
-    }
 }

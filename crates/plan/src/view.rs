@@ -21,6 +21,9 @@ pub struct View {
     pub brokers: BTreeMap<BrokerId, BrokerState>,
     /// The brokers that were still listed as live when the read began, and were fenced during it.
     pub just_fenced: BTreeSet<BrokerId>,
+    /// The brokers that are fenced but fetch the metadata log, as during a log recovery. Only the
+    /// views for a health check and for a recovery have them.
+    pub starting: BTreeSet<BrokerId>,
     /// The state of the controllers.
     pub controllers: Controllers,
     /// The running reassignments.
@@ -46,6 +49,14 @@ pub struct BrokerState {
     /// The number of offsets by which the broker's replicas are behind their leaders in total, if
     /// it was read.
     pub lag: Option<u64>,
+    /// Whether one of the broker's in-sync replicas was more than a second behind its leader.
+    /// Electing it would lose the latest records that were written with `acks=1`.
+    pub is_lagging: bool,
+    /// Whether a replication throttle applies to one of the broker's replicas that are behind.
+    pub is_throttled: bool,
+    /// The only leader behind which a hung broker stands still, if nothing shows that this leader
+    /// works. Either broker, or the network between them, can then be at fault.
+    pub suspect: Option<BrokerId>,
 }
 
 /// Whether a broker that the metadata lists as live really works.
@@ -60,10 +71,14 @@ pub enum BrokerStatus {
     Unreachable,
     /// The broker responds, but its metadata does not advance, so it would miss an election.
     Stale,
-    /// The broker's process runs, but it does not serve requests or does not replicate.
+    /// The broker sends heartbeats, but replicates nothing: it does not serve requests, its
+    /// replicas stand still, or its followers receive no records.
     Hung,
     /// The broker does not respond, and nothing shows it to be alive.
     Silent,
+    /// The broker makes progress, but falls behind: an in-sync replica does not reach the offset
+    /// that its leader had a moment ago, or a disk does not respond.
+    Slow,
 }
 
 /// A broker's log directory.
@@ -78,6 +93,10 @@ pub struct LogDir {
     pub is_cordoned: bool,
     /// The size in bytes of each replica, without the future replicas of moves between directories.
     pub replicas: BTreeMap<PartitionId, u64>,
+    /// The size of the directory's volume, which Kafka 3.3 and later report.
+    pub total_bytes: Option<u64>,
+    /// The free space on the directory's volume, which Kafka 3.3 and later report.
+    pub usable_bytes: Option<u64>,
 }
 
 /// A running reassignment.
@@ -125,6 +144,7 @@ impl View {
             reassignments: BTreeMap::new(),
             min_isr_errors: BTreeMap::new(),
             just_fenced: BTreeSet::new(),
+            starting: BTreeSet::new(),
             unverified: Vec::new(),
         }
     }
@@ -140,7 +160,7 @@ impl View {
         self.status(id).is_some_and(BrokerStatus::is_usable)
     }
 
-    /// Iterates over the brokers that are listed as live, but are stale, hung or silent.
+    /// Iterates over the brokers that are listed as live, but are stale, hung, slow or silent.
     pub fn faulty_brokers(&self) -> impl Iterator<Item = (BrokerId, &BrokerState)> {
         let brokers = self.brokers.iter().map(|(&id, broker)| (id, broker));
         brokers.filter(|(_, broker)| !broker.status.is_usable())
@@ -152,23 +172,13 @@ impl View {
         has(BrokerStatus::Responding) || !has(BrokerStatus::Stale)
     }
 
-    /// Returns the cluster without the stale, hung and silent brokers in any [`Partition::isr`], so
-    /// that no plan elects them.
+    /// Returns the cluster without the faulty brokers in any [`Partition::isr`], so that no plan
+    /// elects them.
     ///
     /// [`Partition::isr`]: crate::Partition::isr
     pub fn usable_cluster(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
-        let faulty = self
-            .faulty_brokers()
-            .map(|(id, broker)| (id, broker.status));
-        cluster.faulty = faulty.collect();
-        for partition in cluster
-            .topics
-            .values_mut()
-            .flat_map(|topic| &mut topic.partitions)
-        {
-            partition.isr.retain(|&id| self.is_usable(id));
-        }
+        cluster.apply_evidence(&self.brokers);
         cluster
     }
 
@@ -217,6 +227,20 @@ impl View {
     }
 }
 
+impl Cluster {
+    /// Makes the faulty brokers unelectable, and marks the lagging ones.
+    pub(crate) fn apply_evidence(&mut self, brokers: &BTreeMap<BrokerId, BrokerState>) {
+        let faulty = brokers.iter().filter(|(_, it)| !it.status.is_usable());
+        self.faulty = faulty.map(|(&id, broker)| (id, broker.status)).collect();
+        let lagging = brokers.iter().filter(|(_, broker)| broker.is_lagging);
+        self.lagging = lagging.map(|(&id, _)| id).collect();
+        let is_usable = |id: &BrokerId| brokers.get(id).is_some_and(|it| it.status.is_usable());
+        for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
+            partition.isr.retain(is_usable);
+        }
+    }
+}
+
 impl BrokerState {
     /// Creates the state of a broker whose log directories and lag were not read.
     pub fn new(status: BrokerStatus, reason: impl Into<String>) -> Self {
@@ -242,6 +266,7 @@ impl BrokerStatus {
             Self::Stale => "stale",
             Self::Hung => "hung",
             Self::Silent => "silent",
+            Self::Slow => "slow",
         }
     }
 }

@@ -4,7 +4,7 @@ mod causes;
 mod report;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use klamm_client::leadership::{Poller, ViewOptions, read_view};
@@ -23,11 +23,15 @@ use crate::ui::output::{Format, Output, show};
 use crate::ui::patterns::TopicArg;
 use crate::ui::unverified::{self, StrictArgs};
 
+/// The pause between the checks of a cluster that is settling.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Check that the cluster is healthy, or that nodes can be stopped.
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
 /// responds and replicates, and every controller keeps up with the quorum leader. Problems are
-/// grouped by cause, each with the next step.
+/// grouped by cause, each with the next step. Standing risks are listed too, but do not fail the
+/// check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:
@@ -59,6 +63,11 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     wait: Option<Duration>,
 
+    /// After a failure, require the check to pass for this long, so that a flapping ISR fails it.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(requires = "wait", default_value = "10s")]
+    settle: Duration,
+
     /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -82,17 +91,29 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
 }
 
 /// Repeats the check until it passes or `--wait` expires. An unreachable cluster is retried too,
-/// because the bootstrap server may be the node that is restarting.
+/// because the bootstrap server may be the node that is restarting. A check that passes when the
+/// wait expires still gets its time to settle.
 async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report, Problem> {
     let mut poller = Poller::new(args.wait.unwrap_or_default());
     let mut unannounced = args.wait;
     let mut admin = None;
+    // When the check began to pass, and for how long it must.
+    let (mut passing_since, mut settle) = (None, Duration::ZERO);
     loop {
         let result = match read(target, &mut admin).await {
             Ok(view) => Ok(assess(args, view)?),
             Err(problem) => Err(problem),
         };
-        if result.as_ref().is_ok_and(|report| report.ok) || !poller.tick().await {
+        if result.as_ref().is_ok_and(|report| report.ok) {
+            let passed_for = passing_since.get_or_insert_with(Instant::now).elapsed();
+            if passed_for >= settle {
+                return result;
+            }
+            tokio::time::sleep(SETTLE_INTERVAL.min(settle - passed_for)).await;
+            continue;
+        }
+        (passing_since, settle) = (None, args.settle);
+        if !poller.tick().await {
             return result;
         }
         if let Some(wait) = unannounced.take() {

@@ -1,6 +1,7 @@
 //! `klamm recover`: brings offline partitions back from their best surviving replicas.
 
 mod args;
+mod notes;
 mod render;
 mod report;
 mod run;

@@ -24,6 +24,18 @@ pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String 
     lines.iter().flat_map(|line| [indent, line, "\n"]).collect()
 }
 
+/// Cuts a rendered table to its first rows on a terminal, so that the totals stay near them.
+pub(crate) fn first_rows(table: String, look: Look) -> String {
+    const MAX_ROWS: usize = 30;
+    let rows = table.lines().count().saturating_sub(1);
+    if look.width.is_none() || rows <= MAX_ROWS {
+        return table;
+    }
+    let shown: String = table.split_inclusive('\n').take(1 + MAX_ROWS).collect();
+    let more = plural(rows - MAX_ROWS, "more row");
+    format!("{shown}and {more}; a pipe or --output plain shows all\n")
+}
+
 /// Styles and wraps the summary line at the end of a report.
 pub(crate) fn closing(text: &str, style: Style, look: Look) -> String {
     let text = look
@@ -73,6 +85,19 @@ mod tests {
             reflowed("één   twee drie vier vijf", 20),
             "één twee drie vier\n  vijf"
         );
+    }
+
+    #[test]
+    fn only_a_terminal_gets_the_first_rows() {
+        let table = "row\n".repeat(41);
+        assert_eq!(first_rows(table.clone(), Look::default()), table);
+        let terminal = Look {
+            width: Some(80),
+            ..Look::default()
+        };
+        let shown = first_rows(table, terminal);
+        assert_eq!(shown.lines().count(), 32);
+        assert!(shown.contains("and 10 more rows"), "{shown}");
     }
 
     #[test]

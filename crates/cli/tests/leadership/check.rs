@@ -47,18 +47,19 @@ async fn hung_disk_fails_the_check() {
     expect![[r#"
         broker 3 is hung
           its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
-          next step: run 'klamm drain 3 --plan drain-3.json', then kill the broker and check its disks
+          next step: run 'klamm drain 3 --plan drain-3.json'; if 'klamm check --stop 3' then passes, kill
+          it, and check its disks and inter-broker listener
 
         BROKER  STATE       LEADS  OUT OF SYNC  LAG
              1  responding      1            0    0
              2  responding      0            0    0
              3  hung            0            0    1
 
-        not healthy: 1 problem
+        not healthy: 1 problem (1 broker_hung)
     "#]]
-    .assert_eq(&health);
+    .assert_eq(&without_risks(health));
     f.cluster.resume_disk(BrokerId(3)).unwrap();
-    f.expect("check --wait 2m", 0, "healthy").await;
+    f.expect("check --wait 2m --settle 0s", 0, "healthy").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,7 +84,7 @@ async fn hung_leader_is_reported_after_it_has_left_the_other_isrs() {
     .await;
     f.expect("check", 1, "broker 3 is hung").await;
     f.cluster.resume_disk(BrokerId(3)).unwrap();
-    f.expect("check --wait 2m", 0, "healthy").await;
+    f.expect("check --wait 2m --settle 0s", 0, "healthy").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,4 +230,25 @@ async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
     );
     let quorum = klamm(&format!("quorum status {server}")).await;
     assert!(quorum.stderr.contains("ZooKeeper mode"), "{quorum}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_that_has_failed_must_pass_for_the_settling_time() {
+    let mut f = Fixture::new(&[&[1, 2, 3]]).await;
+    f.expect("check --wait 1h --settle 1h", 0, "healthy").await;
+    f.kill(3).await;
+    let command = "check --stop 2 --wait 2m --settle 3s";
+    let check = f.start_until(command, "waiting up to").await;
+    let before_recovery = std::time::Instant::now();
+    f.cluster.start_broker(BrokerId(3)).await.unwrap();
+    assert_eq!(finish(check).await.code, Some(0));
+    assert!(before_recovery.elapsed() >= Duration::from_secs(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn risks_do_not_fail_the_check() {
+    let f = Fixture::new(&[&[1, 2]]).await;
+    f.expect("check", 0, "topic t needs all 2 replicas").await;
+    f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)
+        .await;
 }

@@ -11,7 +11,9 @@ use klamm_plan::RecoveryJournal;
 use klamm_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_server::EmbeddedCluster;
 use klamm_testkit::{Client, eventually};
 use serde_json::{Value, json};
@@ -88,6 +90,63 @@ impl Fixture {
         Client::connect(&ServerAddress::parse_list(&self.address(broker)).unwrap()[0]).await
     }
 
+    /// Commits offsets of `t` for the group `billing`.
+    async fn commit(&self, coordinator: i32, offsets: &[(i32, i64)]) {
+        let offsets = offsets.iter().map(|&(partition_index, committed_offset)| {
+            OffsetCommitRequestPartition {
+                partition_index,
+                committed_offset,
+                ..Default::default()
+            }
+        });
+        let commit = OffsetCommitRequest {
+            group_id: "billing".into(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: "t".into(),
+                partitions: offsets.collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let client = self.raw_client(coordinator).await;
+        eventually("the offset commit", async || {
+            client.call_version(8, &commit).await.topics[0].partitions[0].error_code == 0
+        })
+        .await;
+    }
+
+    /// Appends a record to `t-0` in a transaction that does not end.
+    async fn begin_transaction(&self, leader: i32) {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            transactional: true,
+            ..Default::default()
+        });
+        batch.append(&NewRecord::default()).unwrap();
+        let request = ProduceRequest {
+            transactional_id: Some("payments".into()),
+            acks: -1,
+            timeout_ms: 60_000,
+            topic_data: vec![TopicProduceData {
+                name: "t".into(),
+                partition_data: vec![PartitionProduceData {
+                    records: Some(batch.finish().unwrap().into_bytes()),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self
+            .raw_client(leader)
+            .await
+            .call_version(9, &request)
+            .await;
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+
     async fn assert_state(&self, leaders: [i32; 4], orders: &[&[i32]]) {
         let partitions = self.partitions().await;
         let actual = partitions.iter().map(|p| p.leader.map_or(-1, |id| id.0));
@@ -112,19 +171,19 @@ impl Fixture {
 async fn recover_elects_the_best_logs_and_restores_the_order() {
     let f = Fixture::offline().await;
     expect![[r#"
-        PARTITION  RESULT         REPLICA  STATE        LAST EPOCH  END OFFSET  DISCARDS  CHOICE OF
-        t-0        would recover        1  broker down           -           -         -
-                                        2  online                0          10        20  Kafka
-                                        3  online                0          30         0  klamm
-        t-1        would recover        2  online                0          60        20  Kafka
-                                        1  broker down           -           -         -
-                                        3  online                1          30        50  klamm
-        t-2        would recover        1  broker down           -           -         -
-                                        3  online                0          30         0  klamm, Kafka
-                                        2  online                0          10        20
-        t-3        would recover        1  broker down           -           -         -
-                                        2  online                -           0         0  klamm, Kafka
-                                        3  online                -           0         0
+        PARTITION  BROKER  STATE   EPOCH  END OFFSET  DISCARDS  RESULT
+        t-0             1  down        -           -         -
+                        2  online      0          10        20  Kafka's choice
+                        3  online      0          30         0  would recover
+        t-1             2  online      0          60        20  Kafka's choice
+                        1  down        -           -         -
+                        3  online      1          30        50  would recover
+        t-2             1  down        -           -         -
+                        3  online      0          30         0  would recover
+                        2  online      0          10        20
+        t-3             1  down        -           -         -
+                        2  online      -           0         0  would recover
+                        3  online      -           0         0
 
         4 partitions: broker 1 would allow a clean election, and the loss relative to its log is unknown
           t-0, t-1, t-2, t-3
@@ -291,28 +350,7 @@ async fn missing_permissions_leave_partitions_unchanged() {
 async fn explicit_choice_reports_groups_beyond_the_new_log_end() {
     let f = Fixture::offline().await;
     f.create("__consumer_offsets", &[&[2, 3]]).await;
-    let offsets = [(0, 25), (2, 10)].map(|(partition_index, committed_offset)| {
-        OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset,
-            ..Default::default()
-        }
-    });
-    let commit = OffsetCommitRequest {
-        group_id: "billing".into(),
-        topics: vec![OffsetCommitRequestTopic {
-            name: "t".into(),
-            partitions: offsets.into(),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let client = f.raw_client(2).await;
-    eventually("the offset commit", async || {
-        client.call_version(8, &commit).await.topics[0].partitions[0].error_code == 0
-    })
-    .await;
-
+    f.commit(2, &[(0, 25), (2, 10)]).await;
     let report = f
         .run(&format!("{RECOVER} --yes --to 2 --output json"))
         .await;
@@ -348,4 +386,69 @@ async fn unregistered_broker_is_removed_only_on_request() {
         .await;
     f.assert_state([3, 3, 3, 2], &[&[2, 3], &[2, 3], ORDERS[2], ORDERS[3]])
         .await;
+}
+
+#[tokio::test]
+async fn report_has_the_commands_that_make_a_partition_usable() {
+    let verification = ("transaction.partition.verification.enable", "false");
+    let mut f = Fixture::with(&[&[1, 2, 3]], &[verification]).await;
+    f.create("__consumer_offsets", &[&[1, 2, 3]]).await;
+    f.produce(0..1, 10, Acks::All).await;
+    f.begin_transaction(1).await;
+    f.commit(1, &[(0, 25)]).await;
+    // Broker 2 leaves while the ISR keeps its minimum, so it is no eligible leader.
+    f.stop(2).await;
+    f.stop(3).await;
+    f.cluster.stop_broker(BrokerId(1)).await.unwrap();
+    f.cluster.start_broker(BrokerId(2)).await.unwrap();
+    f.wait(|cluster| cluster.brokers.keys().eq(&ids(&[2])))
+        .await;
+
+    let command = "recover --journal @journal --strict --yes --output json";
+    let report: Value = serde_json::from_str(&f.run(command).await).unwrap();
+    let partition = &report["partitions"][1];
+    assert_eq!(partition["usable"], false);
+    let flags = format!(" --bootstrap-server {}", f.cluster.bootstrap_servers());
+    let commands = partition["commands"].as_array().unwrap().iter();
+    let commands = commands.map(|it| it.as_str().unwrap().replace(&flags, "") + "\n");
+    expect![[r#"
+        kafka-configs.sh --alter --topic t --add-config min.insync.replicas=1
+        kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
+        kafka-transactions.sh abort --topic t --partition 0 --start-offset 10
+    "#]]
+    .assert_eq(&String::from_iter(commands));
+}
+
+#[tokio::test]
+async fn strict_recovery_verifies_the_cluster_in_each_wave() {
+    let f = Fixture::offline().await;
+    let mut terminal = Terminal::start(&f.line(&format!("{RECOVER} --strict")), (80, 50));
+    terminal.expect("Continue? [y/N] ").await;
+    f.deny(
+        ResourceType::Cluster,
+        "kafka-cluster",
+        Operation::DescribeConfigs,
+    )
+    .await;
+    terminal.press(&format!("y{ENTER}")).await;
+    let (status, text) = terminal.end().await;
+    assert!(
+        status.code() == Some(1) && text.contains("not verified"),
+        "{text}"
+    );
+    f.assert_state([-1; 4], ORDERS).await;
+}
+
+#[tokio::test]
+async fn wait_covers_a_leader_that_is_not_fenced_yet() {
+    let properties = [
+        ("klamm.broker.connection.loss.grace.ms", "0"),
+        ("broker.session.timeout.ms", "6000"),
+    ];
+    let mut f = Fixture::with(&[&[1]], &properties).await;
+    f.cluster.kill_broker(BrokerId(1)).await.unwrap();
+    let command = format!("{RECOVER} --yes --wait 2m --timeout 4s");
+    let child = f.start_until(&command, "waiting for replicas").await;
+    f.cluster.start_broker(BrokerId(1)).await.unwrap();
+    assert_eq!(finish(child).await.code, Some(0));
 }

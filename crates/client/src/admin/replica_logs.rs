@@ -15,6 +15,7 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
 
 use super::Admin;
+use crate::api::ClientRequest;
 use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::types::by_topic;
@@ -95,8 +96,9 @@ impl Admin {
     /// READ on the topics, and Kafka 2.7 or later. `broker` is as in [`Admin::replica_offsets`].
     ///
     /// The partitions share their requests: two ListOffsets, and one Fetch for each bit of the
-    /// largest leader epoch. No request is retried or returns records, and `timeout` covers all.
-    /// A partition whose leader epoch changes meanwhile fails with FENCED_LEADER_EPOCH.
+    /// largest leader epoch. No request returns records, and `timeout` covers all. Only a Fetch
+    /// that a client quota rejects is retried. A partition whose leader epoch changes meanwhile
+    /// fails with FENCED_LEADER_EPOCH.
     pub async fn replica_logs(
         &self,
         broker: impl Into<Option<BrokerId>>,
@@ -132,8 +134,8 @@ impl Admin {
         }
     }
 
-    /// Looks up where a leader epoch ends in each of `broker`'s replicas, with one Fetch request,
-    /// which is never retried. The requirements are those of [`Admin::replica_logs`].
+    /// Looks up where a leader epoch ends in each of `broker`'s replicas, with one Fetch request.
+    /// The requirements and retries are those of [`Admin::replica_logs`].
     ///
     /// Each result is the log's largest epoch that does not exceed the requested one, with its end
     /// offset. It is `None` if the log has not reached the requested epoch. Two logs diverge no
@@ -230,14 +232,30 @@ impl Admin {
             partitions,
             ..Default::default()
         });
+        let topics: Vec<_> = topics.collect();
         let request = |_version, _timeout_ms| FetchRequest {
-            topics: topics.collect(),
+            topics: topics.clone(),
             ..Default::default()
         };
         let mut call = call.needing(FETCH_VERSION, "the leader epochs of a replica");
         call.needed.max = FETCH_VERSION;
-        let reply = call.once(&self.client, &mut Vec::new(), request).await?;
-        ClientError::check::<FetchRequest>(&reply.server, reply.response.error_code, None)?;
+        let reply = loop {
+            let reply = call.once(&self.client, &mut Vec::new(), request).await?;
+            ClientError::check::<FetchRequest>(&reply.server, reply.response.error_code, None)?;
+            // A throttled Fetch gets no partitions. The connection delays the next request.
+            let pause = FetchRequest::pause(reply.version, &reply.response);
+            if pause.is_zero() || !reply.response.responses.is_empty() {
+                break reply;
+            }
+            if call.deadline.left() <= 2 * pause {
+                let error = PartitionError {
+                    code: ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+                    message: Some("a client quota throttles this user's Fetch requests".into()),
+                };
+                let partitions = results.into_keys();
+                return Ok(partitions.map(|id| (id, Err(error.clone()))).collect());
+            }
+        };
         for topic in reply.response.responses {
             for found in topic.partitions {
                 let id = TopicPartition::new(topic.topic.clone(), found.partition_index);

@@ -56,7 +56,8 @@ impl<'a> Election<'a> {
         if sorted.is_empty() {
             return self.apply(&[]).await.map(drop);
         }
-        let health = options.baseline.map(|cluster| HealthCheck {
+        let empty = || options.strict.then(|| Cluster::new(""));
+        let health = options.baseline.or_else(empty).map(|cluster| HealthCheck {
             baseline: without_evidence(cluster),
             ignored: BTreeSet::new(),
             strict: options.strict,

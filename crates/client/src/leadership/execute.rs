@@ -41,9 +41,10 @@ pub struct WaveOptions {
     pub pause: Duration,
     /// If set, the verified view is read before each wave and after the last. The run fails with
     /// [`LeadershipError::Degraded`] if the cluster is worse than this snapshot or than at the
-    /// previous wave, or if the next wave would elect a stale, hung or silent broker.
+    /// previous wave, or if the next wave would elect a faulty broker.
     pub baseline: Option<Cluster>,
-    /// Whether those views fail the run with [`LeadershipError::Unverified`] if they lack evidence.
+    /// Whether missing evidence before a wave fails the run with [`LeadershipError::Unverified`].
+    /// An election then has the health check even without a baseline.
     pub strict: bool,
 }
 

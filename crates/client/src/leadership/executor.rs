@@ -75,7 +75,7 @@ pub struct Execution {
 /// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
 /// `Plan::begin_apply` to apply the plan, or `Plan::begin_restore` to revert it.
 ///
-/// Each wave acts on a new [`View`], and skips the moves to a stale, hung or silent broker.
+/// Each wave acts on a new [`View`], and skips the moves to a faulty broker.
 #[derive(Debug)]
 pub struct Executor<'a> {
     admin: &'a Admin,

@@ -4,6 +4,7 @@
 //! unclean election, verifies the winner and restores the order. An order is restored only once its
 //! partition has a leader: a delayed election request must still find the best replica first.
 
+mod aftermath;
 mod groups;
 mod logs;
 mod wave;
@@ -15,12 +16,14 @@ use klamm_plan::{
     Cluster, Partition, PartitionId, PlanError, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, View, plan_recovery,
 };
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 
+pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
 use super::execute::{HealthCheck, WaveOptions, run_waves, without_evidence};
 use super::reorder::Rejections;
+use super::view::find_starting;
 use super::{
     Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
 };
@@ -51,6 +54,8 @@ pub struct Recovery<'a> {
     file: JournalFile,
     view: View,
     rejections: Rejections,
+    /// Whether missing evidence fails the run.
+    strict: bool,
     partitions: BTreeMap<PartitionId, PartitionRecovery>,
 }
 
@@ -93,7 +98,9 @@ impl<'a> Recovery<'a> {
             replication: false,
             ..ViewOptions::default()
         };
-        read_view(admin, options).await
+        let mut view = read_view(admin, options).await?;
+        find_starting(admin, &mut view).await;
+        Ok(view)
     }
 
     /// Compares the replicas of the offline partitions for whose topic and index `select` returns
@@ -127,6 +134,7 @@ impl<'a> Recovery<'a> {
             admin,
             options,
             file: journal,
+            strict: false,
             view,
             partitions: partitions
                 .map(|(id, plan)| (id, PartitionRecovery::new(plan)))
@@ -178,11 +186,8 @@ impl<'a> Recovery<'a> {
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
     /// leaders. Only groups that the user may describe are covered.
     pub async fn groups_beyond_end(&self) -> GroupsBeyondEnd {
-        let ends = self.partitions.iter().filter_map(|(id, partition)| {
-            let leader = partition.plan.election.as_ref().ok()?.leader;
-            let position = partition.plan.replica(leader)?.state.position()?;
-            Some((id.clone(), position.end))
-        });
+        let ends = self.partitions.iter();
+        let ends = ends.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.1)));
         groups::groups_beyond(self.admin, &self.view, &ends.collect()).await
     }
 
@@ -197,6 +202,7 @@ impl<'a> Recovery<'a> {
         let partitions = self.partitions.iter();
         let pending = partitions.filter(|(_, it)| it.outcome == RecoveryOutcome::Pending);
         let pending: Vec<_> = pending.map(|(id, _)| id.clone()).collect();
+        self.strict = options.strict;
         let health = options.baseline.map(|cluster| HealthCheck {
             baseline: without_evidence(cluster),
             ignored: BTreeSet::new(),
@@ -241,6 +247,16 @@ impl<'a> Recovery<'a> {
 }
 
 impl PartitionRecovery {
+    /// Returns the replica that has won or would win an unclean election, and its end offset.
+    fn unclean_leader(&self) -> Option<(BrokerId, Offset)> {
+        let leader = match self.outcome {
+            RecoveryOutcome::HasLeader(_) => return None,
+            RecoveryOutcome::Recovered(leader) | RecoveryOutcome::OtherLeader(leader) => leader,
+            _ => self.plan.election.as_ref().ok()?.leader,
+        };
+        Some((leader, self.plan.replica(leader)?.state.position()?.end))
+    }
+
     fn new(plan: RecoveryPlan) -> Self {
         let outcome = match &plan.election {
             Ok(_) | Err(RecoveryObstacle::HasLeader) => RecoveryOutcome::Pending,

@@ -6,27 +6,32 @@
 //! would make the broker look hung.
 
 mod brokers;
+mod identity;
 mod liveness;
 mod log_dirs;
 mod metadata;
 mod min_isr;
 mod quorum;
 mod replication;
+mod starting;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
     BrokerState, BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View,
 };
 
-pub use liveness::probe_brokers;
+pub(super) use brokers::evidence_timeout;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::{confirm_quorum, read_quorum};
+pub(super) use starting::find_starting;
 
 use self::brokers::Brokers;
 use self::metadata::MetadataReader;
 use super::LeadershipError;
 use super::observe::require_complete;
-use crate::{Admin, ClientError, QuorumReplica};
+use crate::{Admin, BrokerId, ClientError, QuorumReplica};
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
 #[derive(Clone, Copy, Debug)]
@@ -35,8 +40,8 @@ pub struct ViewOptions {
     /// Whether to read the log directories, which reveal failed disks and hidden partitions. The
     /// default is true.
     pub log_dirs: bool,
-    /// Whether to compare the replicas' end offsets, which reveal lag, and hung brokers that still
-    /// respond. The default is true.
+    /// Whether to compare the replicas' end offsets, which reveal lag, and hung or slow brokers
+    /// that still respond. The default is true.
     pub replication: bool,
     /// Whether the view is for a health check. It then has the min ISRs and the confirmed quorum,
     /// and records a missing controller or an unreadable topic instead of failing. The default is
@@ -57,9 +62,9 @@ impl Default for ViewOptions {
 /// Reads all topics that the user may describe, the running reassignments, and the evidence about
 /// each broker. Requires DESCRIBE on the cluster.
 ///
-/// A broker counts as stale, hung or silent only after a sixth of the client's API timeout, and by
-/// default at least five seconds. Afterwards, `admin` prefers the brokers with current metadata for
-/// requests that any broker can serve.
+/// A broker counts as faulty only after a sixth of the client's API timeout, and by default at
+/// least five seconds. Afterwards, `admin` prefers the brokers with current metadata for requests
+/// that any broker can serve.
 pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, LeadershipError> {
     reread_view(admin, options, None).await
 }
@@ -77,6 +82,9 @@ pub(super) async fn reread_view(
     }
     if !options.health {
         require_current(&mut view, &reader)?;
+    }
+    if options.health && matches!(reader.quorum, Some(Ok(_))) {
+        find_starting(admin, &mut view).await;
     }
     let brokers = Brokers::responding(admin, &view);
     if options.log_dirs {
@@ -118,7 +126,26 @@ pub async fn read_cluster(admin: &Admin) -> Result<Cluster, LeadershipError> {
         replication: false,
         health: false,
     };
-    Ok(read_view(admin, options).await?.usable_cluster())
+    Ok(read_view(admin, options).await?.for_moves().cluster)
+}
+
+/// Returns the status of `brokers` in a view without log directories and offsets. A broker that
+/// `cluster` or the view does not list as live is silent, and so are all if there is no view.
+#[deprecated(since = "0.3.0", note = "use `read_view`")]
+pub async fn probe_brokers(
+    admin: &Admin,
+    cluster: &Cluster,
+    brokers: &BTreeSet<BrokerId>,
+) -> BTreeMap<BrokerId, BrokerState> {
+    let read = read_brokers(admin, false, None).await;
+    let state = |id| match &read {
+        Ok((view, _)) => match view.brokers.get(id) {
+            Some(state) if cluster.brokers.contains_key(id) => state.clone(),
+            _ => BrokerState::new(BrokerStatus::Silent, "it is not a live broker"),
+        },
+        Err(error) => BrokerState::new(BrokerStatus::Silent, error.to_string()),
+    };
+    brokers.iter().map(|id| (*id, state(id))).collect()
 }
 
 /// Reads the metadata and each broker's status.
@@ -136,18 +163,26 @@ async fn read_brokers<'a>(
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
     }
     let mut view = reader.read().await?;
+    let identities = identity::verify(admin, &view).await;
+    if !identities.faults.is_empty() {
+        reader.faults.extend(identities.faults);
+        view = reader.read().await?;
+    }
     if replication {
         let findings = replication::check(admin, &view).await;
-        let has_waited = !findings.faults.is_empty();
-        reader.faults.extend(findings.faults);
-        if has_waited {
+        if !findings.faults.is_empty() {
+            // The metadata may have changed while the faults were established.
+            reader.faults.extend(findings.faults);
             view = reader.read().await?;
         }
         view.unverified.extend(findings.unverified);
         for (id, broker) in &mut view.brokers {
             broker.lag = findings.lags.get(id).copied();
+            broker.is_lagging = findings.lagging.contains(id);
+            broker.is_throttled = findings.throttled.contains(id);
         }
     }
+    view.unverified.extend(identities.unverified);
     Ok((view, reader))
 }
 

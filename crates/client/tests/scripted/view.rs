@@ -1,13 +1,16 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
+mod evidence;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use klamm_client::leadership::plan::BrokerStatus::{Hung, Responding, Silent, Stale, Unreachable};
+use klamm_client::leadership::plan::BrokerStatus::{
+    Hung, Responding, Silent, Slow, Stale, Unreachable,
+};
 use klamm_client::leadership::plan::{BrokerStatus, Controllers, Verdict, View};
 use klamm_client::leadership::{
-    ViewOptions, compare_replicas, observe_merged, probe_brokers, read_cluster, read_quorum,
-    read_view,
+    ViewOptions, compare_replicas, observe_merged, read_cluster, read_quorum, read_view,
 };
 use klamm_client::{Admin, ApiKey, BrokerId, ErrorCode, TopicSelection, VersionRange};
 use klamm_net::testing::Reply;
@@ -88,17 +91,21 @@ fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
 }
 
 fn set_end_offset(cluster: &Cluster, id: usize, mut end: impl FnMut() -> i64 + Send + 'static) {
+    set_end_offsets(cluster, id, move |_| end());
+}
+
+/// `end` receives the partition index.
+fn set_end_offsets(cluster: &Cluster, id: usize, mut end: impl FnMut(i32) -> i64 + Send + 'static) {
     cluster
         .broker(id)
         .on(move |_, request: ListOffsetsRequest| {
-            let offset = end();
             let topics = request.topics.into_iter().map(|topic| {
                 let partitions = topic
                     .partitions
                     .iter()
                     .map(|it| ListOffsetsPartitionResponse {
                         partition_index: it.partition_index,
-                        offset,
+                        offset: end(it.partition_index),
                         ..Default::default()
                     });
                 ListOffsetsTopicResponse {
@@ -134,21 +141,46 @@ fn set_logs(cluster: &Cluster, id: usize, topics: &'static [&'static str]) {
 }
 
 fn set_min_isr(cluster: &Cluster, id: usize, value: Result<&'static str, ErrorCode>) {
+    set_configs(
+        cluster,
+        id,
+        value.map(|it| vec![("min.insync.replicas", it)]),
+    );
+}
+
+/// The broker reports these configs, or this error, for every topic and for its own id.
+fn set_configs(
+    cluster: &Cluster,
+    id: usize,
+    configs: Result<Vec<(&'static str, &'static str)>, ErrorCode>,
+) {
     cluster
         .broker(id)
         .on(move |_, request: DescribeConfigsRequest| {
+            let entry =
+                |&(name, value): &(&'static str, &'static str)| DescribeConfigsResourceResult {
+                    name: name.into(),
+                    value: Some(value.into()),
+                    ..Default::default()
+                };
             let results = request
                 .resources
                 .into_iter()
                 .map(|it| DescribeConfigsResult {
-                    error_code: value.err().map_or(0, |code| code.0),
+                    error_code: match configs {
+                        Err(code) => code.0,
+                        _ if it
+                            .resource_name
+                            .parse()
+                            .is_ok_and(|other: usize| other != id) =>
+                        {
+                            ErrorCode::INVALID_REQUEST.0
+                        }
+                        _ => 0,
+                    },
                     resource_type: it.resource_type,
                     resource_name: it.resource_name,
-                    configs: vec![DescribeConfigsResourceResult {
-                        name: "min.insync.replicas".into(),
-                        value: value.ok().map(Into::into),
-                        ..Default::default()
-                    }],
+                    configs: configs.iter().flatten().map(entry).collect(),
                     ..Default::default()
                 });
             Reply::Answer(DescribeConfigsResponse {
@@ -298,7 +330,9 @@ async fn failure_to_respond_is_judged_by_the_quorum() {
         let view = health_view(&admin).await;
         assert_eq!(statuses(&view), [Responding, status, Responding]);
         assert_eq!(stop(&view, 1), verdict);
-        let probed = probe_brokers(&admin, &view.cluster, &[BrokerId(2)].into()).await;
+        let brokers = [BrokerId(2)].into();
+        #[allow(deprecated, reason = "the released function must keep working")]
+        let probed = klamm_client::leadership::probe_brokers(&admin, &view.cluster, &brokers).await;
         assert_eq!(probed[&BrokerId(2)].status, status);
     }
 }
@@ -402,16 +436,26 @@ async fn advertised_addresses_of_another_cluster_are_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_is_hung_only_if_it_does_not_advance() {
+async fn follower_counts_only_if_it_reaches_the_leaders_earlier_offset() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 1, || 1_000);
     let hung = view(&cluster).await;
     assert_eq!(statuses(&hung), [Responding, Hung, Responding]);
     assert_eq!(hung.brokers[&BrokerId(2)].lag, Some(990));
 
-    let start = Instant::now();
-    set_end_offset(&cluster, 2, move || start.elapsed().as_secs() as i64 / 3);
-    assert_eq!(view(&cluster).await.check_health().verdict(), Verdict::Safe);
+    for (rate, status, is_lagging) in [
+        (1, Slow, true),
+        (400, Responding, true),
+        (10_000, Responding, false),
+    ] {
+        let start = Instant::now();
+        let end = move || start.elapsed().as_millis() as i64 * rate / 1_000;
+        set_end_offset(&cluster, 2, end);
+        let view = view(&cluster).await;
+        let follower = &view.brokers[&BrokerId(2)];
+        assert_eq!((follower.status, follower.is_lagging), (status, is_lagging));
+        assert_eq!(stop(&view, 1) == Verdict::Safe, status == Responding);
+    }
 }
 
 #[tokio::test(start_paused = true)]

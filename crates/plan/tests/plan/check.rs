@@ -1,3 +1,5 @@
+#![allow(deprecated, reason = "the released functions must keep working")]
+
 use klamm_plan::FindingKind::{
     BrokerDown, NoQuorum, Offline, UnderMinIsr, UnderReplicated, VoterLagging,
 };

@@ -139,3 +139,16 @@ fn broker_is_cordoned_only_if_all_its_directories_are() {
         assert_eq!(view.is_cordoned(BrokerId(1)), expected);
     }
 }
+
+#[test]
+fn lagging_broker_becomes_a_leader_only_without_a_choice() {
+    let mut view = View::new(cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]]));
+    view.brokers.get_mut(&BrokerId(2)).unwrap().is_lagging = true;
+    let now = view.for_moves().cluster;
+    let mut plan = drain(&now, &ids(&[1]), &ids(&[]), None).unwrap();
+    let drained = apply(&mut plan, &now);
+    let leaders = partitions(&drained).map(|it| it.leader.unwrap().0);
+    assert_eq!(Vec::from_iter(leaders), [3, 3, 3, 2]);
+    let balanced = apply(&mut balance(&now, &Default::default()).unwrap(), &now);
+    assert_eq!(balanced.leader_counts()[&BrokerId(2)], 0);
+}

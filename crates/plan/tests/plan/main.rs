@@ -9,6 +9,7 @@ mod format;
 mod guard;
 mod merge;
 mod recovery;
+mod risks;
 mod verdict;
 
 use std::collections::BTreeSet;

@@ -259,3 +259,26 @@ fn election_under_the_planned_order_yields_the_best_log() {
     }
     assert!(elections > 1_000, "{elections}");
 }
+
+#[test]
+fn starting_broker_blocks_the_election_unless_another_is_named() {
+    let mut case = Case::new();
+    let partition = case.partition();
+    partition.reported_isr.clear();
+    (partition.elr, partition.last_known_elr) = (Some(Vec::new()), Some(ids(&[1])));
+    let mut view = View::new(case.cluster.clone());
+    view.starting = ids(&[1]);
+    let starting = Err(RecoveryObstacle::Starting(BrokerId(1)));
+    for (to, expected) in [
+        (None, starting.clone()),
+        (Some(1), starting),
+        (Some(3), Ok(3)),
+    ] {
+        case.options.to = to.map(BrokerId);
+        let partition = case.cluster.partition("t", 0).unwrap();
+        let plan = plan_recovery(&view, partition, &case.logs, &case.options, None);
+        let last_leaders = plan.replicas.iter().map(|it| it.is_last_known_leader);
+        assert_eq!(Vec::from_iter(last_leaders), [true, false, false]);
+        assert_eq!(plan.election.map(|it| it.leader.0), expected);
+    }
+}

@@ -1,4 +1,4 @@
-use klamm_plan::BrokerStatus::{Hung, Silent, Stale, Unreachable};
+use klamm_plan::BrokerStatus::{Hung, Silent, Slow, Stale, Unreachable};
 use klamm_plan::{
     Assessment, BrokerId, BrokerState, BrokerStatus, Cause, Controllers, LogDir, Quorum,
     Reassignment, Unverified, Verdict, View,
@@ -33,7 +33,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 
 #[test]
 fn faulty_broker_fails_only_the_stops_that_count_on_it() {
-    for status in [Stale, Hung, Silent] {
+    for status in [Stale, Hung, Silent, Slow] {
         let view = with_status(3, status);
         let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
         assert_eq!(causes(view.check_health()), cause);
@@ -135,4 +135,37 @@ fn follower_without_the_clients_listener_still_counts_towards_min_isr() {
     assert_eq!(stop(&view, 2), Verdict::Unverified);
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(stop(&view, 2), Verdict::Unsafe);
+}
+
+#[test]
+fn missing_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
+    let mut view = view();
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
+    broker(&mut view, 2).is_throttled = true;
+    broker(&mut view, 3).is_throttled = true;
+    assert_eq!(causes(view.check_health()), [Cause::Throttled(BrokerId(2))]);
+    broker(&mut view, 1).status = Hung;
+    let cause = Cause::BrokerFaulty(BrokerId(1), Hung);
+    assert_eq!(causes(view.check_health()), [cause.clone(), cause]);
+}
+
+#[test]
+fn starting_broker_is_the_cause_of_its_offline_partition() {
+    let mut cluster = cluster(1, &[&[1, 2]]);
+    let partition = cluster.partition_mut("t", 0).unwrap();
+    (partition.leader, partition.isr) = (None, Vec::new());
+    let mut view = View::new(cluster);
+    view.starting = ids(&[2]);
+    let cause = Cause::BrokerStarting(BrokerId(2));
+    assert_eq!(causes(view.check_health()), [cause.clone(), cause]);
+}
+
+#[test]
+fn nodes_that_could_stop_alone_are_too_many_together() {
+    let mut view = view();
+    for (min_isr, cause) in [(2, Cause::TooManyNodes), (3, Cause::TooFewReplicas)] {
+        view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
+        let assessment = view.check_stop(&ids(&[1, 2]));
+        assert_eq!(causes(assessment), [cause.clone(), cause]);
+    }
 }

@@ -18,8 +18,8 @@ impl Diagnosis {
     pub(super) fn new(cause: &Cause, kinds: &[FindingKind], is_forecast: bool) -> Self {
         let (name, node, summary, next) = describe(cause);
         let mut next_steps = vec![next];
-        if kinds.contains(&FindingKind::Offline) && !is_forecast && *cause != Cause::MissingListener
-        {
+        let will_return = matches!(cause, Cause::MissingListener | Cause::BrokerStarting(_));
+        if kinds.contains(&FindingKind::Offline) && !is_forecast && !will_return {
             let recover = "run 'klamm recover --dry-run' to see which replicas could bring the \
                            offline partitions back";
             next_steps.push(recover.into());
@@ -54,29 +54,62 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
             format!("broker {id} is down"),
             format!("start broker {id}, or check its disks and its connection to the controller"),
         ),
+        Cause::BrokerStarting(id) => (
+            "broker_starting",
+            Some(id),
+            format!("broker {id} is starting"),
+            format!(
+                "run 'klamm check --wait 10m'; if broker {id} stays fenced, read its log and the \
+                 controller's"
+            ),
+        ),
         Cause::BrokerFaulty(id, status) => {
-            let (name, repair) = match status {
-                BrokerStatus::Hung => ("broker_hung", "kill the broker and check its disks"),
-                BrokerStatus::Stale => ("broker_stale", "check its connection to the controller"),
-                _ => ("broker_silent", "check whether it is running"),
+            let (name, next) = match status {
+                BrokerStatus::Hung => (
+                    "broker_hung",
+                    drain_and_stop(id, "kill it, and check its disks and inter-broker listener"),
+                ),
+                // Stopping a slow broker would make an overload worse.
+                BrokerStatus::Slow => (
+                    "broker_slow",
+                    format!("check the disks, network and load of broker {id}"),
+                ),
+                BrokerStatus::Stale => (
+                    "broker_stale",
+                    format!("{}, then check its connection to the controller", drain(id)),
+                ),
+                _ => (
+                    "broker_silent",
+                    format!("{}, then check whether it is running", drain(id)),
+                ),
             };
-            let next = format!("run 'klamm drain {id} --plan drain-{id}.json', then {repair}");
-            (
-                name,
-                Some(id),
-                format!("broker {id} is {}", status.name()),
-                next,
-            )
+            let summary = format!("broker {id} is {}", status.name());
+            (name, Some(id), summary, next)
         }
-        Cause::LogDirFailed(id) => {
-            // A failed directory lists no replicas, so it cannot be drained with --log-dir.
-            let next = format!(
-                "run 'klamm drain {id} --plan drain-{id}.json' and 'klamm check --stop {id}', then \
-                 stop the broker and repair the disk"
-            );
-            let summary = format!("a log directory of broker {id} has failed");
-            ("log_dir_failed", Some(id), summary, next)
-        }
+        Cause::ReplicationStalled { leader, follower } => (
+            "replication_stalled",
+            Some(follower),
+            format!("broker {follower} receives no records from broker {leader}"),
+            format!(
+                "check the disks of broker {follower}, the inter-broker listener of broker \
+                 {leader}, and the network between them"
+            ),
+        ),
+        Cause::Throttled(id) => (
+            "throttled",
+            Some(id),
+            format!("replicas on broker {id} are behind, and a replication throttle lists them"),
+            "run 'klamm check --wait 10m', or raise leader.replication.throttled.rate and \
+             follower.replication.throttled.rate"
+                .into(),
+        ),
+        // A failed directory lists no replicas, so it cannot be drained with --log-dir.
+        Cause::LogDirFailed(id) => (
+            "log_dir_failed",
+            Some(id),
+            format!("a log directory of broker {id} has failed"),
+            drain_and_stop(id, "stop it, and repair the disk"),
+        ),
         Cause::ReplicasLagging(id) => (
             "replicas_lagging",
             Some(id),
@@ -100,6 +133,11 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
             "no running replica is eligible to lead",
             "run 'klamm leaders --partitions' to see the last in-sync replicas",
         ),
+        Cause::TooManyNodes => general(
+            "too_many_nodes",
+            "these nodes share too many replicas",
+            "stop fewer nodes together, or one at a time",
+        ),
         Cause::TooFewReplicas => general(
             "too_few_replicas",
             "partitions have too few replicas",
@@ -111,4 +149,13 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
             "grant DESCRIBE and DESCRIBE_CONFIGS on the topics, or skip them with --exclude-topic",
         ),
     }
+}
+
+fn drain(id: BrokerId) -> String {
+    format!("run 'klamm drain {id} --plan drain-{id}.json'")
+}
+
+fn drain_and_stop(id: BrokerId, repair: &str) -> String {
+    let drain = drain(id);
+    format!("{drain}; if 'klamm check --stop {id}' then passes, {repair}")
 }

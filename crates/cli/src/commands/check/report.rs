@@ -14,6 +14,8 @@ use crate::ui::table::{
 
 /// The number of problems that the table shows for one cause, so that all causes fit on a screen.
 const MAX_ROWS: usize = 10;
+/// The number of risks of one kind that the table shows.
+const MAX_RISKS: usize = 3;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -28,6 +30,9 @@ pub(super) struct Report {
     pub(super) unverified: Vec<Unverified>,
     causes: Vec<Diagnosis>,
     brokers: Vec<BrokerRow>,
+    /// The number of problems of each kind.
+    counts: BTreeMap<&'static str, usize>,
+    risks: Vec<RiskRow>,
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
 }
@@ -40,6 +45,13 @@ struct ProblemRow {
     detail: String,
     /// An index into [`Report::causes`].
     cause: usize,
+    severity: &'static str,
+}
+
+#[derive(Serialize)]
+struct RiskRow {
+    kind: &'static str,
+    detail: String,
 }
 
 #[derive(Serialize)]
@@ -62,12 +74,19 @@ impl Report {
     ) -> Self {
         let verdict = assessment.verdict();
         let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
+        let mut counts = BTreeMap::new();
         for (cause, finding) in &assessment.problems {
+            *counts.entry(finding.kind.name()).or_default() += 1;
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
         let causes = kinds.iter();
         let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, !stop.is_empty()));
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
+        let risks = stop.is_empty().then(|| view.risks()).into_iter().flatten();
+        let risks = risks.map(|risk| RiskRow {
+            kind: risk.kind.name(),
+            detail: risk.detail,
+        });
         let quorum_checked = view.controllers != Controllers::Unknown;
         let warning =
             "the brokers do not support DescribeQuorum, so the controllers were not checked";
@@ -81,6 +100,8 @@ impl Report {
             unverified: assessment.unverified,
             causes: causes.collect(),
             brokers: broker_rows(view),
+            counts,
+            risks: risks.collect(),
             warnings: Vec::from_iter((!quorum_checked).then(|| warning.to_owned())),
         }
     }
@@ -91,9 +112,8 @@ impl Report {
             Format::Plain => self.problems.iter().map(ProblemRow::plain).collect(),
             Format::Table => {
                 let causes = self.causes.iter().enumerate();
-                let mut sections: Vec<_> = causes
-                    .map(|(index, cause)| self.cause_section(index, cause, look))
-                    .collect();
+                let mut sections = Vec::from_iter(self.risk_section(look));
+                sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
                 if self.stop.is_empty() {
                     sections.push(self.broker_table(look));
                 }
@@ -120,13 +140,28 @@ impl Report {
         };
         let partitions = plural(self.partitions_checked, "partition");
         if !self.problems.is_empty() {
-            format!("not {claim}: {}", plural(self.problems.len(), "problem"))
+            let counts = self.counts.iter();
+            let counts = Vec::from_iter(counts.map(|(kind, count)| format!("{count} {kind}")));
+            let problems = plural(self.problems.len(), "problem");
+            format!("not {claim}: {problems} ({})", counts.join(", "))
         } else if self.unverified.is_empty() {
             format!("{claim}: {partitions} checked")
         } else {
             let missing = plural(self.unverified.len(), "item");
             format!("unverified: no problem found{subject} in {partitions}, {missing} not verified")
         }
+    }
+
+    fn risk_section(&self, look: Look) -> Option<String> {
+        let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
+        let mut text = closing("risks, which do not fail the check", Style::Warn, look);
+        for risks in self.risks.chunk_by(|a, b| a.kind == b.kind) {
+            text.extend(risks.iter().take(MAX_RISKS).map(|risk| prose(&risk.detail)));
+            if let more @ 1.. = risks.len().saturating_sub(MAX_RISKS) {
+                text += &prose(&format!("and {more} more; --output json lists all"));
+            }
+        }
+        (!self.risks.is_empty()).then_some(text)
     }
 
     fn cause_section(&self, index: usize, cause: &Diagnosis, look: Look) -> String {
@@ -206,6 +241,10 @@ impl ProblemRow {
             partition,
             detail: finding.detail,
             cause,
+            severity: match finding.kind.is_critical() {
+                true => "critical",
+                false => "warning",
+            },
         }
     }
 
@@ -237,7 +276,11 @@ fn broker_rows(view: &View) -> Vec<BrokerRow> {
     }
     let row = |id: BrokerId| BrokerRow {
         broker: id.0,
-        state: view.status(id).map_or("down", |status| status.name()),
+        state: match view.status(id) {
+            Some(status) => status.name(),
+            None if view.starting.contains(&id) => "starting",
+            None => "down",
+        },
         leaders: leaders.get(&id).copied().unwrap_or_default(),
         out_of_sync: out_of_sync.get(&id).copied().unwrap_or_default(),
         lag: view.brokers.get(&id).and_then(|broker| broker.lag),

@@ -47,7 +47,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long, requires = "topic")]
     pub(super) partition: Option<PartitionSet>,
 
-    /// Elect this broker, even if another replica has a better log or cannot be read.
+    /// Elect this broker, even if another replica has a better log, is starting or cannot be read.
     #[arg(long, value_name = "BROKER", value_parser = node_id)]
     pub(super) to: Option<BrokerId>,
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{Replica, Report, Row, RowResult};
+use super::report::{Report, Row, RowResult};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, word, wrapped,
 };
 
-/// The maximum number of partitions under each note, and before the confirmation prompt.
+/// The maximum number of partitions, and of commands, under each note.
 const MAX_NAMED: usize = 10;
 
 /// Renders the report for standard output.
@@ -27,29 +27,32 @@ pub(super) fn results(report: &Report, format: Format, look: Look) -> String {
 
 /// Renders the forecast that precedes the confirmation prompt.
 pub(super) fn preview(report: &Report, look: Look) -> String {
-    let (shown, omitted) = (report.partitions).split_at(report.partitions.len().min(MAX_NAMED));
-    let mut text = table(shown, true, look);
-    if !omitted.is_empty() {
-        text += &format!("and {} more (--dry-run lists them all)\n", omitted.len());
-    }
-    format!("{text}\n{}", summary(report, look).trim_end())
+    results(report, Format::Table, look).trim_end().to_owned()
 }
 
 /// Renders the notes, each with the partitions that it applies to, and the totals.
 pub(super) fn summary(report: &Report, look: Look) -> String {
-    let mut notes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for row in &report.partitions {
-        for (note, subject) in notes_on(row, report.dry_run) {
-            notes.entry(note).or_default().push(subject);
-        }
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for note in report.partitions.iter().flat_map(|row| &row.notes) {
+        groups.entry(&note.heading).or_default().push(note);
     }
     let mut text = String::new();
-    for (note, subjects) in notes {
-        let heading = format!("{}: {}", plural(subjects.len(), "partition"), note.text);
-        let style = [Style::Warn, Style::Bad][usize::from(note.is_failure)];
-        text += &closing(&printable(&heading), style, look);
-        text += &wrapped(&printable(&abridged(subjects)), "  ", look.width);
-        text += &wrapped(&format!("next step: {}", note.advice), "  ", look.width);
+    for (heading, notes) in groups {
+        let title = format!("{}: {}", plural(notes.len(), "partition"), heading.text);
+        let style = [Style::Warn, Style::Bad][usize::from(heading.is_failure)];
+        let subjects = abridged(notes.iter().map(|note| note.subject.clone()).collect());
+        text += &closing(&printable(&title), style, look);
+        text += &wrapped(&printable(&subjects), "  ", look.width);
+        text += &wrapped(&format!("next step: {}", heading.advice), "  ", look.width);
+        let mut commands: Vec<_> = notes.iter().flat_map(|note| &note.commands).collect();
+        commands.dedup();
+        // A command stays on one line, so that it can be copied.
+        for command in commands.iter().take(MAX_NAMED) {
+            text += &format!("    {}\n", printable(command));
+        }
+        if let more @ 1.. = commands.len().saturating_sub(MAX_NAMED) {
+            text += &format!("    and {more} more; --output json lists all\n");
+        }
     }
     let style = [Style::Bad, Style::Bold][usize::from(report.is_complete())];
     text + &closing(&totals(report), style, look)
@@ -62,86 +65,6 @@ pub(super) fn abridged(mut names: Vec<String>) -> String {
         names.push(format!("and {more} more"));
     }
     names.join(", ")
-}
-
-/// Failures sort last, next to the totals.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Note {
-    is_failure: bool,
-    text: String,
-    advice: &'static str,
-}
-
-fn notes_on(row: &Row, dry_run: bool) -> Vec<(Note, String)> {
-    let mut notes = Vec::new();
-    let mut add = |is_failure, text, advice, subject| {
-        let note = Note {
-            is_failure,
-            text,
-            advice,
-        };
-        notes.push((note, subject));
-    };
-    let missing = row.replicas.iter().filter(|it| it.end_offset.is_none());
-    let clean: Vec<_> = missing.clone().filter(|it| it.clean_candidate).collect();
-    let is_offline = match row.result {
-        RowResult::Recovered => dry_run,
-        result => result == RowResult::Skipped || result == RowResult::Failed,
-    };
-    if is_offline && !clean.is_empty() {
-        let text = format!(
-            "broker {} would allow a clean election, and the loss relative to its log is unknown",
-            brokers(clean, " or ")
-        );
-        let advice =
-            "if that replica can be brought back intact, do so instead of an unclean election";
-        add(false, text, advice, row.name());
-    } else if row.result == RowResult::Recovered && missing.clone().next().is_some() {
-        let text = format!(
-            "the loss relative to broker {} is unknown",
-            brokers(missing, " and broker ")
-        );
-        let advice = "copy that log before the broker starts again: it will be truncated";
-        add(false, text, advice, row.name());
-    }
-    if row.result == RowResult::Recovered && row.chosen().and_then(|it| it.discards) > Some(0) {
-        let text = "the election discards records that another running replica has".to_owned();
-        let advice = match dry_run {
-            true => "if you need those records, copy that replica's log first",
-            false => "have the producers send those records again",
-        };
-        add(false, text, advice, row.name());
-    }
-    if !row.removed_replicas.is_empty() {
-        let removed = row.removed_replicas.iter().map(i32::to_string);
-        let removed = removed.collect::<Vec<_>>().join(" and ");
-        let text = format!("removing broker {removed} lowers the replication factor");
-        add(false, text, "add a replica with a reassignment", row.name());
-    }
-    for group in &row.groups_beyond_end {
-        let text = format!(
-            "group {} has committed an offset beyond the new log end",
-            group.group
-        );
-        let advice = "reset the group's offsets before new records arrive, or it may skip them";
-        let subject = format!("{} at {}", row.name(), group.committed_offset);
-        add(false, text, advice, subject);
-    }
-    if row.unrestored_order.is_some() {
-        let text = "the original replica order is not yet restored".to_owned();
-        let advice = "'klamm recover' restores it once the partition has a leader";
-        add(false, text, advice, row.name());
-    }
-    if let Some(detail) = &row.detail {
-        add(true, detail.clone(), row.advice, row.name());
-    }
-    notes
-}
-
-fn brokers<'a>(replicas: impl IntoIterator<Item = &'a Replica>, separator: &str) -> String {
-    let mut ids: Vec<_> = replicas.into_iter().map(|it| it.broker).collect();
-    ids.sort_unstable();
-    Vec::from_iter(ids.iter().map(i32::to_string)).join(separator)
 }
 
 fn totals(report: &Report) -> String {
@@ -162,67 +85,72 @@ fn totals(report: &Report) -> String {
         RowResult::OtherLeader => format!("{count} with another leader"),
         result => format!("{count} {}", <&str>::from(result)),
     });
-    let counts = counts.collect::<Vec<_>>().join(", ");
-    match report
-        .partitions
-        .iter()
-        .filter(|row| row.order_restored)
-        .count()
-    {
-        0 => counts,
-        restored => format!("{counts}; {} restored", plural(restored, "replica order")),
+    let mut text = counts.collect::<Vec<_>>().join(", ");
+    let count = |holds: fn(&&Row) -> bool| report.partitions.iter().filter(holds).count();
+    if let restored @ 1.. = count(|row| row.order_restored) {
+        text += &format!("; {} restored", plural(restored, "replica order"));
     }
+    if let unusable @ 1.. = count(|row| row.result.has_leader() && row.usable == Some(false)) {
+        text += &format!("; {unusable} not usable without the steps above");
+    }
+    text
 }
 
-/// Has one line for each replica.
+/// Has one line for each replica. A partition's result is on the line of the replica that klamm
+/// elects, or on its first line.
 fn table(rows: &[Row], dry_run: bool, look: Look) -> String {
     let mut table = Table::new(&[
         ("PARTITION", Align::Text),
-        ("RESULT", Align::Left),
-        ("REPLICA", Align::Right),
+        ("BROKER", Align::Right),
         ("STATE", Align::Left),
-        ("LAST EPOCH", Align::Right),
+        ("EPOCH", Align::Right),
         ("END OFFSET", Align::Right),
         ("DISCARDS", Align::Right),
-        ("CHOICE OF", Align::Left),
+        ("RESULT", Align::Left),
     ]);
     for row in rows {
         let result = <&str>::from(row.result).replace('_', " ");
-        let result = match row.result {
+        let mut result = match row.result {
             RowResult::Recovered if dry_run => Cell::new("would recover", Style::Good),
             RowResult::Failed if dry_run => Cell::new("would fail", Style::Bad),
             RowResult::Recovered | RowResult::HasLeader => Cell::new(result, Style::Good),
             _ => Cell::new(result, Style::Bad),
         };
-        let mut heading = vec![row.name().into(), result];
+        let mut name = Cell::from(row.name());
         if row.choice.is_none() && row.result.is_success() {
             // The replicas of a partition with a leader are not read.
-            table.row(heading);
+            table.row([vec![name], vec![Cell::default(); 5], vec![result]].concat());
             continue;
         }
+        let subject = (row.leader.or(row.choice)).or(row.replicas.first().map(|it| it.broker));
         for replica in &row.replicas {
-            let choosers = [(row.choice, "klamm"), (row.kafka_choice, "Kafka")].into_iter();
-            let choosers = choosers.filter(|(choice, _)| *choice == Some(replica.broker));
-            let mut cells = std::mem::replace(&mut heading, vec![Cell::default(); 2]);
-            cells.extend([
-                Cell::from(replica.broker),
-                replica.state.replace('_', " ").into(),
+            let state = match replica.state {
+                "log_dir_offline" => "disk failed",
+                state => state.trim_start_matches("broker_"),
+            };
+            table.row(vec![
+                std::mem::take(&mut name),
+                replica.broker.into(),
+                state.into(),
                 optional(replica.last_epoch).into(),
                 optional(replica.end_offset).into(),
                 optional(replica.discards).into(),
-                Vec::from_iter(choosers.map(|it| it.1)).join(", ").into(),
+                match Some(replica.broker) {
+                    broker if broker == subject => std::mem::take(&mut result),
+                    broker if broker == row.kafka_choice => "Kafka's choice".into(),
+                    _ => Cell::default(),
+                },
             ]);
-            table.row(cells);
         }
     }
-    table.render(look)
+    first_rows(table.render(look), look)
 }
 
 fn plain(row: &Row) -> String {
     let chosen = row.chosen();
     format!(
         "topic={} partition={} result={} reason={} leader={} choice={} kafka_choice={} \
-         last_epoch={} end_offset={} discards={}\n",
+         last_epoch={} end_offset={} discards={} usable={}\n",
         word(&row.topic),
         row.partition,
         <&str>::from(row.result),
@@ -233,6 +161,7 @@ fn plain(row: &Row) -> String {
         optional(chosen.and_then(|it| it.last_epoch)),
         optional(chosen.and_then(|it| it.end_offset)),
         optional(chosen.and_then(|it| it.discards)),
+        optional(row.usable),
     )
 }
 

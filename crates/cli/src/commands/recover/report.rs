@@ -1,16 +1,21 @@
 //! The results of a recovery, in the shape of the JSON output that
 //! `docs/reference/klamm-recover.md` specifies.
 
-use klamm_client::leadership::{GroupsBeyondEnd, PartitionRecovery, Recovery, RecoveryOutcome};
+use klamm_client::leadership::{
+    Aftermath, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
+};
 use klamm_client::{BrokerId, ErrorCode, PartitionError};
 use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
 use serde::Serialize;
+
+use super::notes::{Note, notes_on};
 
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) dry_run: bool,
     pub(super) interrupted: bool,
     pub(super) partitions: Vec<Row>,
+    unverified: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -30,7 +35,16 @@ pub(super) struct Row {
     pub(super) removed_replicas: Vec<i32>,
     pub(super) order_restored: bool,
     pub(super) unrestored_order: Option<Vec<i32>>,
-    pub(super) groups_beyond_end: Vec<Group>,
+    groups_beyond_end: Vec<Group>,
+    /// Whether applications can use the partition. `None` if that could not be verified.
+    pub(super) usable: Option<bool>,
+    in_sync: Option<usize>,
+    min_isr: Option<usize>,
+    open_transactions: Vec<i64>,
+    /// The commands that make the partition usable.
+    commands: Vec<String>,
+    #[serde(skip)]
+    pub(super) notes: Vec<Note>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -51,6 +65,7 @@ pub(super) struct Replica {
     pub(super) state: &'static str,
     error: Option<String>,
     pub(super) clean_candidate: bool,
+    pub(super) last_known_leader: bool,
     pub(super) last_epoch: Option<i32>,
     pub(super) end_offset: Option<i64>,
     pub(super) discards: Option<u64>,
@@ -58,12 +73,18 @@ pub(super) struct Replica {
 
 #[derive(Serialize)]
 pub(super) struct Group {
-    pub(super) group: String,
-    pub(super) committed_offset: i64,
+    group: String,
+    committed_offset: i64,
 }
 
 impl Report {
-    pub(super) fn new(recovery: &Recovery<'_>, groups: &GroupsBeyondEnd, dry_run: bool) -> Self {
+    /// `flags` connect the suggested commands to the cluster.
+    pub(super) fn new(
+        recovery: &Recovery<'_>,
+        aftermath: &Aftermath,
+        flags: &str,
+        dry_run: bool,
+    ) -> Self {
         let rows = recovery.partitions().iter().map(|(id, partition)| {
             let mut row = Row::new(id, partition, dry_run);
             if let Some(error) = recovery.predicted_error(id).filter(|_| dry_run) {
@@ -71,19 +92,26 @@ impl Report {
                 row.explain("", &error);
             }
             row.unrestored_order = recovery.unrestored_order(id).map(numbers);
-            if row.result == RowResult::Recovered {
-                let offsets = groups.offsets.get(id).into_iter().flatten();
-                row.groups_beyond_end = Vec::from_iter(offsets.map(|(group, offset)| Group {
-                    group: group.to_string(),
-                    committed_offset: offset.0,
-                }));
+            let state = aftermath.partitions.get(id);
+            let state = state.filter(|_| row.result.has_leader());
+            row.usable = match (state, row.result) {
+                (Some(state), _) if !state.is_usable() => Some(false),
+                (Some(_), _) => aftermath.unverified.is_empty().then_some(true),
+                (None, RowResult::Skipped | RowResult::Failed | RowResult::Pending) => Some(false),
+                (None, _) => None,
+            };
+            if let Some(state) = state {
+                row.add_aftermath(state);
             }
+            row.notes = notes_on(&row, state, flags, dry_run);
+            row.commands = Vec::from_iter(row.notes.iter().flat_map(|it| it.commands.clone()));
             row
         });
         Self {
             dry_run,
             interrupted: false,
             partitions: rows.collect(),
+            unverified: Vec::from_iter(aftermath.unverified.iter().map(ToString::to_string)),
         }
     }
 
@@ -127,6 +155,12 @@ impl Row {
             order_restored: partition.restore == Some(Ok(())),
             unrestored_order: None,
             groups_beyond_end: Vec::new(),
+            usable: None,
+            in_sync: None,
+            min_isr: None,
+            open_transactions: Vec::new(),
+            commands: Vec::new(),
+            notes: Vec::new(),
         };
         (row.result, row.leader) = match &partition.outcome {
             RecoveryOutcome::Pending if !dry_run => (RowResult::Pending, None),
@@ -170,6 +204,16 @@ impl Row {
         row
     }
 
+    fn add_aftermath(&mut self, state: &PartitionAftermath) {
+        (self.in_sync, self.min_isr) = (Some(state.in_sync), state.min_isr);
+        self.open_transactions = state.open_transactions.iter().map(|it| it.0).collect();
+        let groups = state.groups.iter().map(|(group, offset)| Group {
+            group: group.to_string(),
+            committed_offset: offset.0,
+        });
+        self.groups_beyond_end = groups.collect();
+    }
+
     fn explain(&mut self, prefix: &str, error: &PartitionError) {
         (self.reason, self.detail) = (error.code.name(), Some(format!("{prefix}{error}")));
         self.advice = match error.code {
@@ -194,6 +238,10 @@ impl Row {
 }
 
 impl RowResult {
+    pub(super) fn has_leader(self) -> bool {
+        self.is_success() || self == Self::OtherLeader
+    }
+
     pub(super) fn is_success(self) -> bool {
         matches!(self, Self::Recovered | Self::HasLeader)
     }
@@ -224,6 +272,7 @@ impl Replica {
                 _ => None,
             },
             clean_candidate: replica.is_clean_candidate,
+            last_known_leader: replica.is_last_known_leader,
             last_epoch: position.and_then(|it| Some(it.last_epoch?.0)),
             end_offset: position.map(|it| it.end.0),
             discards: replica.discards,
@@ -234,10 +283,18 @@ impl Replica {
 fn advice(obstacle: &RecoveryObstacle) -> &'static str {
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
-            "start a broker that hosts a replica, or repair its disk"
+            "start a broker that hosts a replica, or repair its disk. Only if every replica is \
+             lost, start one of them with an empty disk, and recover the partition without records:"
+        }
+        RecoveryObstacle::Starting(_) => {
+            "repeat this command with --wait, or choose among the other replicas with --to"
+        }
+        RecoveryObstacle::Unreadable { reason, .. } if reason.contains("throttl") => {
+            "raise this user's quota with kafka-configs.sh, run as another user, or repeat this \
+             command with a longer --timeout"
         }
         RecoveryObstacle::Unreadable { .. } => {
-            "reading a replica needs READ on the topic and a working broker. Fix that and repeat \
+            "klamm needs READ on the topic, and must reach a working broker. Fix that and repeat \
              this command with --wait, or choose among the other replicas with --to"
         }
         RecoveryObstacle::NotALiveReplica(_) => "start that broker, or pass another one to --to",

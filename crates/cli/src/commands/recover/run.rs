@@ -1,14 +1,16 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use klamm_client::leadership::{
-    ExecuteOptions, GroupsBeyondEnd, JournalFile, LeadershipError, PlanFileError, Recovery,
+    Aftermath, ExecuteOptions, JournalFile, LeadershipError, PlanFileError, Poller, Recovery,
     WaveOptions,
 };
 use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions};
-use klamm_plan::{PlanError, RecoveryOptions, View};
+use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, View};
 
 use super::args::RecoverArgs;
+use super::notes::connection_flags;
 use super::render;
 use super::report::Report;
 use crate::connect::{Target, block_on, broker_target, read_problem};
@@ -20,6 +22,7 @@ use crate::ui::output::{self, Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::progress::Progress;
 use crate::ui::table::plural;
+use crate::ui::unverified;
 
 const UNCHANGED: &str = "nothing was changed";
 const UNCLEAN_ENABLED: &str = "unclean.leader.election.enable";
@@ -36,10 +39,12 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let admin = interrupt.race(target.connect()).await;
     let admin = admin.map_err(interrupted)??;
     let planned = interrupt.race(plan(args, &admin, out)).await;
-    let (mut recovery, groups, journal) = planned.map_err(interrupted)??;
+    let (mut recovery, expected, journal) = planned.map_err(interrupted)??;
 
-    let forecast = Report::new(&recovery, &groups, true);
+    let flags = connection_flags(&args.connection, target);
+    let forecast = Report::new(&recovery, &expected, &flags, true);
     if args.execution.dry_run {
+        unverified::warn(&expected.unverified, out);
         return show(&forecast, args, out).map(|()| Exit::Done);
     }
     if forecast.has_changes() && !args.execution.yes {
@@ -51,11 +56,16 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let default_size = ExecuteOptions::default().batch_size;
     waves.batch_size = args.execution.batch_size.unwrap_or(default_size);
     waves.pause = args.execution.pause.unwrap_or_default();
+    waves.strict = args.strict.strict;
     let mut progress = Progress::new(out);
     let result = recovery.run(waves, move |event| progress.update(event));
     let result = interrupt.race(result).await;
 
-    let mut report = Report::new(&recovery, &groups, false);
+    // After an interruption, the forecast still says what the recovered partitions need.
+    let aftermath = interrupt.race(recovery.aftermath(&expected)).await;
+    let aftermath = aftermath.unwrap_or(expected);
+    unverified::warn(&aftermath.unverified, out);
+    let mut report = Report::new(&recovery, &aftermath, &flags, false);
     report.interrupted = result.is_err();
     let shown = show(&report, args, out);
     if report.unrestored() > 0 {
@@ -86,9 +96,10 @@ async fn plan<'a>(
     args: &RecoverArgs,
     admin: &'a Admin,
     out: &Output,
-) -> Result<(Recovery<'a>, GroupsBeyondEnd, PathBuf), Problem> {
-    let view = Recovery::read_view(admin).await.map_err(read_problem)?;
-    check_arguments(args, &view)?;
+) -> Result<(Recovery<'a>, Aftermath, PathBuf), Problem> {
+    let wait = args.execution.wait.filter(|_| !args.execution.dry_run);
+    let (wait, started) = (wait.unwrap_or_default(), Instant::now());
+    let view = read_after_failover(args, admin, wait, out).await?;
     // This is no error, because a command that has removed the last replica may be repeated.
     let known = view.cluster.broker_ids();
     for id in args.remove_replica.iter().filter(|id| !known.contains(id)) {
@@ -121,16 +132,41 @@ async fn plan<'a>(
     let recovery = Recovery::plan(admin, view, selects, options, journal).await;
     let mut recovery = recovery.map_err(read_problem)?;
     warn_of_automatic_elections(admin, &recovery, out).await;
-    if let Some(wait) = args.execution.wait.filter(|_| !args.execution.dry_run) {
-        let mut progress = Progress::new(out).with_goal("return");
-        let waited = recovery.wait(wait, |event| progress.update(event)).await;
-        waited.map_err(read_problem)?;
-    }
-    let groups = recovery.groups_beyond_end().await;
+    let mut progress = Progress::new(out).with_goal("return");
+    let wait = wait.saturating_sub(started.elapsed());
+    let waited = recovery.wait(wait, move |event| progress.update(event));
+    waited.await.map_err(read_problem)?;
     warn_of_blind_spots(args, recovery.view(), out);
-    let unverified = [&recovery.view().unverified[..], &groups.unverified].concat();
-    args.strict.enforce(&unverified, out)?;
-    Ok((recovery, groups, path))
+    args.strict.enforce(&recovery.view().unverified, out)?;
+    let expected = recovery.forecast_aftermath().await;
+    Ok((recovery, expected, path))
+}
+
+/// Reads the view once no selected partition has a silent leader, or after `wait`. Only when such a
+/// broker is fenced does the metadata show whether its partitions are offline.
+async fn read_after_failover(
+    args: &RecoverArgs,
+    admin: &Admin,
+    wait: Duration,
+    out: &Output,
+) -> Result<View, Problem> {
+    let (mut poller, mut announced) = (Poller::new(wait), None);
+    loop {
+        let view = Recovery::read_view(admin).await.map_err(read_problem)?;
+        check_arguments(args, &view)?;
+        let selected = view.cluster.partitions();
+        let selected = selected.filter(|(name, _, it)| args.selects(name, it.index));
+        let silent = (selected.filter_map(|(_, _, partition)| partition.leader))
+            .find(|&id| view.status(id) == Some(BrokerStatus::Silent));
+        match silent {
+            Some(id) if poller.tick().await => {
+                if announced.replace(id) != Some(id) {
+                    out.talk(&format!("waiting for the controller to fence broker {id}"));
+                }
+            }
+            _ => return Ok(view),
+        }
+    }
 }
 
 fn check_arguments(args: &RecoverArgs, view: &View) -> Result<(), Problem> {

@@ -2,6 +2,7 @@
 //! `docs/guides/moving-leadership.md` specifies the JSON and plain output formats.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_client::ErrorCode;
 use klamm_client::leadership::{Execution, Outcome};
@@ -10,9 +11,10 @@ use serde::Serialize;
 
 use super::Scope;
 use crate::ui::chart::{BrokerRow, chart};
+use crate::ui::duration::Shown;
 use crate::ui::output::Format;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, word, wrapped,
 };
 
 /// The maximum number of partitions listed under each reason for a skip or failure.
@@ -150,15 +152,33 @@ impl<'a> Report<'a> {
     }
 
     /// Returns the text that precedes the confirmation prompt, unless there is nothing to confirm.
-    pub(super) fn preview(&self, look: Look) -> Option<String> {
-        (self.counts.not_needed < self.partitions.len()).then(|| {
-            format!(
-                "{}\n{}{}",
-                chart(&self.brokers, look),
-                self.reasons(look),
-                self.totals()
-            )
-        })
+    /// The command first waits up to `wait` for replicas, which the forecast shows as skipped.
+    pub(super) fn preview(mut self, wait: Duration, look: Look) -> Option<String> {
+        if self.counts.not_needed == self.partitions.len() {
+            return None;
+        }
+        let mut awaited: BTreeMap<_, usize> = BTreeMap::new();
+        for row in self.partitions.iter_mut().filter(|_| !wait.is_zero()) {
+            if let Outcome::Skipped(Obstacle::NotInSync(_) | Obstacle::Faulty(..)) = row.outcome {
+                *awaited.entry(row.detail.take()).or_default() += 1;
+                self.counts.skipped -= 1;
+            }
+        }
+        let mut text = format!("{}\n{}", chart(&self.brokers, look), self.reasons(look));
+        for (detail, &count) in &awaited {
+            let line = format!(
+                "{}: the command waits up to {} for it, and then changes {}",
+                detail.as_deref().unwrap_or_default(),
+                Shown(wait),
+                plural(count, "partition")
+            );
+            text += &closing(&line, Style::Warn, look);
+        }
+        text += &self.totals();
+        if let count @ 1.. = awaited.values().sum::<usize>() {
+            text += &format!(", {count} after the wait");
+        }
+        Some(text)
     }
 
     pub(super) fn summary(&self, look: Look) -> String {
@@ -203,7 +223,7 @@ impl<'a> Report<'a> {
                 transition(list(&row.replicas_before), list(&row.replicas_after)).into(),
             ]);
         }
-        table.render(look)
+        first_rows(table.render(look), look)
     }
 
     /// Renders the skipped and failed partitions, grouped by reason. Each group includes advice for
@@ -379,8 +399,7 @@ fn advice(outcome: &Outcome) -> &'static str {
              leave the topic out with --exclude-topic"
         }
         Outcome::Skipped(Obstacle::Faulty(..)) => {
-            "run 'klamm check' for the cause, restart the broker if it does not recover, then repeat \
-             this command with --wait"
+            "run 'klamm check' for the cause and the next step, then repeat this command with --wait"
         }
         Outcome::Skipped(Obstacle::Offline) => {
             "'klamm recover' compares the surviving replicas, and elects the best one or the one \

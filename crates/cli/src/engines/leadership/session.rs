@@ -187,9 +187,15 @@ impl<'a> Session<'a> {
         Ok(Some(executor))
     }
 
+    /// How long the command waits for replicas before it changes anything.
+    fn wait(&self) -> Duration {
+        let default = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
+        self.args.wait.or(default).unwrap_or_default()
+    }
+
     async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {
         let report = Report::new(forecast, self.scope.as_ref(), true);
-        let Some(preview) = report.preview(self.out.talk_look()) else {
+        let Some(preview) = report.preview(self.wait(), self.out.talk_look()) else {
             return Ok(());
         };
         self.out.talk(&preview);
@@ -207,8 +213,7 @@ impl<'a> Session<'a> {
         let mut options = ExecuteOptions::default();
         options.batch_size = self.args.batch_size.unwrap_or(options.batch_size);
         options.pause = self.args.pause.unwrap_or_default();
-        let default_wait = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
-        options.wait = self.args.wait.or(default_wait).unwrap_or_default();
+        options.wait = self.wait();
         options.strict = self.strict.strict;
 
         let mut progress = Progress::new(self.out);

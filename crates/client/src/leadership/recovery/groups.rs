@@ -12,7 +12,7 @@ use crate::client::Route;
 use crate::error::is_authorization;
 use crate::{Admin, ClientError};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Limits the size of a response, which has all committed offsets of these groups.
 const GROUPS_PER_REQUEST: usize = 200;
@@ -50,7 +50,7 @@ pub(super) async fn groups_beyond(
     }
     for (&broker, state) in &view.brokers {
         let result = match state.status {
-            BrokerStatus::Responding => {
+            BrokerStatus::Responding | BrokerStatus::Slow => {
                 let read = read_coordinator(admin, broker, ends, &mut groups);
                 read.await.map_err(|error| error.to_string())
             }

@@ -48,7 +48,9 @@ pub(super) async fn read_logs(
         let state = view.brokers.get(&broker).cloned().unwrap_or_default();
         reads.spawn(async move {
             let logs = match state.status {
-                BrokerStatus::Responding => read_broker(&admin, broker, partitions).await,
+                BrokerStatus::Responding | BrokerStatus::Slow => {
+                    read_broker(&admin, broker, partitions).await
+                }
                 status => {
                     let reason = format!("the broker is {}: {}", status.name(), state.reason);
                     let failed = partitions.into_iter().map(|id| (id, Err(reason.clone())));

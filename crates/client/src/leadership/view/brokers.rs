@@ -43,7 +43,7 @@ impl<'a> Brokers<'a> {
         Self::of(admin, &view.cluster, |id| {
             matches!(
                 view.status(id),
-                Some(BrokerStatus::Responding | BrokerStatus::Stale)
+                Some(BrokerStatus::Responding | BrokerStatus::Stale | BrokerStatus::Slow)
             )
         })
     }
@@ -89,7 +89,7 @@ pub(super) fn addresses(cluster: &Cluster) -> impl Iterator<Item = (BrokerId, Se
 
 /// How long a node has to respond, catch up or make progress before that counts against it. This
 /// grows with the API timeout, so that a slow cluster can be given more time.
-pub(super) fn evidence_timeout(admin: &Admin) -> Duration {
+pub(crate) fn evidence_timeout(admin: &Admin) -> Duration {
     let total = admin.client.config().default_api_timeout;
     let share = (total / 6).clamp(Duration::from_secs(5), Duration::from_secs(60));
     share.min(total / 2)

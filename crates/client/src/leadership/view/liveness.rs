@@ -13,29 +13,6 @@ use super::quorum::{describe, fetch_age, find_replica};
 use crate::leadership::{Poller, observe};
 use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
-/// Tests whether `brokers` respond now, with one small request to each. This does not detect stale
-/// metadata, or a hung disk on a broker that still responds. A broker that `cluster` does not list
-/// as live is silent.
-pub async fn probe_brokers(
-    admin: &Admin,
-    cluster: &Cluster,
-    brokers: &BTreeSet<BrokerId>,
-) -> BTreeMap<BrokerId, BrokerState> {
-    let unlisted = BrokerState::new(BrokerStatus::Silent, "it is not a live broker");
-    let mut states: BTreeMap<_, _> = brokers.iter().map(|&id| (id, unlisted.clone())).collect();
-    let brokers = Brokers::of(admin, cluster, |id| brokers.contains(&id));
-    let responses = brokers.spawn(|_, broker| async move { list_brokers(&broker).await });
-    let mut failures = BTreeMap::new();
-    for (id, response) in responses.join_all().await {
-        match Failure::check(response, &cluster.id) {
-            Ok(_) => drop(states.insert(id, BrokerState::default())),
-            Err(failure) => drop(failures.insert(id, failure)),
-        }
-    }
-    states.extend(diagnose(&brokers, failures).await);
-    states
-}
-
 pub(super) async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> {
     observe(admin, &TopicSelection::Named(Vec::new())).await
 }
@@ -62,12 +39,23 @@ impl Failure {
     pub(super) fn check(response: Result<Cluster, ClientError>, id: &str) -> Result<Cluster, Self> {
         match response {
             Ok(cluster) if cluster.id == id => Ok(cluster),
-            Ok(cluster) => Err(Self {
-                symptom: Symptom::NoAccess,
-                reason: format!("its address leads to another cluster, {}", cluster.id),
-            }),
+            Ok(cluster) => Err(Self::misdirected(format!(
+                "its address leads to another cluster, {}",
+                cluster.id
+            ))),
             Err(error) => Err(Self::new(&error)),
         }
+    }
+
+    /// The response may have come from another server than the broker.
+    pub(super) fn misdirected(reason: String) -> Self {
+        let symptom = Symptom::NoAccess;
+        Self { symptom, reason }
+    }
+
+    /// Whether the broker accepted the request, and did not respond in time.
+    pub(super) fn is_timeout(&self) -> bool {
+        self.symptom == Symptom::NoResponse
     }
 
     pub(super) fn new(error: &ClientError) -> Self {

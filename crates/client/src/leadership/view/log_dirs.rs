@@ -25,7 +25,15 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View) {
                 broker.log_dirs = Some(dirs);
                 continue;
             }
-            Some(Err(error)) => Failure::new(&error).reason,
+            Some(Err(error)) => {
+                let failure = Failure::new(&error);
+                // The broker has just served the requests that need no disk.
+                if failure.is_timeout() && broker.status.is_usable() {
+                    broker.status = BrokerStatus::Slow;
+                    broker.reason = format!("a disk may hang: {}", failure.reason);
+                }
+                failure.reason
+            }
             // Nothing about this broker was verified, and the view already says so.
             None if broker.status == BrokerStatus::Unreachable => continue,
             None => format!("the broker is {}", broker.status.name()),
@@ -97,6 +105,8 @@ fn log_dir(result: &DescribeLogDirsResult) -> LogDir {
     dir.path = result.log_dir.to_string();
     dir.error = ErrorCode(result.error_code).ok().err();
     dir.is_cordoned = result.is_cordoned;
+    dir.total_bytes = result.total_bytes.try_into().ok();
+    dir.usable_bytes = result.usable_bytes.try_into().ok();
     for topic in &result.topics {
         for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
             let id = (topic.name.clone(), log.partition_index);

@@ -2,73 +2,76 @@
 //! in the ISR, but its replicas do not reach the end offsets that their leaders had a moment ago.
 //! It also keeps its leaderships after it has left the other ISRs.
 
+mod links;
+mod throttles;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_plan::{BrokerState, BrokerStatus, Unverified, View};
 use klamm_protocol::BrokerId;
+use tokio::time::Instant;
 
+use self::links::{Behind, Link, Links};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, PartitionError, ReplicaOffset, ReplicaOffsetKind, TopicPartition};
 
+/// An in-sync replica that is further behind than this makes its broker a poor choice as a leader.
+const MAX_DELAY: Duration = Duration::from_secs(1);
+
 /// The result of [`check`].
 #[derive(Default)]
 pub(super) struct Findings {
-    /// The brokers that do not replicate, or that have stopped responding.
+    /// The brokers that are hung or slow, or that have stopped responding.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     /// The total lag of each broker that reported its offsets.
     pub(super) lags: BTreeMap<BrokerId, u64>,
+    /// The brokers with an in-sync replica that was more than [`MAX_DELAY`] behind.
+    pub(super) lagging: BTreeSet<BrokerId>,
+    /// The brokers with a throttled replica that is behind.
+    pub(super) throttled: BTreeSet<BrokerId>,
     pub(super) unverified: Vec<Unverified>,
 }
 
 type EndOffset = Result<ReplicaOffset, PartitionError>;
 
-/// A leader and a follower. One fetcher copies their partitions, so progress on any of them shows
-/// that the follower works, even if it is too busy to reach the others.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Link {
-    leader: BrokerId,
-    follower: BrokerId,
-}
-
-/// A replica that has not reached its leader's end offset.
-struct Behind {
-    partition: TopicPartition,
-    is_in_sync: bool,
-    leader: ReplicaOffset,
-    follower: EndOffset,
-}
-
 /// Reads the end offsets of all replicas, and then again those of the replicas that were behind,
-/// until they advance.
+/// until they reach the offsets that their leaders had at first.
 pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     let mut sampler = Sampler {
         brokers: Brokers::responding(admin, view),
         failures: BTreeMap::new(),
     };
     let mut findings = Findings::default();
-    let mut behind = find_behind(&mut sampler, view, &mut findings.lags).await;
-    let mut working = BTreeSet::new();
-    drop_inconclusive(&mut behind, &working);
-    let mut poller = Poller::new(sampler.brokers.timeout);
-    while !behind.is_empty() && poller.tick().await {
-        let replicas = behind.iter().flat_map(|(link, replicas)| {
-            let partitions = replicas.iter().map(|replica| &replica.partition);
-            partitions.flat_map(|id| [(link.leader, id.clone()), (link.follower, id.clone())])
+    let mut links = find_behind(&mut sampler, view, &mut findings.lags).await;
+    let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
+    let forwarder = sampler.brokers.forwarder();
+    findings.throttled = throttles::mark(&forwarder, &mut links, |it| !it.is_in_sync).await;
+    links.drop_inconclusive();
+    let mut poller = Poller::new(timeout);
+    while !links.behind.is_empty() && poller.tick().await {
+        let replicas = links.replicas().flat_map(|(link, replica)| {
+            [link.leader, link.follower].map(|id| (id, replica.partition.clone()))
         });
+        let is_late = started.elapsed() > MAX_DELAY;
         let sample = sampler.read(group(replicas)).await;
-        behind.retain(|&link, replicas| {
-            if update(link, replicas, &sample) {
-                working.insert(link);
-                replicas.clear();
-            }
-            !replicas.is_empty()
-        });
-        drop_inconclusive(&mut behind, &working);
+        links.update(|broker, partition| sample.get(broker, partition));
+        links.drop_inconclusive();
+        let late = links.replicas().filter(|(_, it)| is_late && it.is_in_sync);
+        findings.lagging.extend(late.map(|(link, _)| link.follower));
     }
-    findings.blame(&behind, &working, &sampler.brokers);
+    let throttled = throttles::mark(&forwarder, &mut links, |it| it.is_in_sync).await;
+    findings.throttled.extend(throttled);
+    findings.faults = links.blame(timeout);
 
+    let unreadable = links.replicas().filter_map(|(link, replica)| {
+        let (partition, error) = (&replica.partition, replica.end.as_ref().err()?);
+        let reason = format!("ListOffsets for {partition} failed with {error}");
+        Some((link.follower, not_verified(link.follower, reason)))
+    });
+    (findings.unverified).extend(BTreeMap::from_iter(unreadable).into_values());
     let mut failures = BTreeMap::new();
     for (id, error) in sampler.failures {
         match error {
@@ -84,7 +87,7 @@ async fn find_behind(
     sampler: &mut Sampler<'_>,
     view: &View,
     lags: &mut BTreeMap<BrokerId, u64>,
-) -> BTreeMap<Link, Vec<Behind>> {
+) -> Links {
     let led = view
         .cluster
         .partitions()
@@ -99,124 +102,48 @@ async fn find_behind(
     let sample = sampler.read(group(replicas)).await;
     lags.extend(sampler.brokers.addresses.keys().map(|&id| (id, 0)));
 
-    let leaders: BTreeSet<_> = led.iter().map(|(_, leader, _)| *leader).collect();
-    let mut behind: BTreeMap<Link, Vec<Behind>> = BTreeMap::new();
+    let mut links = Links::default();
     for (id, leader, partition) in led {
-        let Some(&Ok(end)) = sample.get(leader, &id) else {
+        links.leaders.insert(leader);
+        let Some(&Ok(target)) = sample.get(leader, &id) else {
             continue;
         };
-        for &follower in &partition.replicas {
-            let Some(own) = sample.get(follower, &id) else {
+        let (mut is_contested, mut has_reached) = (false, Vec::new());
+        for &follower in partition.replicas.iter().filter(|&&id| id != leader) {
+            let Some(end) = sample.get(follower, &id) else {
                 continue;
             };
-            let own_end = own.as_ref().map_or(0, |own| own.offset.0);
-            let lag = end.offset.0.saturating_sub(own_end).max(0).unsigned_abs();
-            if own.is_ok() {
+            let offset = end.as_ref().map_or(0, |end| end.offset.0);
+            let lag = target.offset.0.saturating_sub(offset).max(0).unsigned_abs();
+            if end.is_ok() {
                 let total = lags.entry(follower).or_default();
                 *total = total.saturating_add(lag);
             }
+            let link = Link { leader, follower };
             let is_in_sync = partition.isr.contains(&follower);
-            // A broker without leaderships may just have started, and a move may be throttled.
-            let should_catch_up =
-                own.is_ok() && leaders.contains(&follower) && !partition.reassigning;
-            if lag > 0 && (is_in_sync || should_catch_up) {
-                behind
-                    .entry(Link { leader, follower })
-                    .or_default()
-                    .push(Behind {
-                        partition: id.clone(),
-                        is_in_sync,
-                        leader: end,
-                        follower: own.clone(),
-                    });
+            // An earlier view has already waited for a slow broker.
+            let is_watched =
+                (is_in_sync || end.is_ok()) && view.status(follower) != Some(BrokerStatus::Slow);
+            if lag == 0 {
+                has_reached.push(link);
+            } else if is_watched {
+                is_contested |= is_in_sync;
+                links.behind.entry(link).or_default().push(Behind {
+                    partition: id.clone(),
+                    is_in_sync,
+                    is_throttled: false,
+                    target,
+                    end: end.clone(),
+                });
             }
         }
-    }
-    behind
-}
-
-/// Removes the replicas outside the ISR, unless their broker stands still behind two leaders and
-/// makes no other progress. Otherwise they only wait for their turn, or their leader is the cause.
-fn drop_inconclusive(behind: &mut BTreeMap<Link, Vec<Behind>>, working: &BTreeSet<Link>) {
-    let mut stalled_links: BTreeMap<BrokerId, usize> = BTreeMap::new();
-    for link in behind.keys() {
-        *stalled_links.entry(link.follower).or_default() += 1;
-    }
-    for link in working {
-        stalled_links.remove(&link.follower);
-    }
-    behind.retain(|link, replicas| {
-        let stands_still = stalled_links.get(&link.follower) >= Some(&2);
-        replicas.retain(|replica| replica.is_in_sync || stands_still);
-        !replicas.is_empty()
-    });
-}
-
-/// Returns whether a replica has advanced. Removes the replicas whose target is no longer valid,
-/// because the leader has changed or one of the two brokers has failed.
-fn update(link: Link, replicas: &mut Vec<Behind>, sample: &Sample) -> bool {
-    let mut has_advanced = false;
-    replicas.retain_mut(|replica| {
-        let end = |broker| sample.get(broker, &replica.partition);
-        let (Some(Ok(leader)), Some(follower)) = (end(link.leader), end(link.follower)) else {
-            return false;
-        };
-        if let Ok(now) = follower {
-            has_advanced |= now.offset >= replica.leader.offset
-                || (replica.follower.as_ref()).is_ok_and(|before| before.offset != now.offset);
-        }
-        replica.follower = follower.clone();
-        leader.leader_epoch == replica.leader.leader_epoch && leader.offset >= replica.leader.offset
-    });
-    has_advanced
-}
-
-impl Findings {
-    /// Attributes each stalled link to its follower, unless the leader is the common factor.
-    fn blame(
-        &mut self,
-        stalled: &BTreeMap<Link, Vec<Behind>>,
-        working: &BTreeSet<Link>,
-        brokers: &Brokers<'_>,
-    ) {
-        let waited = klamm_net::seconds(brokers.timeout);
-        for (&Link { leader, follower }, replicas) in stalled {
-            let Some(replica) = replicas
-                .iter()
-                .max_by_key(|replica| replica.follower.is_ok())
-            else {
-                continue;
-            };
-            let (partition, target) = (&replica.partition, replica.leader.offset.0);
-            let end = match &replica.follower {
-                Ok(end) => end.offset.0,
-                Err(error) => {
-                    let reason = format!("ListOffsets for {partition} failed with {error}");
-                    if self.unverified.iter().all(|it| it.broker != Some(follower)) {
-                        self.unverified.push(not_verified(follower, reason));
-                    }
-                    continue;
-                }
-            };
-            let is_leader_hung = working.iter().all(|link| link.leader != leader)
-                && working.iter().any(|link| link.follower == follower)
-                && stalled.keys().filter(|link| link.leader == leader).count() > 1;
-            let (id, reason) = if is_leader_hung {
-                (
-                    leader,
-                    format!("its followers received no records for {waited}"),
-                )
-            } else {
-                let reason = format!(
-                    "its replica of {partition} stayed at offset {end} for {waited}, while the \
-                     leader, broker {leader}, was at {target}"
-                );
-                (follower, reason)
-            };
-            let state = BrokerState::new(BrokerStatus::Hung, reason);
-            self.faults.entry(id).or_insert(state);
+        // These followers have received records that are recent enough for another in-sync replica
+        // to lack them. Without that, a follower without lag proves nothing.
+        if is_contested {
+            links.recent.extend(has_reached);
         }
     }
+    links
 }
 
 fn not_verified(id: BrokerId, reason: impl ToString) -> Unverified {

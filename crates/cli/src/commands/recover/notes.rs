@@ -1,0 +1,210 @@
+//! What an operator must know about a partition of a recovery, and the commands that come next.
+
+use std::borrow::Cow;
+
+use klamm_client::leadership::PartitionAftermath;
+use klamm_plan::RecoveryObstacle;
+
+use super::report::{Replica, Row, RowResult};
+use crate::connect::{CONFIG_VARIABLE, ConnectionArgs, Target};
+
+/// A note on one partition. The report groups the notes with the same [`Heading`].
+pub(super) struct Note {
+    pub(super) heading: Heading,
+    /// The partition, and details that only concern it.
+    pub(super) subject: String,
+    pub(super) commands: Vec<String>,
+}
+
+/// Failures sort last, next to the totals.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Heading {
+    pub(super) is_failure: bool,
+    pub(super) text: String,
+    pub(super) advice: &'static str,
+}
+
+/// Returns the flags with which klamm and Apache Kafka's tools connect as this command does.
+pub(super) fn connection_flags(args: &ConnectionArgs, target: &Target) -> String {
+    let servers = target.client().config.bootstrap.servers().iter();
+    let servers = Vec::from_iter(servers.map(ToString::to_string)).join(",");
+    let mut flags = format!("--bootstrap-server {}", quoted(&servers));
+    let file = args.command_config.clone().or(args.admin_config.clone());
+    let default = std::env::var_os(CONFIG_VARIABLE).filter(|it| !it.is_empty());
+    if let Some(file) = file.or(default.map(Into::into)) {
+        flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
+    }
+    flags
+}
+
+pub(super) fn notes_on(
+    row: &Row,
+    aftermath: Option<&PartitionAftermath>,
+    flags: &str,
+    dry_run: bool,
+) -> Vec<Note> {
+    let mut notes = Vec::from_iter(missing_logs(row, dry_run));
+    if row.result == RowResult::Recovered && row.chosen().and_then(|it| it.discards) > Some(0) {
+        let text = "the election discards records that another running replica has";
+        let advice = match dry_run {
+            true => "if you need those records, copy that replica's log first",
+            false => "have the producers send those records again",
+        };
+        notes.push(Note::new(row, text, advice));
+    }
+    if !row.removed_replicas.is_empty() {
+        let removed = Vec::from_iter(row.removed_replicas.iter().map(i32::to_string));
+        let removed = removed.join(" and ");
+        let text = format!("removing broker {removed} lowers the replication factor");
+        notes.push(Note::new(row, text, "add a replica with a reassignment"));
+    }
+    if row.unrestored_order.is_some() {
+        let text = "the original replica order is not yet restored";
+        let advice = "'klamm recover' restores it once the partition has a leader";
+        notes.push(Note::new(row, text, advice));
+    }
+    if let Some(aftermath) = aftermath {
+        notes.extend(obstacles_to_clients(row, aftermath, flags));
+    }
+    if let Some(detail) = &row.detail {
+        let mut note = Note::new(row, detail, row.advice);
+        note.heading.is_failure = true;
+        if row.reason == Some(RecoveryObstacle::NoLiveReplica.name()) {
+            let (topic, index) = (quoted(&row.topic), row.partition);
+            let recover = format!("klamm recover {flags} --topic {topic} --partition {index}");
+            note.commands.push(recover);
+        }
+        notes.push(note);
+    }
+    notes
+}
+
+/// Names the replicas that could not be read, because they may have records that the others lack.
+fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
+    let missing = || row.replicas.iter().filter(|it| it.end_offset.is_none());
+    let is_offline = match row.result {
+        RowResult::Recovered => dry_run,
+        result => result == RowResult::Skipped || result == RowResult::Failed,
+    };
+    let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
+    let last_leader = missing().find(|it| it.last_known_leader);
+    let unknown = "and the loss relative to its log is unknown";
+    let wait = "if that replica can be brought back intact, do so instead of an unclean election";
+    let (text, advice) = if is_offline && !clean.is_empty() {
+        let text = format!("broker {clean} would allow a clean election, {unknown}");
+        (text, wait)
+    } else if let Some(Replica { broker, .. }) = last_leader.filter(|_| is_offline) {
+        (
+            format!("broker {broker} was the last leader, {unknown}"),
+            wait,
+        )
+    } else if row.result == RowResult::Recovered && missing().next().is_some() {
+        let brokers = brokers(missing(), " and broker ");
+        (
+            format!("the loss relative to broker {brokers} is unknown"),
+            "copy that log before the broker starts again: it will be truncated",
+        )
+    } else {
+        return None;
+    };
+    Some(Note::new(row, text, advice))
+}
+
+fn obstacles_to_clients(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Vec<Note> {
+    let (topic, index) = (quoted(&row.topic), row.partition);
+    let mut notes = Vec::new();
+    if aftermath.is_below_min_isr() {
+        let text = "below the min ISR, writes with acks=all fail and consumers may see no records";
+        let advice = "start another replica's broker, and wait until it is in sync; or accept \
+                      fewer copies until then:";
+        let mut note = Note::new(row, text, advice);
+        // One value serves all partitions of the topic.
+        note.commands.push(format!(
+            "kafka-configs.sh {flags} --alter --topic {topic} --add-config min.insync.replicas=1"
+        ));
+        notes.push(note);
+    }
+    if !aftermath.open_transactions.is_empty() {
+        let text = "an open transaction blocks read_committed consumers, for good if its marker \
+                    was lost";
+        let advice = "find the hanging transactions, and abort only those:";
+        let mut note = Note::new(row, text, advice);
+        let tool = format!("kafka-transactions.sh {flags}");
+        let partition = format!("--topic {topic} --partition {index}");
+        let find = format!("{tool} find-hanging {partition} --max-transaction-timeout 0");
+        let abort = |start| format!("{tool} abort {partition} --start-offset {start}");
+        note.commands.push(find);
+        let starts = aftermath.open_transactions.iter();
+        note.commands.extend(starts.map(|start| abort(start.0)));
+        notes.push(note);
+    }
+    if let Some(end) = aftermath.end_offset {
+        for (group, committed) in &aftermath.groups {
+            let text = format!("group {group} has committed an offset beyond the new log end");
+            let advice = "stop the group's consumers and reset it, or it skips new records:";
+            let mut note = Note::new(row, text, advice);
+            note.subject += &format!(" at {}", committed.0);
+            note.commands.push(format!(
+                "kafka-consumer-groups.sh {flags} --group {} --topic {topic}:{index} \
+                 --reset-offsets --to-offset {} --execute",
+                quoted(group),
+                end.0
+            ));
+            notes.push(note);
+        }
+    }
+    notes
+}
+
+impl Note {
+    fn new(row: &Row, text: impl Into<String>, advice: &'static str) -> Self {
+        Self {
+            heading: Heading {
+                is_failure: false,
+                text: text.into(),
+                advice,
+            },
+            subject: row.name(),
+            commands: Vec::new(),
+        }
+    }
+}
+
+fn brokers<'a>(replicas: impl Iterator<Item = &'a Replica>, separator: &str) -> String {
+    let mut ids: Vec<_> = replicas.map(|it| it.broker).collect();
+    ids.sort_unstable();
+    Vec::from_iter(ids.iter().map(i32::to_string)).join(separator)
+}
+
+/// Quotes a word for a POSIX shell. Any client can choose a group id.
+fn quoted(word: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,:/".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.into();
+    }
+    format!("'{}'", word.replace('\'', r"'\''")).into()
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_reads_a_quoted_word_as_it_was() {
+        for word in [
+            "orders",
+            "",
+            "a b",
+            "it's",
+            "$(echo x)",
+            "`x`;*",
+            "[::1]:9092",
+        ] {
+            let script = format!("printf %s. {}", quoted(word));
+            let output = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output();
+            assert_eq!(output.unwrap().stdout, format!("{word}.").as_bytes());
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Finds what keeps applications from using a partition that has a leader again: an ISR below its
+//! minimum, a transaction whose marker was lost, and committed offsets beyond the log end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{Cluster, PartitionId, Unverified};
+use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use klamm_protocol::{BrokerId, Offset, SmallString};
+
+use super::groups::{OFFSETS_TOPIC, groups_beyond};
+use super::{GroupsBeyondEnd, Recovery, RecoveryOutcome, topic_partition};
+use crate::call::{Call, Effect};
+use crate::client::Route;
+use crate::leadership::view::evidence_timeout;
+use crate::leadership::{Poller, observe, read_min_isr};
+use crate::types::by_topic;
+use crate::{ClientError, TopicSelection};
+
+/// The state in which a [`Recovery`] leaves its partitions.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Aftermath {
+    /// The partitions that have a leader, or would get one.
+    pub partitions: BTreeMap<PartitionId, PartitionAftermath>,
+    /// The evidence that could not be collected.
+    pub unverified: Vec<Unverified>,
+}
+
+/// A partition in an [`Aftermath`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionAftermath {
+    /// The end of the log that won the unclean election. `None` after a clean election.
+    pub end_offset: Option<Offset>,
+    /// The size of the ISR. In a forecast, the number of replicas that can join it.
+    pub in_sync: usize,
+    /// The min ISR, if it could be read.
+    pub min_isr: Option<usize>,
+    /// The first offsets of the transactions that are open at [`Self::end_offset`]. If the marker
+    /// of one was lost, it blocks `read_committed` consumers until it is aborted.
+    pub open_transactions: BTreeSet<Offset>,
+    /// The committed offsets beyond [`Self::end_offset`], by group id.
+    pub groups: BTreeMap<SmallString, Offset>,
+}
+
+impl PartitionAftermath {
+    /// Whether writes with `acks=all` fail. The high watermark does not advance either, so
+    /// consumers may see no records.
+    pub fn is_below_min_isr(&self) -> bool {
+        Some(self.in_sync) < self.min_isr
+    }
+
+    /// Whether nothing was found that applications would notice.
+    pub fn is_usable(&self) -> bool {
+        !self.is_below_min_isr() && self.open_transactions.is_empty() && self.groups.is_empty()
+    }
+}
+
+impl Recovery<'_> {
+    /// Predicts the aftermath of the planned elections. This only reads.
+    pub async fn forecast_aftermath(&self) -> Aftermath {
+        let planned = self.partitions.iter();
+        let planned = planned.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.0)));
+        let mut aftermath = self.inspect(&planned.collect()).await;
+        aftermath.add_groups(self.groups_beyond_end().await);
+        aftermath
+    }
+
+    /// Reads the aftermath of a run. `forecast` has the groups from before the run, which are read
+    /// again only if the run has brought `__consumer_offsets` back, or the forecast lacks evidence.
+    /// Otherwise, a consumer that has resumed would seem to be beyond the log end.
+    pub async fn aftermath(&self, forecast: &Aftermath) -> Aftermath {
+        let led = self
+            .partitions
+            .iter()
+            .filter_map(|(id, it)| match it.outcome {
+                RecoveryOutcome::Recovered(leader)
+                | RecoveryOutcome::HasLeader(leader)
+                | RecoveryOutcome::OtherLeader(leader) => Some((id.clone(), leader)),
+                _ => None,
+            });
+        let mut aftermath = self.inspect(&led.collect()).await;
+        self.wait_for_isrs(&mut aftermath).await;
+        let mut is_forecast_valid = forecast.unverified.is_empty();
+        for (id, partition) in &mut aftermath.partitions {
+            match forecast.partitions.get(id) {
+                Some(it) if it.end_offset == partition.end_offset => {
+                    partition.groups.clone_from(&it.groups);
+                }
+                _ => is_forecast_valid &= partition.end_offset.is_none(),
+            }
+        }
+        if !is_forecast_valid {
+            let groups = self.read_groups_again(&aftermath).await;
+            aftermath.add_groups(groups);
+        }
+        aftermath
+    }
+
+    /// Reads the min ISR of partitions with these `leaders`, and their open transactions.
+    async fn inspect(&self, leaders: &BTreeMap<PartitionId, BrokerId>) -> Aftermath {
+        let mut aftermath = Aftermath::default();
+        if leaders.is_empty() {
+            return aftermath;
+        }
+        let topics: BTreeSet<_> = leaders.keys().map(|(name, _)| name).collect();
+        let mut cluster = self.view.cluster.clone();
+        cluster.topics.retain(|name, _| topics.contains(name));
+        (cluster.addresses).retain(|&id, _| self.view.is_usable(id));
+        let min_isr = read_min_isr(self.admin, &mut cluster).await;
+        if let Err(error) = &min_isr {
+            let subject = "that the partitions reach their min ISR";
+            (aftermath.unverified).push(Unverified::new(None, subject, error));
+        }
+        let mut elected: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
+        for (id, &leader) in leaders {
+            let Some(partition) = cluster.partition(&id.0, id.1) else {
+                continue;
+            };
+            let topic = &cluster.topics[&id.0];
+            let state = PartitionAftermath {
+                end_offset: self.partitions[id].unclean_leader().map(|(_, end)| end),
+                in_sync: online_replicas(&cluster, id),
+                min_isr: (min_isr.is_ok()).then(|| cluster.min_isr(topic, partition, Some(leader))),
+                ..Default::default()
+            };
+            if state.end_offset.is_some() {
+                elected.entry(leader).or_default().push(id);
+            }
+            aftermath.partitions.insert(id.clone(), state);
+        }
+        for (broker, ids) in elected {
+            if let Err(error) = self.read_transactions(broker, &ids, &mut aftermath).await {
+                let subject = format!("that the logs on broker {broker} have no open transaction");
+                (aftermath.unverified).push(Unverified::new(Some(broker), subject, error));
+            }
+        }
+        aftermath
+    }
+
+    /// Any replica serves DescribeProducers, even if its partition has no leader.
+    async fn read_transactions(
+        &self,
+        broker: BrokerId,
+        ids: &[&PartitionId],
+        aftermath: &mut Aftermath,
+    ) -> Result<(), ClientError> {
+        let ids: Vec<_> = ids.iter().copied().map(topic_partition).collect();
+        let topics = by_topic(ids.iter().map(|id| (id, ())), |index, ()| index).into_iter();
+        let topics = topics.map(|(name, indexes)| TopicRequest {
+            name,
+            partition_indexes: indexes.into_iter().collect(),
+            ..Default::default()
+        });
+        let request = DescribeProducersRequest {
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let call = Call::new(Route::Node(broker), Effect::Read, self.admin.deadline(None));
+        let (client, mut failed) = (&self.admin.client, Vec::new());
+        let reply = call.once(client, &mut failed, |_, _| request).await?;
+        let mut result = Ok(());
+        for topic in reply.response.topics {
+            for found in topic.partitions {
+                let (server, code) = (&reply.server, found.error_code);
+                result = result.and(ClientError::check::<DescribeProducersRequest>(
+                    server, code, None,
+                ));
+                let id = (topic.name.clone(), found.partition_index);
+                if let Some(partition) = aftermath.partitions.get_mut(&id) {
+                    let end = partition.end_offset;
+                    let producers = found.active_producers.iter();
+                    let starts = producers.map(|it| Offset(it.current_txn_start_offset));
+                    let open = starts.filter(|&start| start.0 >= 0 && Some(start) < end);
+                    partition.open_transactions.extend(open);
+                }
+            }
+        }
+        result
+    }
+
+    /// Gives the followers a moment to join the ISRs, and records the ISRs' sizes.
+    async fn wait_for_isrs(&self, aftermath: &mut Aftermath) {
+        let names = BTreeSet::from_iter(aftermath.partitions.keys().map(|id| id.0.clone()));
+        let topics = TopicSelection::named(names);
+        let mut poller = Poller::new(evidence_timeout(self.admin));
+        let mut is_growing = !aftermath.partitions.is_empty();
+        while is_growing && poller.tick().await {
+            let cluster = match observe(self.admin, &topics).await {
+                Ok(cluster) => cluster,
+                Err(error) => {
+                    let item = Unverified::new(None, "the ISRs of the new leaders", error);
+                    return aftermath.unverified.push(item);
+                }
+            };
+            is_growing = false;
+            for (id, state) in &mut aftermath.partitions {
+                state.in_sync = cluster.partition(&id.0, id.1).map_or(0, |it| it.isr.len());
+                is_growing |=
+                    state.is_below_min_isr() && state.in_sync < online_replicas(&cluster, id);
+            }
+        }
+    }
+
+    /// Waits for the coordinators to load the partitions of `__consumer_offsets` that are back.
+    async fn read_groups_again(&self, aftermath: &Aftermath) -> GroupsBeyondEnd {
+        let ends = aftermath.partitions.iter();
+        let ends =
+            BTreeMap::from_iter(ends.filter_map(|(id, it)| Some((id.clone(), it.end_offset?))));
+        let offsets = aftermath.partitions.iter();
+        let mut offsets = offsets.filter(|(id, _)| id.0 == OFFSETS_TOPIC).peekable();
+        let mut view = self.view.clone();
+        let is_loading = offsets.peek().is_some();
+        let mut poller = Poller::new(evidence_timeout(self.admin) * 2 * u32::from(is_loading));
+        let topic = TopicSelection::named([SmallString::from(OFFSETS_TOPIC)]);
+        let mut groups = loop {
+            if let Ok(cluster) = observe(self.admin, &topic).await {
+                view.cluster.topics.extend(cluster.topics);
+            }
+            let groups = groups_beyond(self.admin, &view, &ends).await;
+            if groups.unverified.iter().all(|it| it.broker.is_none()) || !poller.tick().await {
+                break groups;
+            }
+        };
+        if offsets.any(|(_, partition)| partition.is_below_min_isr()) {
+            let reason = format!("{OFFSETS_TOPIC} is below its min ISR");
+            let item = Unverified::new(None, "the latest offsets of some consumer groups", reason);
+            groups.unverified.push(item);
+        }
+        groups
+    }
+}
+
+impl Aftermath {
+    fn add_groups(&mut self, groups: GroupsBeyondEnd) {
+        for (id, offsets) in groups.offsets {
+            if let Some(partition) = self.partitions.get_mut(&id) {
+                partition.groups.extend(offsets);
+            }
+        }
+        self.unverified.extend(groups.unverified);
+    }
+}
+
+fn online_replicas(cluster: &Cluster, (name, index): &PartitionId) -> usize {
+    cluster.partition(name, *index).map_or(0, |partition| {
+        let replicas = partition.replicas.iter();
+        (replicas.filter(|&&id| cluster.is_online(partition, id))).count()
+    })
+}

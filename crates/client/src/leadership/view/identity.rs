@@ -1,0 +1,91 @@
+//! Verifies that each advertised address leads to its own broker. With `localhost` on every host,
+//! a port forward or a load balancer, one broker would otherwise respond for several.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{BrokerState, Unverified, View};
+use klamm_protocol::{BrokerId, ErrorCode};
+
+use super::brokers::Brokers;
+use super::liveness::{Failure, diagnose};
+use crate::{Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, TopicPartition};
+
+/// The result of [`verify`].
+#[derive(Default)]
+pub(super) struct Identities {
+    /// The brokers whose responses do not count.
+    pub(super) faults: BTreeMap<BrokerId, BrokerState>,
+    pub(super) unverified: Vec<Unverified>,
+}
+
+enum Identity {
+    Verified,
+    OtherBroker,
+    Unknown(String),
+}
+
+pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
+    let mut led = BTreeMap::new();
+    for (name, _, partition) in view.cluster.partitions() {
+        if let Some(leader) = partition.leader {
+            let partition = || TopicPartition::new(name.clone(), partition.index);
+            led.entry(leader).or_insert_with(partition);
+        }
+    }
+    let brokers = Brokers::responding(admin, view);
+    let responses = brokers.spawn(|id, broker| identify(broker, id, led.get(&id).cloned()));
+    let (mut identities, mut failures) = (Identities::default(), BTreeMap::new());
+    let addresses = &view.cluster.addresses;
+    for (id, identity) in BTreeMap::from_iter(responses.join_all().await) {
+        let address = &addresses[&id];
+        let is_shared = addresses.values().filter(|it| *it == address).count() > 1;
+        let reason = match identity {
+            Identity::Verified => continue,
+            Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
+            Identity::Unknown(_) if is_shared => {
+                format!("several brokers advertise its address, {address}")
+            }
+            Identity::Unknown(reason) => {
+                let subject = format!("that {address} is broker {id}");
+                (identities.unverified).push(Unverified::new(Some(id), subject, reason));
+                continue;
+            }
+        };
+        failures.insert(id, Failure::misdirected(reason));
+    }
+    identities.faults = diagnose(&brokers, failures).await;
+    identities
+}
+
+/// A broker describes no other broker's configuration. For a user without that permission, a
+/// request that only the leader of `led` serves is proof too.
+async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
+    let options = DescribeConfigsOptions {
+        keys: Some(vec!["broker.id".into()]),
+        ..Default::default()
+    };
+    let own = [ConfigResource::broker(id)];
+    let reason = match broker.describe_configs(&own, &options).await {
+        Ok(results) => match results.into_values().find_map(Result::err) {
+            None => return Identity::Verified,
+            Some(error) => match error.code {
+                ErrorCode::INVALID_REQUEST => return Identity::OtherBroker,
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+                    "this user lacks DESCRIBE_CONFIGS on the cluster".to_owned()
+                }
+                _ => error.to_string(),
+            },
+        },
+        Err(error) => return Identity::Unknown(Failure::new(&error).reason),
+    };
+    if let Some(led) = led
+        && let timeout = broker.deadline(None).total()
+        && let Ok(offsets) = broker
+            .replica_offsets(id, &[led], ReplicaOffsetKind::HighWatermark, timeout)
+            .await
+        && offsets.values().all(Result::is_ok)
+    {
+        return Identity::Verified;
+    }
+    Identity::Unknown(reason)
+}

@@ -1,0 +1,177 @@
+//! Tracks the replicas that are behind their leaders, and decides which broker is at fault.
+//!
+//! | Observation | Result |
+//! | --- | --- |
+//! | Two followers stall behind a leader that serves none, and neither is hung | The leader is hung |
+//! | An in-sync replica stands still, and its broker copies nothing else | The follower is hung |
+//! | A broker that leads partitions stands still behind two leaders | The follower is hung |
+//! | An in-sync replica stays behind, but its broker advances or is throttled | The follower is slow |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{BrokerState, BrokerStatus};
+use klamm_protocol::BrokerId;
+
+use super::EndOffset;
+use crate::{ReplicaOffset, TopicPartition};
+
+/// A leader and one of its followers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Link {
+    pub(super) leader: BrokerId,
+    pub(super) follower: BrokerId,
+}
+
+/// A replica that has not reached its target.
+pub(super) struct Behind {
+    pub(super) partition: TopicPartition,
+    pub(super) is_in_sync: bool,
+    pub(super) is_throttled: bool,
+    /// The leader's end offset in the first sample.
+    pub(super) target: ReplicaOffset,
+    /// The replica's end offset in the latest sample.
+    pub(super) end: EndOffset,
+}
+
+#[derive(Default)]
+pub(super) struct Links {
+    pub(super) behind: BTreeMap<Link, Vec<Behind>>,
+    /// The brokers that lead a partition.
+    pub(super) leaders: BTreeSet<BrokerId>,
+    /// The links that carried records shortly before the first sample.
+    pub(super) recent: BTreeSet<Link>,
+    /// The links that have carried records since the first sample.
+    advanced: BTreeSet<Link>,
+}
+
+/// The links on which a replica should have advanced and none has, counted for each broker.
+#[derive(Default)]
+struct Stalls {
+    /// The number of leaders behind which each follower stalls.
+    by_follower: BTreeMap<BrokerId, usize>,
+    /// The leaders that serve no follower, while two followers without a fault wait for records.
+    hung_leaders: BTreeSet<BrokerId>,
+}
+
+impl Links {
+    pub(super) fn replicas(&self) -> impl Iterator<Item = (Link, &Behind)> {
+        let links = self.behind.iter();
+        links.flat_map(|(&link, replicas)| replicas.iter().map(move |replica| (link, replica)))
+    }
+
+    /// Records a new sample. Removes the replicas that have reached their targets, and those whose
+    /// target is no longer valid, because the leader has changed or a broker has failed.
+    pub(super) fn update<'a>(
+        &mut self,
+        end_of: impl Fn(BrokerId, &TopicPartition) -> Option<&'a EndOffset>,
+    ) {
+        self.behind.retain(|&link, replicas| {
+            replicas.retain_mut(|replica| {
+                let ends = [link.leader, link.follower].map(|id| end_of(id, &replica.partition));
+                let [Some(Ok(leader)), Some(end)] = ends else {
+                    return false;
+                };
+                let before = std::mem::replace(&mut replica.end, end.clone());
+                let has_reached = (end.as_ref()).is_ok_and(|it| it.offset >= replica.target.offset);
+                if has_reached || matches!((&before, end), (Ok(a), Ok(b)) if a.offset != b.offset) {
+                    self.advanced.insert(link);
+                }
+                !has_reached
+                    && leader.leader_epoch == replica.target.leader_epoch
+                    && leader.offset >= replica.target.offset
+            });
+            !replicas.is_empty()
+        });
+    }
+
+    /// Removes the replicas outside the ISR that can no longer show a fault. They only wait for
+    /// their turn.
+    pub(super) fn drop_inconclusive(&mut self) {
+        let stalls = self.stalls();
+        let links = self.behind.keys().copied();
+        let conclusive = links.filter(|link| {
+            stalls.hung_leaders.contains(&link.leader) || self.stands_still(link.follower, &stalls)
+        });
+        let conclusive: BTreeSet<_> = conclusive.collect();
+        self.behind.retain(|link, replicas| {
+            replicas.retain(|it| it.is_in_sync || conclusive.contains(link) && !it.is_throttled);
+            !replicas.is_empty()
+        });
+    }
+
+    /// Returns the brokers that are at fault for the replicas that are behind after `waited`.
+    pub(super) fn blame(&self, waited: Duration) -> BTreeMap<BrokerId, BrokerState> {
+        let (stalls, waited) = (self.stalls(), klamm_net::seconds(waited));
+        let mut faults = BTreeMap::new();
+        for &leader in &stalls.hung_leaders {
+            let reason = format!("its followers received no records for {waited}");
+            faults.insert(leader, BrokerState::new(BrokerStatus::Hung, reason));
+        }
+        for (Link { leader, follower }, replica) in self.replicas() {
+            let counts = replica.is_in_sync || self.stands_still(follower, &stalls);
+            let Ok(end) = &replica.end else { continue };
+            if !counts || stalls.hung_leaders.contains(&leader) || faults.contains_key(&follower) {
+                continue;
+            }
+            let (partition, end) = (&replica.partition, end.offset.0);
+            let target = replica.target.offset.0;
+            let state = if replica.is_throttled || self.has_advanced(follower) {
+                let reason = format!(
+                    "its replica of {partition} was at offset {end}, {waited} after the leader, \
+                     broker {leader}, was at {target}"
+                );
+                BrokerState::new(BrokerStatus::Slow, reason)
+            } else {
+                let reason = format!(
+                    "its replica of {partition} stayed at offset {end} for {waited}, while the \
+                     leader, broker {leader}, was at {target}"
+                );
+                let mut state = BrokerState::new(BrokerStatus::Hung, reason);
+                let is_proven = stalls.by_follower.get(&follower) > Some(&1) || self.serves(leader);
+                state.suspect = (!is_proven).then_some(leader);
+                state
+            };
+            faults.insert(follower, state);
+        }
+        faults
+    }
+
+    fn stalls(&self) -> Stalls {
+        let is_due = |replica: &Behind| replica.end.is_ok() && !replica.is_throttled;
+        let stalled = self.behind.iter().filter_map(|(link, replicas)| {
+            (!self.advanced.contains(link) && replicas.iter().any(is_due)).then_some(link)
+        });
+        let mut stalls = Stalls::default();
+        for link in stalled.clone() {
+            *stalls.by_follower.entry(link.follower).or_default() += 1;
+        }
+        let mut witnesses: BTreeMap<BrokerId, usize> = BTreeMap::new();
+        for &Link { leader, follower } in stalled {
+            if stalls.by_follower[&follower] == 1 || self.has_advanced(follower) {
+                *witnesses.entry(leader).or_default() += 1;
+            }
+        }
+        witnesses.retain(|&leader, count| *count > 1 && !self.serves(leader));
+        stalls.hung_leaders = witnesses.into_keys().collect();
+        stalls
+    }
+
+    /// Whether a broker copies nothing from any of several leaders. One without leaderships may
+    /// just have started.
+    fn stands_still(&self, follower: BrokerId, stalls: &Stalls) -> bool {
+        stalls.by_follower.get(&follower) > Some(&1)
+            && self.leaders.contains(&follower)
+            && !self.has_advanced(follower)
+    }
+
+    fn has_advanced(&self, follower: BrokerId) -> bool {
+        self.advanced.iter().any(|link| link.follower == follower)
+    }
+
+    /// Whether a leader has delivered records, on a link that has not stalled since.
+    fn serves(&self, leader: BrokerId) -> bool {
+        let recent = (self.recent.iter()).filter(|link| !self.behind.contains_key(link));
+        recent.chain(&self.advanced).any(|it| it.leader == leader)
+    }
+}

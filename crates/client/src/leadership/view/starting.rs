@@ -1,0 +1,52 @@
+//! Tells a fenced broker that is running from one that is down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_plan::{Unverified, View};
+
+use super::brokers::Brokers;
+use super::quorum::{describe, fetch_age, find_replica};
+use crate::Admin;
+use crate::leadership::Poller;
+
+/// A broker that has not fetched the metadata log for this long is down.
+const MAX_FETCH_AGE: Duration = Duration::from_secs(2);
+
+/// The quorum leader holds a fetch for up to 500 ms, and can count it again when it completes. Only
+/// a later fetch was sent by a process that still runs.
+const FETCH_WAIT_MS: i64 = 600;
+
+/// Records in `view` the fenced brokers that fetch the metadata log during this call.
+pub(crate) async fn find_starting(admin: &Admin, view: &mut View) {
+    let mut fenced = &view.cluster.broker_ids() - &view.cluster.unlisted_brokers();
+    fenced.retain(|id| !view.brokers.contains_key(id));
+    let forwarder = Brokers::new(admin, BTreeMap::new()).forwarder();
+    let mut poller = Poller::new(2 * MAX_FETCH_AGE);
+    // The leader's epoch and time when the watch began. Another leader has another clock.
+    let mut start = None;
+    while !fenced.is_empty() && poller.tick().await {
+        let quorum = match describe(&forwarder).await {
+            Some(Ok(quorum)) => quorum,
+            Some(Err(error)) => {
+                let subject = "that no fenced broker is starting";
+                return view.unverified.push(Unverified::new(None, subject, error));
+            }
+            None => return,
+        };
+        let since = match start {
+            Some((epoch, since)) if epoch == quorum.leader_epoch => since,
+            _ => start.insert((quorum.leader_epoch, quorum.time_ms())).1,
+        };
+        fenced.retain(|&id| {
+            let (Some(replica), Some(since)) = (find_replica(&quorum, id), since) else {
+                return false;
+            };
+            if replica.last_fetch_ms > Some(since.saturating_add(FETCH_WAIT_MS)) {
+                view.starting.insert(id);
+                return false;
+            }
+            fetch_age(&quorum, replica).is_some_and(|age| age < MAX_FETCH_AGE)
+        });
+    }
+}

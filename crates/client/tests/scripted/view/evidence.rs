@@ -1,0 +1,228 @@
+//! Which broker is at fault, which broker responded, and whether a fenced broker runs.
+
+use klamm_client::leadership::Recovery;
+use klamm_client::leadership::plan::{Cause, RecoveryObstacle};
+use klamm_protocol::messages::fetch::{
+    FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
+};
+
+use super::*;
+use crate::support::partition;
+
+/// What a replica's end offset does. Its leader is at offset 1,000 or above.
+#[derive(Clone, Copy)]
+enum End {
+    Level,
+    Stuck,
+    Crawling,
+    CatchingUp,
+}
+
+use End::{CatchingUp, Crawling, Level, Stuck};
+
+/// A partition with three replicas: its leader, its ISR, and the end offsets of brokers 1 to 3.
+type Row = (i32, &'static [i32], [End; 3]);
+
+const ALL: &[i32] = &[1, 2, 3];
+
+fn replicating(rows: &[Row]) -> Cluster {
+    let cluster = healthy(&modern(), rows.len());
+    for (partition, (leader, isr, _)) in
+        cluster.metadata().topics[0].partitions.iter_mut().zip(rows)
+    {
+        partition.leader_id = *leader;
+        partition.replica_nodes = ALL.iter().copied().collect();
+        partition.isr_nodes = isr.iter().copied().collect();
+    }
+    for id in 1..=3 {
+        let (rows, start) = (rows.to_vec(), Instant::now());
+        set_end_offsets(&cluster, id, move |index| {
+            let elapsed = start.elapsed().as_millis() as i64;
+            match rows[index as usize].2[id - 1] {
+                Level => 1_000,
+                Stuck => 0,
+                Crawling => elapsed / 100,
+                CatchingUp => elapsed.min(1_000),
+            }
+        });
+    }
+    cluster
+}
+
+fn causes(view: &View) -> Vec<Cause> {
+    let problems = view.check_health().problems.into_iter();
+    let mut causes: Vec<_> = problems.map(|(cause, _)| cause).collect();
+    causes.dedup();
+    causes
+}
+
+fn faulty(id: i32, status: BrokerStatus) -> Cause {
+    Cause::BrokerFaulty(BrokerId(id), status)
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_replication_is_attributed_by_its_evidence() {
+    let lagging = |id| Cause::ReplicasLagging(BrokerId(id));
+    let stalled = Cause::ReplicationStalled {
+        leader: BrokerId(1),
+        follower: BrokerId(2),
+    };
+    let cases: [(&[Row], Cause); 9] = [
+        // No follower receives records from one leader.
+        (&[(1, ALL, [Level, Stuck, Stuck])], faulty(1, Hung)),
+        (&[(1, &[1], [Level, Stuck, Stuck])], faulty(1, Hung)),
+        (
+            &[
+                (1, ALL, [Level, Stuck, Stuck]),
+                (2, ALL, [CatchingUp, Level, CatchingUp]),
+            ],
+            faulty(1, Hung),
+        ),
+        // The leader serves another follower, or the follower stalls behind two leaders.
+        (&[(1, ALL, [Level, Stuck, Level])], faulty(2, Hung)),
+        (&[(1, ALL, [Level, Stuck, CatchingUp])], faulty(2, Hung)),
+        (
+            &[
+                (1, &[1, 3], [Level, Stuck, Level]),
+                (3, &[1, 3], [Level, Stuck, Level]),
+                (2, ALL, [Level; 3]),
+            ],
+            faulty(2, Hung),
+        ),
+        // One of two fetchers works.
+        (
+            &[
+                (1, ALL, [Level, Stuck, Level]),
+                (1, ALL, [Level, CatchingUp, Level]),
+            ],
+            faulty(2, Slow),
+        ),
+        // Replicas outside the ISR may take their time.
+        (&[(1, &[1], [Level, Crawling, Stuck])], lagging(2)),
+        (&[(1, &[1, 3], [Level, Stuck, Level])], lagging(2)),
+    ];
+    for (index, (rows, cause)) in cases.into_iter().enumerate() {
+        assert_eq!(
+            causes(&view(&replicating(rows)).await),
+            [cause],
+            "case {index}"
+        );
+    }
+
+    let two_replicas = healthy(&modern(), 1);
+    set_end_offset(&two_replicas, 1, || 1_000);
+    assert_eq!(causes(&view(&two_replicas).await), [stalled]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttled_replicas_are_not_hung() {
+    let follower = "follower.replication.throttled.replicas";
+    let leader = "leader.replication.throttled.replicas";
+    for isr in [ALL, &[1, 3]] {
+        for (throttle, cause) in [
+            ((follower, "*"), Cause::Throttled(BrokerId(2))),
+            ((follower, "0:2, 1:2"), Cause::Throttled(BrokerId(2))),
+            ((leader, "0:1,1:3"), Cause::Throttled(BrokerId(2))),
+            ((follower, "2:2,0:3"), faulty(2, Hung)),
+        ] {
+            let stuck = [Level, Stuck, Level];
+            let cluster = replicating(&[(1, isr, stuck), (3, isr, stuck), (2, ALL, [Level; 3])]);
+            for id in 1..=3 {
+                set_configs(
+                    &cluster,
+                    id,
+                    Ok(vec![("min.insync.replicas", "1"), throttle]),
+                );
+            }
+            assert_eq!(causes(&view(&cluster).await), [cause], "{throttle:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_that_does_not_list_its_log_directories_is_not_counted_on() {
+    let cluster = healthy(&modern(), 1);
+    let hang = |_, _: DescribeLogDirsRequest| Reply::Silence;
+    cluster.broker(2).on(hang);
+    let view = view(&cluster).await;
+    assert_eq!(statuses(&view), [Responding, Slow, Responding]);
+    assert_eq!(stop(&view, 1), Verdict::Unsafe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_of_another_broker_is_no_evidence() {
+    let alias: fn(&Cluster) = |it| it.network.add(&broker(2), it.broker(1));
+    let shared: fn(&Cluster) = |it| it.metadata().brokers[1].host = broker(1).host().into();
+    for (misdirect, may_describe, status) in [
+        (alias, true, Unreachable),
+        (shared, true, Unreachable),
+        (shared, false, Unreachable),
+        (alias, false, Responding),
+    ] {
+        let cluster = healthy(&modern(), 1);
+        misdirect(&cluster);
+        if !may_describe {
+            set_configs(&cluster, 1, Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+        }
+        let admin = cluster.admin().await;
+        let view = read_view(&admin, Default::default()).await.unwrap();
+        // Without the permission, broker 1 is still known by its leadership.
+        assert_eq!(statuses(&view), [Responding, status, Responding]);
+        let doubted = view.unverified.iter().map(|item| item.broker);
+        assert_eq!(Vec::from_iter(doubted), [Some(BrokerId(2))]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery() {
+    let two = BrokerId(2);
+    for (stopped, cause) in [
+        (&[][..], Cause::BrokerStarting(two)),
+        (&[2], Cause::BrokerDown(two)),
+    ] {
+        let cluster = healthy(&modern(), 1);
+        cluster.metadata().brokers.remove(1);
+        cluster.metadata().topics[0].partitions[0].leader_id = -1;
+        set_end_offset(&cluster, 1, || 0);
+        set_quorum(&cluster, stopped);
+        assert_eq!(causes(&view(&cluster).await), [cause]);
+
+        let (admin, id) = (cluster.admin().await, ("t".into(), 0));
+        let view = Recovery::read_view(&admin).await.unwrap();
+        let plans = compare_replicas(&admin, &view, std::slice::from_ref(&id)).await;
+        let obstacle = stopped
+            .is_empty()
+            .then_some(RecoveryObstacle::Starting(two));
+        assert_eq!(plans[&id].election.clone().err(), obstacle);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttled_fetch_is_retried_and_then_names_the_quota() {
+    let quota = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+    for (rejections, expected) in [(3, Ok(None)), (usize::MAX, Err(quota))] {
+        let cluster = healthy(&modern(), 1);
+        let mut rejections = 0..rejections;
+        cluster.broker(1).on(move |_, _: FetchRequest| {
+            let topic = FetchableTopicResponse {
+                topic: "t".into(),
+                partitions: vec![PartitionData {
+                    error_code: ErrorCode::OFFSET_OUT_OF_RANGE.0,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let is_throttled = rejections.next().is_some();
+            Reply::Answer(FetchResponse {
+                throttle_time_ms: 1_000 * i32::from(is_throttled),
+                responses: Vec::from_iter((!is_throttled).then_some(topic)),
+                ..Default::default()
+            })
+        });
+        let (admin, id) = (cluster.admin().await, partition("t", 0));
+        let epochs = [(id.clone(), klamm_protocol::LeaderEpoch(0))].into();
+        let ends = admin.replica_epoch_ends(BrokerId(1), &epochs, 30 * SECOND);
+        let end = ends.await.unwrap().remove(&id).unwrap();
+        assert_eq!(end.map_err(|error| error.code), expected);
+    }
+}

@@ -1,0 +1,99 @@
+//! Standing risks: conditions that harm no client now, but make the next failure worse.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use crate::{BrokerState, Finding, FindingKind, Partition, Topic, View};
+
+/// The topics in which the coordinators store their state.
+const INTERNAL_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+];
+
+/// The share of a volume from which it counts as nearly full.
+const NEARLY_FULL_PERCENT: u128 = 90;
+
+impl View {
+    /// Lists the standing risks by kind, with at most one of each kind for a topic. They do not
+    /// affect any verdict.
+    pub fn risks(&self) -> Vec<Finding> {
+        let racks: BTreeSet<_> = self.cluster.brokers.values().flatten().collect();
+        let has_partitions = self.cluster.partitions().next().is_some();
+        let mut risks = Vec::new();
+        for (name, topic) in &self.cluster.topics {
+            risks.extend(self.unreplicated_internal_topic(name, topic));
+            risks.extend(self.single_rack(name, topic).filter(|_| racks.len() > 1));
+            risks.extend(self.min_isr_too_high(name, topic));
+        }
+        for (&id, broker) in &self.brokers {
+            risks.extend(empty_broker(id, broker).filter(|_| has_partitions));
+            risks.extend(nearly_full_disks(id, broker));
+        }
+        risks.sort_by_key(|risk| risk.kind);
+        risks
+    }
+
+    fn unreplicated_internal_topic(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
+        let is_at_risk = INTERNAL_TOPICS.contains(&name.as_str())
+            && self.cluster.brokers.len() > 1
+            && topic.partitions.iter().any(|it| it.replicas.len() == 1);
+        is_at_risk.then(|| {
+            let detail = format!("internal topic {name} has only one replica");
+            Finding::general(FindingKind::UnreplicatedInternalTopic, detail)
+        })
+    }
+
+    /// The rack of a broker that is down is unknown, so its partitions are not reported.
+    fn single_rack(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
+        let rack_of = |id| self.cluster.brokers.get(id)?.as_ref();
+        let mut confined = topic.partitions.iter().filter_map(|partition| {
+            let (first, others) = partition.replicas.split_first()?;
+            let rack = rack_of(first)?;
+            (!others.is_empty() && others.iter().all(|id| rack_of(id) == Some(rack)))
+                .then_some((partition.index, rack))
+        });
+        let (index, rack) = confined.next()?;
+        let mut detail = format!("all replicas of {name}-{index} are in rack {rack}");
+        if let more @ 1.. = confined.count() {
+            detail += &format!(", and those of {more} more of its topic's partitions in one rack");
+        }
+        Some(Finding::general(FindingKind::SingleRack, detail))
+    }
+
+    fn min_isr_too_high(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
+        let needs_all = |it: &&Partition| {
+            it.replicas.len() > 1 && self.cluster.min_isr(topic, it, it.leader) >= it.replicas.len()
+        };
+        let replicas = topic.partitions.iter().find(needs_all)?.replicas.len();
+        let detail = format!(
+            "topic {name} needs all {replicas} replicas for its min ISR, so every restart blocks \
+             writes with acks=all"
+        );
+        Some(Finding::general(FindingKind::MinIsrTooHigh, detail))
+    }
+}
+
+/// Unlike the metadata, the log directories also list hidden and excluded partitions.
+fn empty_broker(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
+    let mut dirs = broker.log_dirs.as_ref()?.iter();
+    let is_empty = dirs.all(|dir| dir.error.is_none() && dir.replicas.is_empty());
+    let detail = || format!("broker {id} hosts no replica");
+    is_empty.then(|| Finding::general(FindingKind::EmptyBroker, detail()))
+}
+
+fn nearly_full_disks(id: BrokerId, broker: &BrokerState) -> impl Iterator<Item = Finding> {
+    broker.log_dirs.iter().flatten().filter_map(move |dir| {
+        let used = dir.total_bytes?.saturating_sub(dir.usable_bytes?);
+        let percent = (u128::from(used) * 100).checked_div(dir.total_bytes?.into())?;
+        (percent >= NEARLY_FULL_PERCENT).then(|| {
+            let detail = format!(
+                "log directory {} of broker {id} is {percent}% full",
+                dir.path
+            );
+            Finding::general(FindingKind::DiskNearlyFull, detail)
+        })
+    })
+}

@@ -1,0 +1,48 @@
+use klamm_plan::{BrokerId, LogDir, Verdict, View};
+
+use crate::cluster;
+
+fn risks(view: &View) -> Vec<String> {
+    assert_eq!(view.check_health().verdict(), Verdict::Safe);
+    view.risks().into_iter().map(|risk| risk.detail).collect()
+}
+
+#[test]
+fn placement_and_min_isr_are_risks() {
+    let mut view = View::new(cluster(4, &[&[1, 2, 3], &[4]]));
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    assert_eq!(risks(&view), [""; 0]);
+
+    let mut topic = cluster(4, &[&[1], &[2, 4]]).topics.remove("t").unwrap();
+    topic.min_isr = 2;
+    (view.cluster.topics).insert("__consumer_offsets".into(), topic);
+    let expected = [
+        "internal topic __consumer_offsets has only one replica",
+        "all replicas of __consumer_offsets-1 are in rack even",
+        "topic __consumer_offsets needs all 2 replicas for its min ISR, so every restart blocks \
+         writes with acks=all",
+    ];
+    assert_eq!(risks(&view), expected);
+
+    // With only one rack, no placement is better.
+    view.cluster.brokers.insert(BrokerId(1), None);
+    view.cluster.brokers.insert(BrokerId(3), None);
+    assert_eq!(risks(&view), [expected[0], expected[2]]);
+}
+
+#[test]
+fn empty_broker_and_full_disk_are_risks() {
+    let mut view = View::new(cluster(3, &[&[1, 2]]));
+    for (id, total, usable) in [(1, 1_000, 101), (2, 1_000, 100), (3, 0, 0)] {
+        let mut dir = LogDir::default();
+        dir.path = "/data".to_owned();
+        (dir.total_bytes, dir.usable_bytes) = (Some(total), Some(usable));
+        dir.replicas.extend((id < 3).then(|| (("t".into(), 0), 0)));
+        view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(vec![dir]);
+    }
+    let expected = [
+        "broker 3 hosts no replica",
+        "log directory /data of broker 2 is 90% full",
+    ];
+    assert_eq!(risks(&view), expected);
+}
