@@ -158,10 +158,7 @@ async fn check_neither_writes_nor_locks_nor_listens_nor_registers() {
     let before = tree(&dir);
     let report = check(&cluster, "").await;
     assert_rows(&report["problems"], &[]);
-    assert_rows(
-        &report["changes"],
-        &[("storage", "incomplete batch"), ("fencing", "silent")],
-    );
+    assert_rows(&report["changes"], &[("storage", "incomplete batch")]);
     assert!(tree(&dir) == before);
 }
 
@@ -189,7 +186,8 @@ async fn problems_of_the_file_and_the_log_are_reported_together() {
     let more = format!(
         "num.partitions=many\nauthorizer.class.name=com.example.Authorizer\n\
          create.topic.policy.class.name=com.example.Policy\nmetric.reporters=com.example.Reporter\n\
-         num.io.thread=8\ndelegation.token.secret.key={SECRET}\nplugin.password={SECRET}\n"
+         num.io.thread=8\ndelegation.token.secret.key={SECRET}\nplugin.password={SECRET}\n\
+         klamm.broker.silence.timeout.ms=2250\n"
     );
     let mut cluster = start(idle(), &more).await;
     cluster.stop_controller().await.unwrap();
@@ -390,10 +388,7 @@ async fn changed_address_and_unreachable_broker_fail_only_a_strict_check() {
         item.contains("probe broker 1: ") && item.contains("refused"),
         "{report}"
     );
-    let changes = [
-        ("address", "CONTROLLER://127.0.0.1:1,"),
-        ("fencing", "silent"),
-    ];
+    let changes = [("address", "CONTROLLER://127.0.0.1:1,")];
     assert_rows(&report["changes"], &changes);
     assert_eq!(check(&cluster, "--strict").await["ok"], false);
 }

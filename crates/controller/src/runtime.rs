@@ -40,7 +40,7 @@ mod probes;
 mod rebalance;
 mod registration;
 mod replay;
-mod replicas;
+mod replica_monitor;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -62,7 +62,7 @@ pub use detector::Evidence;
 pub use output::{LeaderChanges, Output};
 pub use probes::{Probe, ProbeOutcome};
 pub use replay::MetadataStorage;
-pub use replicas::{
+pub use replica_monitor::{
     BrokerHealth, HUNG_BROKER_TRANSACTION, LogComparison, Obstacle, ProbeFailure, ProbedReplica,
     Readmission, ReplicaEvent, ReplicaProbe, ReplicaQuery, ReplicaReading,
 };
@@ -448,7 +448,7 @@ impl<T> Runtime<T> {
     /// The number of unclean elections that wait for a comparison of logs.
     pub fn pending_unclean_elections(&self) -> usize {
         let replicas = self.active.as_ref().and_then(|it| it.replicas.as_ref());
-        replicas.map_or(0, replicas::ReplicaMonitor::pending_elections)
+        replicas.map_or(0, replica_monitor::ReplicaMonitor::pending_elections)
     }
 }
 

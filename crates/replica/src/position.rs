@@ -46,10 +46,11 @@ impl LogPosition {
     /// from `other`.
     ///
     /// `epoch_end` is where the last epoch of `other` ends in this log. It is needed only if this
-    /// log has a later last epoch, and the result is then `false` without it.
+    /// log has a later last epoch, and the result is then `false` without it. A log without records
+    /// cannot be shown to continue one that has some.
     pub fn extends(self, other: Self, epoch_end: Option<EpochEnd>) -> bool {
         match (self.last_epoch, other.last_epoch) {
-            (Some(own), Some(epoch)) if own < epoch => false,
+            (own, Some(epoch)) if own < Some(epoch) => false,
             (Some(own), Some(epoch)) if own > epoch => {
                 epoch_end.is_some_and(|found| found.epoch == epoch && found.end >= other.end)
             }
@@ -177,6 +178,13 @@ mod tests {
         assert_eq!(best(&[at(Some(3), 100), at(None, 1000)]), Some(1));
         assert_eq!(best(&[at(None, 1000), at(Some(3), 1000)]), Some(1));
         assert_eq!(best(&[at(None, 0), at(None, 7), at(None, 7)]), Some(1));
+    }
+
+    #[test]
+    fn log_without_records_extends_only_another_without() {
+        assert!(!at(None, 1000).extends(at(Some(2), 500), None));
+        assert!(at(None, 1000).extends(at(None, 500), None));
+        assert!(at(Some(2), 1000).extends(at(None, 500), None));
     }
 
     /// A log as the leader epoch of each record.

@@ -143,7 +143,7 @@ fn assert_rejected(cluster: &mut Cluster, client: &str, cause: &str, counter: &s
         hung::stall(cluster, &[hung::VICTIM]);
         wait_for_writes(cluster, TOPIC, 10);
     });
-    failures::frozen_broker(cluster);
+    failures::killed_broker(cluster);
 }
 
 fn inaccessible_brokers(cluster: &Cluster) -> Option<f64> {

@@ -1,12 +1,13 @@
-//! Broker failures that must be detected before the session expires. The tests assert the evidence,
-//! and only print the time.
+//! Which broker failures are detected before the session expires. The tests assert the evidence, and
+//! only print the time.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use klamm_harness::{Cluster, Wire, is_full};
 use klamm_protocol::messages::metadata::MetadataRequest;
 
-use crate::{Logs, wait_for_full_isrs};
+use crate::healthy::{assert_no_fencing, restart_controllers};
+use crate::{CONTROLLERS, Logs, hung, wait_for_full_isrs};
 
 const VICTIM: u32 = 1;
 
@@ -53,13 +54,31 @@ fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repai
     logs.wait_for_validation(VICTIM);
 }
 
-pub(crate) fn frozen_broker(cluster: &mut Cluster) {
+/// By default, a broker gets its whole session, although it blocks writes meanwhile.
+pub(crate) fn paused_broker(cluster: &mut Cluster) {
+    hung::balance(cluster);
+    assert_no_fencing(cluster, "a pause", || {
+        cluster.pause(VICTIM);
+        std::thread::sleep(Duration::from_secs(4));
+        cluster.resume(VICTIM);
+    });
+}
+
+pub(crate) fn frozen_broker_with_silence_timeout(cluster: &mut Cluster) {
+    let configure = |millis| {
+        for id in CONTROLLERS {
+            cluster.set_property(id, "klamm.broker.silence.timeout.ms", millis);
+        }
+        restart_controllers(cluster);
+    };
+    configure("2250");
     assert_detected(
         cluster,
         "Unresponsive",
         || cluster.pause(VICTIM),
         || cluster.resume(VICTIM),
     );
+    configure("0");
 }
 
 /// Kills a broker together with the active controller, and in the long form also alone.

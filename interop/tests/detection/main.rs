@@ -131,6 +131,10 @@ fn main() -> ExitCode {
     if is_full() {
         tests.push(Test("hung::twelve_producers", hung::twelve_producers));
         tests.push(Test("hung::lookalikes", hung::lookalikes));
+        tests.push(Test(
+            "failures::frozen_broker",
+            failures::frozen_broker_with_silence_timeout,
+        ));
         tests.push(Test("throttled::reassignment", throttled::reassignment));
         tests.push(Test("credentials::rejected", credentials::rejected));
         tests.push(Test(
@@ -139,7 +143,7 @@ fn main() -> ExitCode {
         ));
     }
     tests.extend([
-        Test("failures::frozen_broker", failures::frozen_broker),
+        Test("failures::paused_broker", failures::paused_broker),
         Test("failures::killed_broker", failures::killed_broker),
         // These leave the cluster unfit for the tests above.
         Test("healthy::firewall", healthy::firewall),

@@ -21,7 +21,7 @@ use super::output::{Deferred, Outbox};
 use super::periodic::{Schedule, Task};
 use super::probes::Probes;
 use super::rebalance::Rebalancer;
-use super::replicas::ReplicaMonitor;
+use super::replica_monitor::ReplicaMonitor;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
@@ -135,7 +135,7 @@ impl ActiveState {
         now: klamm_raft::Now,
     ) -> Self {
         let (end, now) = (raft.log().end(), Now(now.elapsed));
-        let replicas = ReplicaMonitor::new(config, image.cluster(), raft.epoch(), now);
+        let replicas = ReplicaMonitor::new(config, &image, raft.epoch(), now);
         Self {
             epoch: raft.epoch(),
             comparable: replicas

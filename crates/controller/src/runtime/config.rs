@@ -40,6 +40,9 @@ pub struct Config {
     /// `klamm.unclean.recovery.timeout.ms`: how long an automatic unclean election waits for the
     /// logs of missing replicas. The driver must then perform replica probes.
     pub unclean_recovery_timeout: Option<Duration>,
+    /// Whether topics with unclean elections enabled wait for missing replicas too. Otherwise only
+    /// their live replicas are compared.
+    pub unclean_elections_wait: bool,
     /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
     /// The number of preferred elections in one wave, unless 2% of the partitions are more.
@@ -78,6 +81,7 @@ impl Config {
             silence_timeout: None,
             stall_timeout: None,
             unclean_recovery_timeout: None,
+            unclean_elections_wait: true,
             rebalance_interval: None,
             min_rebalance_wave: 50,
             unclean_election_interval: None,

@@ -40,6 +40,10 @@ const MAX_CHECK_GAP: Duration = Duration::from_millis(150);
 /// The longest reconnect backoff of Apache Kafka's Raft client: 500 ms plus 20% jitter.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
 
+/// The lower bound on [`Policy::contact_window`] without a silence timeout. It is four times the
+/// interval between a broker's metadata fetches.
+const MIN_CONTACT_WINDOW: Duration = Duration::from_secs(2);
+
 /// The active controller's view of broker liveness.
 #[derive(Debug)]
 pub(super) struct FailureDetector {
@@ -65,6 +69,9 @@ struct Policy {
     is_enabled: bool,
     grace: Option<Duration>,
     silence: Option<Duration>,
+    /// How long a broker counts as reachable after a request. Even where silence fences no broker,
+    /// a silent one must not be trusted to take over another broker's partitions.
+    contact_window: Duration,
     /// The broker that runs in the controller's own process, if any. It is known to be alive, so
     /// its connections are not monitored.
     local_broker: Option<BrokerId>,
@@ -82,10 +89,9 @@ struct Liveness {
 }
 
 impl Liveness {
-    /// Whether the broker is connected and has sent a request within the last `window`. If `window`
-    /// is `None`, a request of any age counts.
-    fn is_in_contact(&self, window: Option<Duration>, now: Now) -> bool {
-        let is_recent = |at: Now| window.is_none_or(|window| now < at.after(window));
+    /// Whether the broker is connected and has sent a request within the last `window`.
+    fn is_in_contact(&self, window: Duration, now: Now) -> bool {
+        let is_recent = |at: Now| now < at.after(window);
         self.disconnected_at.is_none() && self.last_contact.is_some_and(is_recent)
     }
 
@@ -144,6 +150,8 @@ impl FailureDetector {
             is_enabled: config.monitors_connections(),
             grace: config.connection_loss_grace,
             silence: config.silence_timeout,
+            contact_window: (config.silence_timeout)
+                .unwrap_or(MIN_CONTACT_WINDOW.max(session_timeout / 4)),
             local_broker: config.local_broker,
         };
         let unconnected = || Liveness {
@@ -254,7 +262,8 @@ impl FailureDetector {
     ) {
         self.monitored.retain(|id, _| cluster.broker(*id).is_some());
         let suspects = self.candidates(cluster).filter(|(_, it)| {
-            it.last_contact.is_some() && !it.is_in_contact(self.policy.silence, handled_until)
+            it.last_contact.is_some()
+                && !it.is_in_contact(self.policy.contact_window, handled_until)
         });
         let is_majority = 2 * suspects.count() > unfenced(cluster).count();
         let was_majority = std::mem::replace(&mut self.is_majority_suspect, is_majority);
@@ -326,8 +335,8 @@ impl FailureDetector {
         // If the controller is cut off, the brokers reach the silence timeout one after another.
         // Those that are about to reach it must not count as reachable.
         let window = match evidence {
-            Evidence::Unresponsive => self.policy.silence.map(|silence| silence / 2),
-            _ => self.policy.silence,
+            Evidence::Unresponsive => self.policy.contact_window / 2,
+            _ => self.policy.contact_window,
         };
         let cluster = image.cluster();
         let reachable: BTreeSet<_> = self

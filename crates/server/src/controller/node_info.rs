@@ -27,6 +27,7 @@ impl NodeInfo {
         config.silence_timeout = settings.silence_timeout();
         config.stall_timeout = settings.stall_timeout();
         config.unclean_recovery_timeout = settings.unclean_recovery_timeout();
+        config.unclean_elections_wait = settings.is_recovery_timeout_set();
         config.rebalance_interval = settings.leader_rebalance_interval;
         config.unclean_election_interval = Some(settings.unclean_election_interval);
         config.token_expiry_interval = Some(settings.tokens.expiry_check_interval);

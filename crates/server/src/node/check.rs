@@ -49,13 +49,8 @@ fn check_files(properties: &Properties) -> (CheckReport, Review, Option<Metadata
     for warning in &review.warnings {
         report.change(kind(&warning.key), warning);
     }
-    if let Some(timeout) = review.settings.silence_timeout() {
-        let detail = format!(
-            "klamm probes a broker that is silent for {} ms, and can fence it before its session \
-             of {} ms expires; see docs/reference/failure-detection.md",
-            timeout.as_millis(),
-            review.settings.broker_session_timeout.as_millis(),
-        );
+    for risk in review.settings.failure_detection_risks() {
+        let detail = format!("{risk}; see docs/reference/failure-detection.md");
         report.change(CheckKind::Fencing, detail);
     }
     let metadata = directory::check(&review, &mut report);

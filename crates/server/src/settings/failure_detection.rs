@@ -14,9 +14,6 @@ const RECOVERY_TIMEOUT: &str = "klamm.unclean.recovery.timeout.ms";
 pub(super) const CLIENT_CONFIG: &str = "klamm.broker.client.config";
 /// The value of [`ControllerSettings::connection_loss_grace`] when its key is not set.
 const UNSET_GRACE: Duration = Duration::from_millis(300);
-/// The lower bound on the default of `klamm.broker.silence.timeout.ms`. It is four times the
-/// interval between a broker's metadata fetches.
-const MIN_DEFAULT_SILENCE: Duration = Duration::from_secs(2);
 /// The lower bound on the default of `klamm.broker.stall.timeout.ms`. It is four times a follower's
 /// default fetch backoff.
 const MIN_DEFAULT_STALL: Duration = Duration::from_secs(4);
@@ -52,16 +49,15 @@ impl ControllerSettings {
     }
 
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which the
-    /// controller probes a broker's listener; `None` if disabled.
+    /// controller probes a broker's listener; `None` if disabled, which is the default.
     pub(crate) fn silence_timeout(&self) -> Option<Duration> {
-        let default = MIN_DEFAULT_SILENCE.max(self.broker_session_timeout / 4);
-        self.timeout(SILENCE_TIMEOUT, Some(default))
+        self.timeout(SILENCE_TIMEOUT, None)
     }
 
     /// `klamm.broker.stall.timeout.ms`: the time without replication progress after which a broker
     /// is fenced as hung; `None` if disabled.
     pub(crate) fn stall_timeout(&self) -> Option<Duration> {
-        let default = MIN_DEFAULT_STALL.max(self.broker_session_timeout / 2);
+        let default = MIN_DEFAULT_STALL.max(self.broker_session_timeout);
         self.timeout(STALL_TIMEOUT, self.connection_loss_grace.and(Some(default)))
     }
 
@@ -73,6 +69,47 @@ impl ControllerSettings {
             RECOVERY_TIMEOUT,
             self.connection_loss_grace.and(Some(default)),
         )
+    }
+
+    /// Whether the operator has set `klamm.unclean.recovery.timeout.ms`. Only then does it delay
+    /// topics with unclean elections enabled.
+    pub(crate) fn is_recovery_timeout_set(&self) -> bool {
+        self.controller.properties.contains_key(RECOVERY_TIMEOUT)
+    }
+
+    /// Describes each setting with which a fault can cost more than it does by default.
+    pub(crate) fn failure_detection_risks(&self) -> Vec<String> {
+        const LOSS: &str = "before its session expires, and lose acknowledged acks=1 records";
+        let fences_early = |timeout: &Duration| *timeout < self.broker_session_timeout;
+        let probes = self.connection_loss_grace.is_some();
+        let risks = [
+            (
+                SILENCE_TIMEOUT,
+                (self.silence_timeout()).filter(|it| probes && fences_early(it)),
+                format!("can fence a paused or silent broker {LOSS}"),
+            ),
+            (
+                STALL_TIMEOUT,
+                self.stall_timeout().filter(fences_early),
+                format!("can fence a broker with a stalled disk {LOSS}"),
+            ),
+            (
+                GRACE,
+                self.configured_grace().filter(fences_early),
+                format!("can fence a disconnected broker that cannot be probed {LOSS}"),
+            ),
+            (
+                RECOVERY_TIMEOUT,
+                (self.unclean_recovery_timeout()).filter(|_| self.is_recovery_timeout_set()),
+                "keeps partitions offline while they wait for missing replicas, also with unclean \
+                 elections enabled"
+                    .to_owned(),
+            ),
+        ];
+        let describe = |(key, value, risk): (_, Option<Duration>, _)| {
+            Some(format!("{key}={} {risk}", value?.as_millis()))
+        };
+        risks.into_iter().filter_map(describe).collect()
     }
 
     /// Reads a timeout that 0 disables. The value was validated when the settings were parsed.

@@ -92,17 +92,12 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn early_fencing_settings_have_derived_defaults() {
+fn early_fencing_without_proof_is_off_by_default() {
     for (line, grace, silence) in [
-        ("", None, Some(2_250)),
-        ("broker.session.timeout.ms=6000", None, Some(2_000)),
+        ("", None, None),
         ("klamm.broker.silence.timeout.ms=700", None, Some(700)),
         ("klamm.broker.silence.timeout.ms=0", None, None),
-        (
-            "klamm.broker.connection.loss.grace.ms=300",
-            Some(300),
-            Some(2_250),
-        ),
+        ("klamm.broker.connection.loss.grace.ms=300", Some(300), None),
     ] {
         let settings = read(line);
         let expected = [grace, silence].map(|millis| millis.map(Duration::from_millis));
@@ -115,12 +110,31 @@ fn early_fencing_settings_have_derived_defaults() {
 }
 
 #[test]
+fn only_settings_that_add_risk_are_reported() {
+    for (line, is_risk) in [
+        ("", false),
+        ("klamm.broker.silence.timeout.ms=2250", true),
+        ("klamm.broker.silence.timeout.ms=9000", false),
+        ("klamm.broker.stall.timeout.ms=4500", true),
+        ("klamm.broker.stall.timeout.ms=0", false),
+        ("klamm.broker.connection.loss.grace.ms=300", true),
+        ("klamm.broker.connection.loss.grace.ms=0", false),
+        ("klamm.unclean.recovery.timeout.ms=9000", true),
+        ("klamm.unclean.recovery.timeout.ms=0", false),
+    ] {
+        let risks = read(line).failure_detection_risks();
+        assert_eq!(risks.len(), usize::from(is_risk), "{line}");
+        assert!(risks.iter().all(|risk| risk.starts_with(line)), "{risks:?}");
+    }
+}
+
+#[test]
 fn replica_probe_settings_have_derived_defaults() {
     for (lines, stall, recovery) in [
-        ("", Some(4_500), Some(9_000)),
-        ("broker.session.timeout.ms=6000", Some(4_000), Some(6_000)),
+        ("", Some(9_000), Some(9_000)),
+        ("broker.session.timeout.ms=3000", Some(4_000), Some(3_000)),
         ("klamm.broker.stall.timeout.ms=0", None, Some(9_000)),
-        ("klamm.unclean.recovery.timeout.ms=0", Some(4_500), None),
+        ("klamm.unclean.recovery.timeout.ms=0", Some(9_000), None),
         ("klamm.broker.connection.loss.grace.ms=0", None, None),
         (
             "klamm.broker.connection.loss.grace.ms=0\nklamm.unclean.recovery.timeout.ms=700",

@@ -188,6 +188,35 @@ fn decision_depends_on_connections_probes_and_grace() {
 }
 
 #[test]
+fn without_a_silence_timeout_only_a_refused_connection_fences_early() {
+    for is_closed in [true, false] {
+        for listener in [Answered, Inconclusive, Refused, Unanswered] {
+            let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
+            match is_closed {
+                true => harness.disconnect(1, listener),
+                false => harness.silence(1, listener),
+            }
+            harness.run_until(2 * SESSION_MS);
+            let expected = match is_closed && listener == Refused {
+                true => (1, Some(ProbesRefused), 30),
+                false => (1, None, SESSION_MS),
+            };
+            assert_eq!(harness.fenced, [expected], "{is_closed}, {listener:?}");
+        }
+    }
+}
+
+#[test]
+fn silent_broker_is_not_trusted_to_take_over_without_a_silence_timeout() {
+    let mut harness = Harness::with(2, |it| it.config.silence_timeout = None);
+    harness.silence(2, Unanswered);
+    harness.run_until(3_000);
+    harness.disconnect(1, Refused);
+    harness.run_until(SESSION_MS + 1_000);
+    assert_eq!(harness.fenced, [(2, None, SESSION_MS)]);
+}
+
+#[test]
 fn brokers_are_fenced_early_only_if_at_most_half_are_suspect() {
     for brokers in 1..=6 {
         for lost in 1..=brokers {

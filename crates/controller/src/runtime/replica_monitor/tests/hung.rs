@@ -4,7 +4,7 @@ use klamm_protocol::data::metadata::{PartitionChangeRecord, RegisterBrokerRecord
 use super::Fault::*;
 use super::*;
 use crate::runtime::batches::is_transaction_marker;
-use crate::runtime::replicas::sample::{MAX_FOLLOWERS, PER_LEADER};
+use crate::runtime::replica_monitor::sample::{MAX_FOLLOWERS, PER_LEADER};
 
 const ROTATED: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
 /// Long enough for any verdict.
@@ -94,6 +94,27 @@ fn hung_broker_is_fenced_within_a_session() {
         assert_eq!(model.reasons, ["broker-hung"].into());
         assert!(model.health(3).is_hung);
     }
+}
+
+#[test]
+fn pause_shorter_than_a_session_is_not_a_hang() {
+    for pause in (1_000..SESSION_MS).step_by(500) {
+        let mut model = loaded();
+        model.inject(3, &[Stalled, Silent, NoHeartbeats]);
+        let is_fenced = |it: &Model| it.broker(3).fenced;
+        assert_eq!(model.run_until(pause, is_fenced), None, "{pause}");
+        model.repair(3);
+        assert_no_fencing(&mut model);
+    }
+}
+
+#[test]
+fn stall_counts_only_from_the_end_of_a_long_pause() {
+    let mut model = loaded();
+    model.inject(3, &[Stalled, NoHeartbeats]);
+    model.run(SESSION_MS - 1_000);
+    model.repair(3);
+    assert!(hang(&mut model, 3, &[Stalled]) >= STALL_MS);
 }
 
 #[test]
@@ -317,7 +338,7 @@ fn replicas_that_have_failed_do_not_hold_a_broker_for_good() {
     let mut model = with_fenced();
     model.repair(3);
     model.inject(3, &[StalledOn(0), StalledOn(1)]);
-    assert_eq!(until_unfenced(&mut model), Some(STALL_MS));
+    assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
 }
 
 #[test]
@@ -351,12 +372,12 @@ fn held_broker_is_readmitted_if_a_working_directory_can_restore_min_isr() {
 }
 
 #[test]
-fn hold_doubles_while_a_broker_flaps() {
+fn flapping_broker_is_readmitted_as_soon_as_it_has_caught_up() {
     let mut model = loaded();
-    for expected in [STALL_MS, 2 * STALL_MS, 4 * STALL_MS] {
+    for _ in 0..4 {
         hang(&mut model, 3, &[Stalled]);
         model.repair(3);
-        assert_eq!(until_unfenced(&mut model), Some(expected));
+        assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
         let rejoin = (0..2).map(|partition_id| PartitionChangeRecord {
             topic_id: topic_id(TOPIC),
             partition_id,
@@ -433,6 +454,20 @@ fn new_controller_holds_only_a_broker_that_is_still_stalled() {
     model.inject(3, &[Refusing]);
     model.fail_over();
     assert_eq!(until_unfenced(&mut model), Some(2 * TICK_MS));
+}
+
+#[test]
+fn new_controller_does_not_hold_an_unread_broker_that_min_isr_needs() {
+    for (min_isr, is_held) in [("2", true), ("3", false)] {
+        let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1]]);
+        fixture.config(2, TOPIC, "min.insync.replicas", min_isr);
+        (0..2).for_each(|index| set_isr(&mut fixture, index, &[1, 2]));
+        fixture.fence(3, true);
+        let mut model = Model::new(&fixture);
+        model.inject(3, &[Silent]);
+        model.run(1_000);
+        assert_eq!(model.broker(3).fenced, is_held, "{min_isr}");
+    }
 }
 
 #[test]

@@ -29,6 +29,18 @@ pub(super) struct Sample {
     progress: BTreeMap<(BrokerId, Uuid), Now>,
 }
 
+/// The offsets that one probe has read from a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Offsets {
+    pub(super) place: Place,
+    pub(super) broker: BrokerId,
+    pub(super) end: Offset,
+    /// Only a leader reports it.
+    pub(super) high_watermark: Option<Offset>,
+    /// When the probe was sent.
+    pub(super) sent: Now,
+}
+
 /// What probes have shown about a partition since its leader or ISR last changed.
 #[derive(Debug, Default)]
 pub(super) struct Sampled {
@@ -208,14 +220,15 @@ impl Sample {
         }
     }
 
-    /// Records the offsets of `broker`'s replica, from a probe that was `sent` and returned `now`.
-    pub(super) fn record(
-        &mut self,
-        (place, partition): (Place, &Partition),
-        broker: BrokerId,
-        (end, high_watermark): (Offset, Option<Offset>),
-        (sent, now): (Now, Now),
-    ) {
+    /// Records a replica's offsets, from a probe that returned `now`.
+    pub(super) fn record(&mut self, partition: &Partition, offsets: Offsets, now: Now) {
+        let Offsets {
+            place,
+            broker,
+            end,
+            high_watermark,
+            sent,
+        } = offsets;
         let sampled = self.partitions.get_mut(&place);
         let Some(sampled) = sampled.filter(|it| it.partition_epoch == partition.partition_epoch())
         else {

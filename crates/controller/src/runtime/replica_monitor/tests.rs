@@ -43,6 +43,10 @@ enum Fault {
     Slow,
     /// It appends as a leader, but serves no follower.
     NotServing,
+    /// It sends no heartbeats, although its port accepts connections.
+    NoHeartbeats,
+    /// Retention has deleted all of its records.
+    Emptied,
     /// It applies no metadata.
     MetadataStuck,
     /// Its probes stay outstanding.
@@ -209,7 +213,7 @@ impl Model {
     fn send_heartbeats(&mut self) {
         let end = self.node.raft.log().end().0;
         let brokers = self.node.runtime.image().cluster().brokers();
-        let alive = brokers.filter(|it| !self.has(it.id, &[Fault::Down]));
+        let alive = brokers.filter(|it| !self.has(it.id, &[Fault::Down, Fault::NoHeartbeats]));
         let requests = alive.map(|broker| BrokerHeartbeatRequest {
             broker_id: broker.id.0,
             broker_epoch: broker.epoch.0,
@@ -288,10 +292,11 @@ impl Model {
         let (partition, log) = (self.partition(index), self.log(id, index));
         let leader_epoch = partition.leader_epoch();
         let end_of = |log: &[i32]| Offset(log.len() as i64);
+        let last = log.last().filter(|_| !self.has(id, &[Fault::Emptied]));
         match replica.query {
             ReplicaQuery::Position => ReplicaReading::Position {
                 leader_epoch,
-                position: LogPosition::new(log.last().copied().map(LeaderEpoch), end_of(log)),
+                position: LogPosition::new(last.copied().map(LeaderEpoch), end_of(log)),
             },
             ReplicaQuery::EpochEnd(epoch) => {
                 let prefix = &log[..log.partition_point(|it| *it <= epoch.0)];

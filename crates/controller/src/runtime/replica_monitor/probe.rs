@@ -126,8 +126,8 @@ pub enum ReplicaReading {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ProbeFailure {
-    /// The broker has no usable listener, rejects the credentials, denies access to a topic, or
-    /// does not support a request.
+    /// The broker has no usable listener, rejects the credentials, denies access to a topic, does
+    /// not support a request, or cannot be shown to be the registered broker.
     #[error("{0}")]
     Denied(String),
     /// The connection failed, as it does while a broker is starting.

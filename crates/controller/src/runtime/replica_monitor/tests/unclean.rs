@@ -4,15 +4,17 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use super::Fault::*;
 use super::*;
 use crate::runtime::leaderless::MAX_RETRIED;
-use crate::runtime::replicas::recovery::{MAX_LOGS_PER_PROBE, MAX_PENDING};
+use crate::runtime::replica_monitor::elections::{MAX_LOGS_PER_PROBE, MAX_PENDING};
 use crate::{ElectLeaders, Why, fence};
 
+const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// Three fenced brokers, and `count` leaderless partitions on all of them.
+/// Three fenced brokers, and `count` leaderless partitions that need all of them for min ISR.
 fn offline(count: i32, last_known: &[i32]) -> Fixture {
     let mut fixture = Fixture::new(3);
     fixture.topic(TOPIC, &vec![&[1, 2, 3][..]; count as usize]);
+    fixture.config(2, TOPIC, MIN_ISR, "3");
     for index in 0..count {
         let change = PartitionChangeRecord {
             leader: -1,
@@ -23,6 +25,13 @@ fn offline(count: i32, last_known: &[i32]) -> Fixture {
         fixture.change(TOPIC, index, change);
     }
     (1..=3).for_each(|id| fixture.fence(id, true));
+    fixture
+}
+
+/// Like `offline`, for one partition with unclean elections enabled.
+fn unclean(last_known: &[i32]) -> Fixture {
+    let mut fixture = offline(1, last_known);
+    fixture.config(2, TOPIC, UNCLEAN, "true");
     fixture
 }
 
@@ -52,26 +61,41 @@ fn prompt_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn last_known_leader_is_overridden_only_by_a_log_that_extends_its_own() {
+fn kafkas_choice_is_overridden_only_by_a_longer_log_that_extends_it() {
     for (logs, leader) in [
-        ([&[0, 0][..], &[0], &[0, 0]], 1),
-        ([&[0, 0], &[0, 0], &[0, 0]], 2),
-        ([&[0], &[], &[0, 0]], 3),
-        ([&[0, 0, 0], &[0, 0], &[0, 0, 1]], 3),
-        // Broker 3 has diverged, in a later epoch or in an earlier one.
-        ([&[0], &[0, 0], &[0, 1, 1]], 2),
-        ([&[0], &[0, 2], &[0, 1, 1]], 2),
+        ([&[0][..], &[0, 0], &[0, 0]], 2),
+        ([&[0, 0], &[0, 0], &[0, 0]], 1),
+        ([&[], &[0], &[0, 0]], 3),
+        ([&[0, 0], &[0, 0, 0], &[0, 0, 1]], 3),
+        // The others have diverged, in a later epoch or in an earlier one.
+        ([&[0, 0], &[0], &[0, 1, 1]], 1),
+        ([&[0, 2], &[0], &[0, 1, 1]], 1),
+        ([&[0, 0, 0, 0], &[0, 1], &[0, 1, 1]], 1),
+        ([&[0, 0], &[0, 0, 0], &[0, 1, 1, 1]], 2),
     ] {
-        let mut model = start(&offline(1, &[2]), logs, &[]);
-        assert_eq!(prompt_leader(&mut model), Some(leader), "{logs:?}");
+        for fixture in [offline(1, &[1]), unclean(&[1]), unclean(&[])] {
+            let mut model = start(&fixture, logs, &[]);
+            assert_eq!(prompt_leader(&mut model), Some(leader), "{logs:?}");
+        }
+    }
+    // Replica order does not decide a tie.
+    let mut model = start(&offline(1, &[2]), [&[0, 0]; 3], &[]);
+    assert_eq!(prompt_leader(&mut model), Some(2));
+}
+
+#[test]
+fn log_without_records_never_overrides_kafkas_choice() {
+    for fixture in [offline(1, &[1]), unclean(&[])] {
+        for own in [&[][..], &[2]] {
+            let mut model = start(&fixture, [own, &[0, 0, 0], &[]], &[(2, Emptied)]);
+            assert_eq!(prompt_leader(&mut model), Some(1), "{own:?}");
+        }
     }
 }
 
 #[test]
-fn unclean_election_chooses_the_highest_epoch_and_offset() {
-    let mut fixture = offline(1, &[]);
-    fixture.config(2, TOPIC, UNCLEAN, "true");
-    let mut model = start(&fixture, [&[0, 0, 0, 0], &[0, 1], &[0, 1, 1]], &[]);
+fn comparison_reports_all_logs() {
+    let mut model = start(&unclean(&[]), [&[0], &[0, 1], &[0, 1, 1]], &[]);
     assert_eq!(prompt_leader(&mut model), Some(3));
     let Some(ReplicaEvent::LogsCompared(comparison)) = model.events.last() else {
         panic!("{:?}", model.events);
@@ -83,20 +107,25 @@ fn unclean_election_chooses_the_highest_epoch_and_offset() {
 #[test]
 fn unread_log_does_not_lose_to_another() {
     for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
-        let mut fixture = offline(1, last_known);
-        fixture.config(2, TOPIC, UNCLEAN, "true");
-        let mut model = start(&fixture, [&[0, 0], &[], &[]], &[(1, fault)]);
+        let mut model = start(&unclean(last_known), [&[0, 0], &[0], &[0]], &[(1, fault)]);
         let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
         assert_eq!(leader, Some(1), "{fault:?}");
     }
 }
 
+/// Restarts the controller with this recovery timeout.
+fn wait_for(mut model: Model, millis: u64) -> Model {
+    model.node.runtime.config.unclean_recovery_timeout = Some(Duration::from_millis(millis));
+    model.fail_over();
+    model
+}
+
 /// Kafka would have elected broker 2, which has the only records. The election waits for broker 3,
 /// and broker 1 has returned meanwhile with a `fault`.
 fn with_late_replica(last_known: &[i32], fault: Fault) -> Model {
-    let mut fixture = offline(1, last_known);
-    fixture.config(2, TOPIC, UNCLEAN, "true");
-    let mut model = start(&fixture, [&[], &[0, 0], &[]], &[(1, Down), (3, Starting)]);
+    let faults = [(1, Down), (3, Starting)];
+    let model = start(&unclean(last_known), [&[], &[0, 0], &[]], &faults);
+    let mut model = wait_for(model, 4 * SESSION_MS);
     assert_eq!(election(&mut model, 2 * SESSION_MS), None);
     model.repair(1);
     model.inject(1, &[fault]);
@@ -107,7 +136,7 @@ fn with_late_replica(last_known: &[i32], fault: Fault) -> Model {
 /// The leader that is elected once broker 3 has recovered.
 fn final_leader(model: &mut Model) -> Option<i32> {
     model.repair(3);
-    election(model, 2 * SESSION_MS).map(|(leader, _)| leader)
+    election(model, 6 * SESSION_MS).map(|(leader, _)| leader)
 }
 
 #[test]
@@ -116,6 +145,50 @@ fn unread_replica_that_returns_during_the_wait_is_not_elected() {
         for fault in [Silent, Refusing, Denying] {
             let leader = final_leader(&mut with_late_replica(last_known, fault));
             assert_eq!(leader, Some(2), "{last_known:?}, {fault:?}");
+        }
+    }
+}
+
+#[test]
+fn inherited_election_prefers_a_log_that_was_read() {
+    for fault in [Silent, Refusing, Denying] {
+        let mut model = with_late_replica(&[], fault);
+        model.fail_over();
+        assert_eq!(final_leader(&mut model), Some(2), "{fault:?}");
+
+        // An empty log is no better than an unknown one.
+        let mut model = with_late_replica(&[], fault);
+        model.logs.clear();
+        model.fail_over();
+        assert_eq!(final_leader(&mut model), Some(1), "{fault:?}");
+    }
+}
+
+#[test]
+fn first_replica_that_returns_to_a_new_controller_is_kafkas_choice() {
+    // The election waits a session for the last known leader, which may have been fenced early.
+    let faults = [(1, Down), (3, Down)];
+    let mut model = start(&unclean(&[3]), [&[0, 1], &[0, 0, 0], &[]], &faults);
+    assert_eq!(election(&mut model, 1_000), None);
+    model.repair(1);
+    let leader = election(&mut model, 3 * SESSION_MS).map(|(leader, _)| leader);
+    assert_eq!(leader, Some(2));
+}
+
+#[test]
+fn unclean_topic_compares_only_live_replicas_unless_the_timeout_is_set() {
+    for (fault, limit) in [(Down, 500), (Starting, 500), (Silent, 2_500)] {
+        for last_known in [&[][..], &[1]] {
+            let logs = [&[0][..], &[0, 0], &[0, 0, 0]];
+            let mut model = start(&unclean(last_known), logs, &[(3, fault)]);
+            let (_, millis) = election(&mut model, 2 * SESSION_MS).unwrap();
+            assert!(millis.abs_diff(SESSION_MS) < 500, "{fault:?}: {millis}");
+
+            let mut model = start(&unclean(last_known), logs, &[(3, fault)]);
+            model.node.runtime.config.unclean_elections_wait = false;
+            model.fail_over();
+            let leader = election(&mut model, limit).map(|(leader, _)| leader);
+            assert_eq!(leader, Some(2), "{fault:?}");
         }
     }
 }
@@ -155,14 +228,12 @@ fn disabling_unclean_elections_applies_to_a_waiting_election() {
 
 #[test]
 fn replica_that_fails_during_the_wait_is_not_elected() {
-    let mut fixture = offline(1, &[]);
-    fixture.config(2, TOPIC, UNCLEAN, "true");
-    let mut model = start(&fixture, [&[0, 0], &[0], &[]], &[(3, Starting)]);
+    let model = start(&unclean(&[]), [&[0, 0], &[0], &[]], &[(3, Starting)]);
+    let mut model = wait_for(model, 4 * SESSION_MS);
     assert_eq!(election(&mut model, 1_000), None);
     model.inject(1, &[Down]);
     assert_eq!(election(&mut model, 3 * SESSION_MS), None);
-    model.repair(3);
-    assert_eq!(prompt_leader(&mut model), Some(2));
+    assert_eq!(final_leader(&mut model), Some(2));
 }
 
 #[test]
@@ -189,18 +260,32 @@ fn missing_replica_is_awaited_until_the_timeout() {
 }
 
 #[test]
-fn recovering_replica_is_awaited_for_five_minutes() {
+fn recovering_replica_is_awaited_for_five_minutes_below_min_isr() {
     let mut model = after_power_failure(&[(3, Starting)]);
     assert_eq!(election(&mut model, 299_000), None);
     model.repair(3);
     // Its listener opens only after it is unfenced.
     model.inject(3, &[Refusing]);
-    assert_eq!(election(&mut model, 3_000), None);
+    assert_eq!(election(&mut model, 1_000), None);
     model.repair(3);
     assert_eq!(prompt_leader(&mut model), Some(3));
 
     let mut model = after_power_failure(&[(3, Starting)]);
     assert!(matches!(election(&mut model, 301_000), Some((1, _))));
+}
+
+#[test]
+fn recovering_replica_is_not_awaited_once_min_isr_replicas_are_live() {
+    let mut fixture = offline(1, &[1]);
+    fixture.config(2, TOPIC, MIN_ISR, "2");
+    let mut model = start(&fixture, [&[0]; 3], &[(3, Starting)]);
+    assert!(election(&mut model, SESSION_MS + 500).is_some());
+
+    let faults = [(2, Starting), (3, Starting)];
+    let mut model = start(&fixture, [&[0], &[0, 0], &[0]], &faults);
+    assert_eq!(election(&mut model, 60_000), None);
+    model.repair(2);
+    assert_eq!(prompt_leader(&mut model), Some(2));
 }
 
 #[test]
@@ -298,10 +383,7 @@ fn only_an_explicit_unclean_election_bypasses_the_wait() {
 
 /// Starts a controller that waits for one second, with a `fault` of broker 3.
 fn with_short_wait(fixture: &Fixture, fault: Fault) -> Model {
-    let mut model = start(fixture, [&[]; 3], &[(3, fault)]);
-    model.node.runtime.config.unclean_recovery_timeout = Some(Duration::from_secs(1));
-    model.fail_over();
-    model
+    wait_for(start(fixture, [&[]; 3], &[(3, fault)]), 1_000)
 }
 
 fn is_online(model: &Model) -> bool {
@@ -353,12 +435,15 @@ fn elections_that_await_a_broker_do_not_delay_others() {
 }
 
 #[test]
-fn logs_that_queue_behind_slow_probes_are_still_read() {
+fn slow_probes_are_awaited_only_until_the_timeout() {
     let last = 3 * MAX_LOGS_PER_PROBE as i32;
-    let mut model = with_short_wait(&offline(last + 1, &[1]), RespondingEvery(700));
-    model.logs.insert((3, last), vec![0]);
-    assert!(model.run_until(5_000, is_online).is_some());
-    assert_eq!(model.partition(last).leader(), BrokerId(3));
+    for (timeout, leader) in [(5_000, 3), (1_000, 1)] {
+        let faults = [(3, RespondingEvery(700))];
+        let mut model = wait_for(start(&offline(last + 1, &[1]), [&[]; 3], &faults), timeout);
+        model.logs.insert((3, last), vec![0]);
+        assert!(model.run_until(timeout + 200, is_online).is_some());
+        assert_eq!(model.partition(last).leader(), BrokerId(leader));
+    }
 }
 
 #[test]
@@ -372,15 +457,6 @@ fn queued_logs_are_read_after_the_longest_wait_for_a_broker() {
     model.skip(299_000);
     assert!(model.run_until(10_000, is_online).is_some());
     assert_eq!(model.partition(last).leader(), BrokerId(2));
-}
-
-#[test]
-fn slow_broker_delays_elections_for_at_most_ten_minutes() {
-    let count = 3 * MAX_LOGS_PER_PROBE as i32;
-    let mut model = with_short_wait(&offline(count, &[1]), RespondingEvery(700));
-    model.run(800);
-    model.skip(601_000);
-    assert!(model.run_until(TICK_MS, is_online).is_some());
 }
 
 #[test]

@@ -64,7 +64,7 @@ pub enum Readmission {
     CaughtUp,
     /// An offline partition may need it as its leader.
     OfflinePartition,
-    /// A partition below min ISR has a replica in one of its working log directories.
+    /// A partition below min ISR has a replica in a log directory that is not known to be stalled.
     MinIsr,
     /// The controller cannot tell whether it is hung.
     Expired,
@@ -82,7 +82,7 @@ pub struct LogComparison {
     pub logs: Vec<(BrokerId, Option<LogPosition>)>,
     /// The replica that Apache Kafka would have elected.
     pub default_leader: BrokerId,
-    /// Whether that is the last known leader, which only a log that extends its own overrides.
+    /// Whether that is the last known leader.
     pub is_last_known_leader: bool,
     /// The replica that was elected.
     pub leader: BrokerId,

@@ -8,10 +8,12 @@ use klamm_protocol::data::metadata::{BeginTransactionRecord, EndTransactionRecor
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::{BrokerId, Offset};
 
-use super::stalls::Evidence;
+use super::brokers::ProbedBroker;
+use super::sample::Offsets;
+use super::stalls::Round;
 use super::{
-    MAX_ROUND_INTERVAL, Obstacle, ProbeFailure, ReplicaEvent, ReplicaMonitor, ReplicaProbe,
-    ReplicaQuery, ReplicaReading, STEP_INTERVAL, round_interval,
+    MAX_ROUND_INTERVAL, ProbeFailure, ReplicaEvent, ReplicaMonitor, ReplicaProbe, ReplicaQuery,
+    ReplicaReading, STEP_INTERVAL, round_interval,
 };
 use crate::runtime::batches::changes_fit_one_batch;
 use crate::runtime::output::Outbox;
@@ -49,9 +51,9 @@ impl<T> Active<'_, T> {
         let monitor = state.replicas.as_mut()?;
         let view = View::new(&state.image, &self.config.controller)?;
         let now = monitor.clock(Now(self.now.elapsed));
-        if monitor.links.update(state.image.cluster(), now) {
-            monitor.resume_elections();
-            monitor.holds.update(&view, &monitor.links, now);
+        if monitor.brokers.update(state.image.cluster(), now) {
+            monitor.resume_elections(now);
+            monitor.holds.update(&view, &monitor.brokers, now);
         }
         Some(Monitoring {
             monitor,
@@ -69,11 +71,12 @@ impl<T> Active<'_, T> {
         let comparable = monitor.comparable();
         if comparable != state.comparable {
             // Elections may have been deferred for a broker that is not accessible any more.
-            if let Some(recovery) = &mut monitor.recovery
+            let now = monitor.clock(Now(self.now.elapsed));
+            if let Some(elections) = &mut monitor.elections
                 && state.comparable.len() >= 2
                 && !comparable.is_superset(&state.comparable)
             {
-                recovery.scan();
+                elections.scan(now);
             }
             state.comparable = comparable;
             state.changes += 1;
@@ -83,14 +86,14 @@ impl<T> Active<'_, T> {
     /// Looks for deferred unclean elections at the next tick.
     pub(in crate::runtime) fn resume_elections(&mut self) {
         if let Some(monitor) = &mut self.state.replicas {
-            monitor.resume_elections();
+            monitor.resume_elections(monitor.clock(Now(self.now.elapsed)));
         }
     }
 
     /// Records the registration of a broker, which now loads its logs.
     pub(in crate::runtime) fn monitor_registration(&mut self, id: BrokerId) {
         if let Some(Monitoring { monitor, now, .. }) = self.monitoring() {
-            monitor.links.heard(id, true, now);
+            monitor.brokers.heard(id, true, now);
         }
     }
 
@@ -116,16 +119,17 @@ impl<T> Active<'_, T> {
 
     /// Runs the timers of the replica monitor.
     pub(in crate::runtime) fn monitor_replicas(&mut self) -> Result<(), WriteError> {
-        let may_fence = !self.state.detector.is_suspended(self.now());
+        let is_suspended = self.state.detector.is_suspended(self.now());
         let monitoring = self.monitoring();
         let Some(mut monitoring) = monitoring.filter(|it| it.monitor.next_step <= it.now) else {
             return Ok(());
         };
         let now = monitoring.now;
+        monitoring.monitor.last_step = now;
         monitoring.monitor.next_step = now.after(STEP_INTERVAL);
         let is_round_due = monitoring.monitor.next_round <= now;
         let round = monitoring.monitor.stall_timeout.filter(|_| is_round_due);
-        let hung = round.and_then(|timeout| monitoring.begin_round(timeout, may_fence));
+        let hung = round.and_then(|timeout| monitoring.begin_round(timeout, is_suspended));
 
         let Monitoring {
             monitor,
@@ -134,8 +138,8 @@ impl<T> Active<'_, T> {
             ..
         } = monitoring;
         // The elections would not see the fencing, so they wait for the next step.
-        let recovery = monitor.recovery.as_mut().filter(|_| hung.is_none());
-        let step = recovery.map(|recovery| recovery.step(&view, &monitor.links, now));
+        let deferred = monitor.elections.as_mut().filter(|_| hung.is_none());
+        let step = deferred.map(|deferred| deferred.step(&view, &monitor.brokers, now));
         let (elections, queries) = step.map(|step| (step.elections, step.queries)).unzip();
         for probe in monitor.probes(&view, queries.unwrap_or_default(), round.is_some(), now) {
             outbox.push(Output::ReplicaProbe(Box::new(probe)));
@@ -159,7 +163,7 @@ impl<T> Active<'_, T> {
             return Ok(());
         };
         // The broker is alive, as it may be after a lost connection: only clean elections run.
-        let (mut decision, epoch) = (fence(&view, broker, Why::ConnectionLost), broker.epoch);
+        let mut decision = fence(&view, broker, Why::ConnectionLost);
         // A failover could abort a transaction that spans batches, and an Apache Kafka broker that
         // is catching up may apply the aborted records.
         let fits =
@@ -181,9 +185,12 @@ impl<T> Active<'_, T> {
         let event = ReplicaEvent::HungFenced(id, evidence.collect());
         let end = self.write_for(decision, None, Some(Reason::BrokerHung))?.at;
         self.await_broker(id);
-        if let Some(Monitoring { monitor, now, .. }) = self.monitoring() {
-            let (last, min_hold) = (Offset(end.0 - 1), monitor.stall_timeout.unwrap_or_default());
-            monitor.holds.add((id, epoch), stalled, last, min_hold, now);
+        if let Some(Monitoring {
+            monitor, view, now, ..
+        }) = self.monitoring()
+            && let Some(broker) = view.image().cluster().broker(id)
+        {
+            monitor.holds.add(broker, stalled, Offset(end.0 - 1), now);
         }
         self.outbox.push(Output::Replicas(event));
         Ok(())
@@ -201,55 +208,24 @@ impl<T> Monitoring<'_, T> {
     fn begin_round(
         &mut self,
         timeout: Duration,
-        may_fence: bool,
+        is_suspended: bool,
     ) -> Option<(BrokerId, Vec<Place>)> {
         let (monitor, view, now) = (&mut *self.monitor, &self.view, self.now);
         monitor.next_round = now.after(round_interval(timeout));
-        monitor.holds.update(view, &monitor.links, now);
+        monitor.holds.update(view, &monitor.brokers, now);
         let pinned = monitor.holds.partitions();
         monitor.sample.refresh(view, &pinned, now);
-        let evidence = Evidence {
+        let round = Round {
             view,
             sample: &monitor.sample,
-            links: &monitor.links,
+            brokers: &monitor.brokers,
+            holds: &monitor.holds,
+            is_suspended,
             timeout,
             now,
         };
-        let mut events = monitor.stalls.find_slow(&evidence);
-        let hung = evidence.hung_brokers();
-        monitor.stalls.retain_hung(&hung);
-        // A held broker that has died since is an ordinary failure.
-        let is_alive = |id: &_| {
-            monitor
-                .links
-                .get(*id)
-                .is_some_and(|it| it.is_in_session(now))
-        };
-        let held = monitor.holds.brokers().find(is_alive);
-        let is_only_one = hung.len() == 1;
-        let mut fenced = None;
-        for (id, stalled) in hung {
-            if !monitor.stalls.is_due(id, now) {
-                continue;
-            }
-            let obstacle = match held {
-                Some(held) => Some(Obstacle::AlreadyFenced(held)),
-                None if may_fence && is_only_one && evidence.do_others_work(id) => {
-                    evidence.endangered(id, &stalled)
-                }
-                None => Some(Obstacle::SeveralBrokers),
-            };
-            match obstacle {
-                Some(obstacle) => {
-                    events.extend(
-                        monitor
-                            .stalls
-                            .postpone(id, obstacle, now.after(timeout / 2)),
-                    );
-                }
-                None => fenced = Some((id, stalled)),
-            }
-        }
+        let mut events = Vec::new();
+        let fenced = monitor.stalls.evaluate(&round, &mut events);
         self.report(events);
         fenced
     }
@@ -257,17 +233,17 @@ impl<T> Monitoring<'_, T> {
     /// Returns whether the broker must stay fenced.
     fn heartbeat(&mut self, request: &BrokerHeartbeatRequest) -> bool {
         let (id, now) = (BrokerId(request.broker_id), self.now);
-        let ReplicaMonitor { links, holds, .. } = &mut *self.monitor;
-        links.heard(id, request.want_fence && !request.want_shut_down, now);
+        let ReplicaMonitor { brokers, holds, .. } = &mut *self.monitor;
+        brokers.heard(id, request.want_fence && !request.want_shut_down, now);
         if request.want_fence {
-            holds.drop_untested(id);
+            holds.drop_inherited(id);
         }
         if request.want_fence || request.want_shut_down {
             return false;
         }
         let was_stalled = holds.is_stalled(id);
         let offset = Offset(request.current_metadata_offset);
-        let reason = holds.release(&self.view, links, (id, offset), now);
+        let reason = holds.release(&self.view, brokers, id, offset, now);
         let is_held = holds.contains(id);
         let reason = reason.filter(|_| was_stalled);
         self.report(reason.map(|reason| ReplicaEvent::Readmitted(id, reason)));
@@ -279,16 +255,16 @@ impl<T> Monitoring<'_, T> {
         probe: &ReplicaProbe,
         result: Result<BTreeMap<Place, ReplicaReading>, ProbeFailure>,
     ) {
-        if !self.monitor.links.is_outstanding(probe) {
+        if !self.monitor.brokers.is_outstanding(probe) {
             return;
         }
         let (id, failure) = (probe.broker.id, result.as_ref().err());
-        let event = self.monitor.links.finish(probe, failure, self.now);
+        let event = self.monitor.brokers.finish(probe, failure, self.now);
         self.report(event);
         match result {
             Ok(readings) => self.record(probe, &readings),
             Err(ProbeFailure::TimedOut) => {}
-            Err(_) => self.monitor.holds.drop_untested(id),
+            Err(_) => self.monitor.holds.drop_inherited(id),
         }
     }
 
@@ -303,34 +279,42 @@ impl<T> Monitoring<'_, T> {
             }
             let partition = self.view.image().topics().partition(place);
             let found = partition.zip(readings.get(&place));
+            let elections = monitor.elections.as_mut();
+            let elections = elections.filter(|_| replica.query.is_for_election());
+            let comparison = elections.and_then(|it| it.comparison(place));
             let Some((partition, &reading)) = found.filter(|it| replica.is_current(it.0, it.1))
             else {
-                if let Some(recovery) = &mut monitor.recovery
-                    && replica.query.is_for_election()
-                {
-                    recovery.record_failure(id, place);
+                if let Some(comparison) = comparison {
+                    comparison.record_failure(id);
                 }
                 continue;
             };
+            if let Some(comparison) = comparison {
+                comparison.record(&probe.broker, replica.query, reading);
+                has_read_log = true;
+            }
             let ReplicaReading::Offsets {
                 end,
                 high_watermark,
                 ..
             } = reading
             else {
-                if let Some(recovery) = &mut monitor.recovery {
-                    recovery.record((id, probe.broker.epoch), replica, reading);
-                    has_read_log = true;
-                }
                 continue;
+            };
+            let offsets = Offsets {
+                place,
+                broker: id,
+                end,
+                high_watermark,
+                sent: probe.sent,
             };
             if let Some((target, sampled)) = replica.target.zip(monitor.sample.get(place)) {
                 // A hung leader may have served its last records to only some of its followers.
-                let leader = monitor.links.get(partition.leader());
-                if leader.is_some_and(|it| !it.is_unanswered_for(MAX_ROUND_INTERVAL, now)) {
-                    let progress = monitor.sample.progress(id, partition);
+                let leader = monitor.brokers.get(partition.leader());
+                let is_serving = |it: &ProbedBroker| !it.is_unanswered_for(MAX_ROUND_INTERVAL, now);
+                if end < target && leader.is_some_and(is_serving) {
                     let stalls = &mut monitor.stalls;
-                    stalls.check_lag((partition, sampled), (id, progress), (end, target), now);
+                    stalls.check_lag(&monitor.sample, partition, offsets, now);
                 }
                 if sampled.end(id).is_some_and(|previous| previous < end) {
                     written.extend(partition.directory(id));
@@ -341,13 +325,10 @@ impl<T> Monitoring<'_, T> {
                     behind.push(place);
                 }
             }
-            let (offsets, times) = ((end, high_watermark), (probe.sent, now));
-            monitor
-                .sample
-                .record((place, partition), id, offsets, times);
+            monitor.sample.record(partition, offsets, now);
         }
         // A step examines every pending election, so one step serves all outstanding probes.
-        if has_read_log && monitor.links.is_idle() {
+        if has_read_log && monitor.brokers.is_idle() {
             monitor.next_step = now;
         }
         if probe.replicas.iter().any(|it| it.target.is_some()) {

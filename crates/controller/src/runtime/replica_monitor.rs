@@ -6,20 +6,20 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `links` | Access to each broker, and its one outstanding probe |
+//! | `brokers` | Access to each broker, its heartbeats, and its one outstanding probe |
 //! | `sample` | A bounded set of active partitions, and their latest offsets |
 //! | `stalls` | Finds hung and slow brokers in the sample |
 //! | `holds` | Keeps a hung broker fenced until it has made progress |
-//! | `recovery` | Runs the unclean elections that wait for a comparison of logs |
+//! | `elections` | Runs the unclean elections that wait for a comparison of logs |
 //!
 //! All times in these modules exclude the periods in which the controller was stalled.
 
 mod actions;
+mod brokers;
+mod elections;
 mod event;
 mod holds;
-mod links;
 mod probe;
-mod recovery;
 mod sample;
 mod stalls;
 #[cfg(test)]
@@ -28,7 +28,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_metadata::{Broker, Cluster};
+use klamm_metadata::{Broker, Image};
 use klamm_protocol::{BrokerId, LeaderEpoch};
 
 pub use actions::HUNG_BROKER_TRANSACTION;
@@ -37,9 +37,9 @@ pub use probe::{ProbeFailure, ProbedReplica, ReplicaProbe, ReplicaQuery, Replica
 
 use super::Config;
 use crate::{Now, View};
+use brokers::ProbedBrokers;
+use elections::{DeferredElections, WaitPolicy};
 use holds::Holds;
-use links::Links;
-use recovery::Recovery;
 use sample::Sample;
 use stalls::Stalls;
 
@@ -54,13 +54,14 @@ pub(super) struct ReplicaMonitor {
     /// `None` if hung brokers are not fenced. The sample then stays empty.
     stall_timeout: Option<Duration>,
     /// `None` if logs are not compared.
-    recovery: Option<Recovery>,
-    links: Links,
+    elections: Option<DeferredElections>,
+    brokers: ProbedBrokers,
     sample: Sample,
     stalls: Stalls,
     holds: Holds,
     /// The total time for which the controller was stalled.
     stalled: Duration,
+    last_step: Now,
     next_step: Now,
     next_round: Now,
 }
@@ -68,17 +69,17 @@ pub(super) struct ReplicaMonitor {
 impl ReplicaMonitor {
     /// Creates the monitor of a controller that became active in the Raft epoch `term`. Returns
     /// `None` if no setting needs replica probes.
-    pub(super) fn new(
-        config: &Config,
-        cluster: &Cluster,
-        term: LeaderEpoch,
-        now: Now,
-    ) -> Option<Self> {
+    pub(super) fn new(config: &Config, image: &Image, term: LeaderEpoch, now: Now) -> Option<Self> {
         config.stall_timeout.or(config.unclean_recovery_timeout)?;
+        let cluster = image.cluster();
+        let policy = config.unclean_recovery_timeout.map(|timeout| WaitPolicy {
+            timeout,
+            includes_unclean: config.unclean_elections_wait,
+        });
         Some(Self {
             stall_timeout: config.stall_timeout,
-            recovery: config.unclean_recovery_timeout.map(Recovery::new),
-            links: Links::new(cluster, term, config.session_timeout, now),
+            elections: policy.map(|policy| DeferredElections::new(policy, image.topics(), now)),
+            brokers: ProbedBrokers::new(cluster, term, config.session_timeout, now),
             sample: Sample::default(),
             stalls: Stalls::default(),
             holds: match config.stall_timeout {
@@ -86,6 +87,7 @@ impl ReplicaMonitor {
                 None => Holds::default(),
             },
             stalled: Duration::ZERO,
+            last_step: now,
             next_step: now,
             next_round: now,
         })
@@ -103,33 +105,33 @@ impl ReplicaMonitor {
 
     /// The brokers whose logs are compared before an unclean election.
     pub(super) fn comparable(&self) -> BTreeSet<BrokerId> {
-        let accessible = self.links.accessible();
-        accessible.filter(|_| self.recovery.is_some()).collect()
+        let accessible = self.brokers.accessible();
+        accessible.filter(|_| self.elections.is_some()).collect()
     }
 
     /// Looks for deferred unclean elections. Call this wherever Kafka would run them.
-    pub(super) fn resume_elections(&mut self) {
+    pub(super) fn resume_elections(&mut self, now: Now) {
         // With fewer brokers, no election is deferred.
-        if let Some(recovery) = &mut self.recovery
-            && self.links.accessible().nth(1).is_some()
+        if let Some(elections) = &mut self.elections
+            && self.brokers.accessible().nth(1).is_some()
         {
-            recovery.scan();
+            elections.scan(now);
         }
     }
 
     /// The number of partitions that wait for a comparison of their logs.
     pub(super) fn pending_elections(&self) -> usize {
-        self.recovery.as_ref().map_or(0, Recovery::len)
+        self.elections.as_ref().map_or(0, DeferredElections::len)
     }
 
     pub(super) fn health(&self, broker: BrokerId) -> BrokerHealth {
         BrokerHealth {
             is_inaccessible: self
-                .links
+                .brokers
                 .get(broker)
-                .is_some_and(|link| link.lacks_access()),
+                .is_some_and(|probed| probed.lacks_access()),
             is_slow: self.stalls.is_slow(broker),
-            is_hung: self.stalls.is_hung(broker) || self.holds.is_hung(broker),
+            is_hung: self.stalls.is_hung(broker) || self.holds.is_hung(broker, self.last_step),
         }
     }
 
@@ -152,20 +154,20 @@ impl ReplicaMonitor {
             false => BTreeMap::new(),
         };
         let probe = |broker: &Broker| {
-            let link = self.links.get(broker.id)?;
+            let probed = self.brokers.get(broker.id)?;
             // The address in an outdated registration may belong to another process by now.
-            let is_serving = !broker.fenced && link.is_in_session(now);
-            if !link.is_ready(now) || !(is_serving || self.holds.contains(broker.id)) {
+            let is_serving = !broker.fenced && probed.is_in_session(now);
+            if !probed.is_ready(now) || !(is_serving || self.holds.contains(broker.id)) {
                 return None;
             }
             let repeat = |&(place, query)| ProbedReplica::new(view, place, query);
-            let mut replicas: Vec<_> = link.denied.iter().filter_map(repeat).collect();
+            let mut replicas: Vec<_> = probed.denied.iter().filter_map(repeat).collect();
             if replicas.is_empty() {
                 replicas = wanted.remove(&broker.id).unwrap_or_default();
                 replicas.extend(sampled.remove(&broker.id).into_iter().flatten());
             }
             if replicas.is_empty() {
-                if !link.is_check_due(now) {
+                if !probed.is_check_due(now) {
                     return None;
                 }
                 // Any partition shows whether ACLs allow the request.
@@ -173,7 +175,7 @@ impl ReplicaMonitor {
                 let query = |(place, _)| ProbedReplica::new(view, place, ReplicaQuery::LogEnd);
                 replicas.extend(any.filter_map(query));
             }
-            self.links.start(broker, replicas, now)
+            self.brokers.start(broker, replicas, now)
         };
         cluster.brokers().filter_map(probe).collect()
     }

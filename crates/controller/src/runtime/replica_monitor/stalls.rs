@@ -3,6 +3,9 @@
 //! A stuck high watermark is the leader's own evidence that a follower does not replicate, so a
 //! problem between the controller and that follower cannot cause it. One stuck partition could be
 //! its leader's fault. It therefore takes two leaders to declare a broker hung.
+//!
+//! A paused broker blocks its leaders too, but Kafka gives it a session timeout to return. A stall
+//! therefore counts only between two heartbeats that have no long gap between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,23 +13,27 @@ use std::time::Duration;
 use klamm_metadata::{Partition, Place};
 use klamm_protocol::{BrokerId, Offset};
 
-use super::links::Links;
-use super::sample::{Sample, Sampled};
+use super::brokers::ProbedBrokers;
+use super::holds::Holds;
+use super::sample::{Offsets, Sample, Sampled};
 use super::{Obstacle, ReplicaEvent};
 use crate::{Now, View};
 
 /// The inputs of one round's verdicts.
-pub(super) struct Evidence<'a> {
+pub(super) struct Round<'a> {
     pub(super) view: &'a View<'a>,
     pub(super) sample: &'a Sample,
-    pub(super) links: &'a Links,
+    pub(super) brokers: &'a ProbedBrokers,
+    pub(super) holds: &'a Holds,
+    /// Whether so many brokers are suspect that the controller's own network is the likely cause.
+    pub(super) is_suspended: bool,
     pub(super) timeout: Duration,
     pub(super) now: Now,
 }
 
-impl Evidence<'_> {
+impl Round<'_> {
     /// The hung brokers, each with the partitions that it has blocked for the whole timeout.
-    pub(super) fn hung_brokers(&self) -> BTreeMap<BrokerId, Vec<Place>> {
+    fn hung_brokers(&self) -> BTreeMap<BrokerId, Vec<Place>> {
         let mut blocked: BTreeMap<_, (BTreeSet<_>, Vec<_>)> = BTreeMap::new();
         for (place, partition, sampled) in self.sample.iter(self.view) {
             if let Some(broker) = self.confirmed_blocker(partition, sampled) {
@@ -48,24 +55,48 @@ impl Evidence<'_> {
             |reading: Option<&(Offset, Now)>| reading.is_some_and(|(_, sent)| deadline <= *sent);
         // A broker that completes other writes to the same disk is busy, for example catching up.
         let progress = self.sample.progress(broker, partition);
-        let is_hung = is_confirmed(sampled.high_watermark.as_ref())
+        let is_hung = (self.brokers.get(broker)?).has_sent_heartbeats_for(self.timeout, since)
+            && is_confirmed(sampled.high_watermark.as_ref())
             && (is_confirmed(sampled.ends.get(&broker)) || self.is_unanswered(broker))
             && progress.is_none_or(|at| at.after(self.timeout) <= self.now);
         is_hung.then_some(broker)
     }
 
     fn is_unanswered(&self, broker: BrokerId) -> bool {
-        let link = self.links.get(broker);
-        link.is_some_and(|link| link.is_unanswered_for(self.timeout / 2, self.now))
+        let probed = self.brokers.get(broker);
+        probed.is_some_and(|probed| probed.is_unanswered_for(self.timeout / 2, self.now))
+    }
+
+    /// Why `suspect`, which is one of the `hung` brokers, cannot be fenced safely.
+    fn obstacle(
+        &self,
+        suspect: BrokerId,
+        hung: &BTreeMap<BrokerId, Vec<Place>>,
+    ) -> Option<Obstacle> {
+        // A held broker that has died since is an ordinary failure.
+        let is_alive =
+            |id: &_| (self.brokers.get(*id)).is_some_and(|it| it.is_in_session(self.now));
+        if let Some(held) = self.holds.brokers().find(is_alive) {
+            return Some(Obstacle::AlreadyFenced(held));
+        }
+        if self.is_suspended || hung.len() > 1 || !self.do_others_work(suspect) {
+            return Some(Obstacle::SeveralBrokers);
+        }
+        self.endangered(suspect, &hung[&suspect])
     }
 
     /// Whether the brokers other than `suspect` work, and so can take over its partitions.
-    pub(super) fn do_others_work(&self, suspect: BrokerId) -> bool {
+    fn do_others_work(&self, suspect: BrokerId) -> bool {
         let cluster = self.view.image().cluster();
         let unfenced = || cluster.brokers().filter(|it| !it.fenced).map(|it| it.id);
-        let probed = || unfenced().filter(|id| *id != suspect && self.links.is_accessible(*id));
-        let is_unreachable =
-            |id| self.is_unanswered(id) || self.links.get(id).is_some_and(|link| link.is_failing());
+        let probed = || unfenced().filter(|id| *id != suspect && self.brokers.is_accessible(*id));
+        let is_unreachable = |id| {
+            self.is_unanswered(id)
+                || self
+                    .brokers
+                    .get(id)
+                    .is_some_and(|probed| probed.is_failing())
+        };
         let is_old = |since: Now| since.after(self.timeout / 2) <= self.now;
         // A hung leader explains why its own followers are behind.
         let is_blocked_by_another = |(_, partition, sampled): (_, &Partition, &Sampled)| {
@@ -81,7 +112,7 @@ impl Evidence<'_> {
 
     /// Finds a partition that fencing `broker` would harm. `stalled` are the partitions that it
     /// blocks: those in the same log directories already cannot commit writes.
-    pub(super) fn endangered(&self, broker: BrokerId, stalled: &[Place]) -> Option<Obstacle> {
+    fn endangered(&self, broker: BrokerId, stalled: &[Place]) -> Option<Obstacle> {
         let topics = self.view.image().topics();
         let directory = |place: &Place| topics.partition(*place)?.directory(broker);
         let stalled: BTreeSet<_> = stalled.iter().map(directory).collect();
@@ -120,15 +151,20 @@ impl Stalls {
         self.hung.contains_key(&broker)
     }
 
-    /// Checks a follower's new `end` offset against `target`, which its leader had a round ago.
-    /// `progress` is when it last completed a write in the same log directory.
+    /// Checks the new `offsets` of a follower that has not reached the end offset that its leader
+    /// had a round ago.
     pub(super) fn check_lag(
         &mut self,
-        (partition, sampled): (&Partition, &Sampled),
-        (broker, progress): (BrokerId, Option<Now>),
-        (end, target): (Offset, Offset),
+        sample: &Sample,
+        partition: &Partition,
+        offsets: Offsets,
         now: Now,
     ) {
+        let Offsets { broker, end, .. } = offsets;
+        let Some(sampled) = sample.get(offsets.place) else {
+            return;
+        };
+        let progress = sample.progress(broker, partition);
         // A follower outside the ISR may take its time to catch up, if its disk makes progress.
         let stands_still = sampled.ends.get(&broker).is_some_and(|&(previous, sent)| {
             previous == end && progress.is_none_or(|at| at < sent)
@@ -138,21 +174,52 @@ impl Stalls {
         let isr = partition.isr().iter().copied();
         let others = isr.filter(|id| ![broker, partition.leader()].contains(id));
         let best_other = others.map(|id| sampled.end(id)).max();
-        if end < target && should_keep_up && best_other.is_none_or(|other| other > Some(end)) {
+        if should_keep_up && best_other.is_none_or(|other| other > Some(end)) {
             self.lagging.entry(broker).or_insert((now, now)).1 = now;
         }
     }
 
+    /// Evaluates a round's readings, and adds what has changed to `events`. Returns a broker to
+    /// fence, and the partitions that it blocks.
+    pub(super) fn evaluate(
+        &mut self,
+        round: &Round<'_>,
+        events: &mut Vec<ReplicaEvent>,
+    ) -> Option<(BrokerId, Vec<Place>)> {
+        events.extend(self.find_slow(round));
+        let mut hung = round.hung_brokers();
+        // A broker that is still slow has not recovered: it has only left the ISRs, and with them
+        // the evidence.
+        self.hung
+            .retain(|id, _| hung.contains_key(id) || self.slow.contains(id));
+        for &id in hung.keys() {
+            // Looking for an obstacle scans all of the broker's partitions.
+            if self.hung.get(&id).is_some_and(|(_, due)| round.now < *due) {
+                continue;
+            }
+            let Some(obstacle) = round.obstacle(id, &hung) else {
+                self.hung.remove(&id);
+                return hung.remove_entry(&id);
+            };
+            let due = round.now.after(round.timeout / 2);
+            let known = self.hung.insert(id, (obstacle.clone(), due));
+            if known.is_none_or(|(known, _)| known != obstacle) {
+                events.push(ReplicaEvent::HungNotFenced(id, obstacle));
+            }
+        }
+        None
+    }
+
     /// Updates the set of slow brokers, and returns its changes.
-    pub(super) fn find_slow(&mut self, evidence: &Evidence<'_>) -> Vec<ReplicaEvent> {
-        let (timeout, now) = (evidence.timeout, evidence.now);
-        let cluster = evidence.view.image().cluster();
+    fn find_slow(&mut self, round: &Round<'_>) -> Vec<ReplicaEvent> {
+        let (timeout, now) = (round.timeout, round.now);
+        let cluster = round.view.image().cluster();
         self.lagging
             .retain(|id, (_, last)| cluster.is_active(*id) && now < last.after(timeout));
         let is_slow = |id: &BrokerId| {
-            let (lagging, link) = (self.lagging.get(id), evidence.links.get(*id));
+            let (lagging, probed) = (self.lagging.get(id), round.brokers.get(*id));
             lagging.is_some_and(|(first, last)| first.after(timeout) <= *last)
-                || link.is_some_and(|link| link.is_unanswered_for(timeout, now))
+                || probed.is_some_and(|probed| probed.is_unanswered_for(timeout, now))
         };
         let active = cluster.brokers().filter(|broker| broker.is_active());
         let slow: BTreeSet<_> = active.map(|broker| broker.id).filter(is_slow).collect();
@@ -162,29 +229,5 @@ impl Stalls {
         let events = begun.chain(ended.map(ReplicaEvent::KeepingUp)).collect();
         self.slow = slow;
         events
-    }
-
-    /// Forgets the obstacles of brokers that are not in `hung` any more. A broker that is still
-    /// slow has not recovered: it has only left the ISRs, and with them the evidence.
-    pub(super) fn retain_hung(&mut self, hung: &BTreeMap<BrokerId, Vec<Place>>) {
-        self.hung
-            .retain(|id, _| hung.contains_key(id) || self.slow.contains(id));
-    }
-
-    /// Whether to consider fencing a hung broker now. Doing so scans all of its partitions.
-    pub(super) fn is_due(&self, broker: BrokerId, now: Now) -> bool {
-        self.hung.get(&broker).is_none_or(|(_, due)| *due <= now)
-    }
-
-    /// Records why a hung broker is not fenced, and reports it if that is new.
-    pub(super) fn postpone(
-        &mut self,
-        broker: BrokerId,
-        obstacle: Obstacle,
-        until: Now,
-    ) -> Option<ReplicaEvent> {
-        let known = self.hung.insert(broker, (obstacle.clone(), until));
-        let is_new = known.is_none_or(|(known, _)| known != obstacle);
-        is_new.then_some(ReplicaEvent::HungNotFenced(broker, obstacle))
     }
 }

@@ -1,4 +1,5 @@
-//! Tracks whether the controller can read each broker's replicas, and allows one probe at a time.
+//! Tracks each broker's heartbeats and whether the controller can read its replicas, and allows one
+//! probe at a time.
 //!
 //! Access must outlast a broker's restart, because that is when logs are compared, and an Apache
 //! Kafka broker opens its listeners only after it is unfenced. For the same reason, a new active
@@ -22,10 +23,10 @@ const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(super) struct Links {
+pub(super) struct ProbedBrokers {
     last_id: (LeaderEpoch, u64),
     session_timeout: Duration,
-    brokers: BTreeMap<BrokerId, Link>,
+    brokers: BTreeMap<BrokerId, ProbedBroker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,21 +41,19 @@ enum Access {
 
 /// The state of the probes to one broker.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct ProbedBroker {
     access: Access,
     epoch: BrokerEpoch,
     is_fenced: bool,
     /// When the broker last registered, or was fenced or unfenced.
     pub(super) changed_at: Now,
-    /// When a probe last succeeded, if one has since the registration.
-    pub(super) responded_at: Option<Now>,
     /// One query of each kind for each topic of the last denied probe. ACLs can differ by topic and
     /// request, so only these queries show that access has returned.
     pub(super) denied: Vec<(Place, ReplicaQuery)>,
     /// Whether the broker has registered, and is not ready to be unfenced yet.
     is_starting: bool,
-    /// The time of the last heartbeat or registration, and the end of the session that it began.
-    session: Option<(Now, Now)>,
+    /// `None` until the broker has registered or sent a heartbeat to this controller.
+    session: Option<Session>,
     in_flight: Option<(LeaderEpoch, u64)>,
     /// When the first of the probes was sent that are outstanding or have timed out.
     unanswered_since: Option<Now>,
@@ -64,14 +63,22 @@ pub(super) struct Link {
     check_at: Now,
 }
 
-impl Link {
+/// A series of heartbeats without a long gap. A registration counts as a heartbeat.
+#[derive(Clone, Copy, Debug)]
+struct Session {
+    first_heartbeat: Now,
+    previous_heartbeat: Now,
+    last_heartbeat: Now,
+    expires: Now,
+}
+
+impl ProbedBroker {
     fn new(broker: &Broker, access: Access, now: Now) -> Self {
         Self {
             access,
             epoch: broker.epoch,
             is_fenced: broker.fenced,
             changed_at: now,
-            responded_at: None,
             denied: Vec::new(),
             is_starting: false,
             session: None,
@@ -95,7 +102,16 @@ impl Link {
     }
 
     pub(super) fn is_in_session(&self, now: Now) -> bool {
-        self.session.is_some_and(|(_, end)| now <= end)
+        self.session.is_some_and(|session| now <= session.expires)
+    }
+
+    /// Whether the broker has sent heartbeats for at least `time` since `start`, without a long gap.
+    /// It takes two, because a single one may be the first after a pause.
+    pub(super) fn has_sent_heartbeats_for(&self, time: Duration, start: Now) -> bool {
+        self.session.is_some_and(|it| {
+            start <= it.previous_heartbeat
+                && it.first_heartbeat.max(start).after(time) <= it.last_heartbeat
+        })
     }
 
     /// Whether the broker is alive, but still loading or recovering its logs.
@@ -122,7 +138,7 @@ impl Link {
     }
 
     fn succeeded(&mut self, now: Now) {
-        (self.access, self.responded_at, self.denied) = (Access::Granted, Some(now), Vec::new());
+        (self.access, self.denied) = (Access::Granted, Vec::new());
         (self.unanswered_since, self.failing_since, self.failures) = (None, None, 0);
         self.check_at = now.after(CHECK_INTERVAL);
     }
@@ -142,7 +158,7 @@ impl Link {
         self.unanswered_since = None;
         // Only later heartbeats distinguish a firewall from a crash.
         let limit = self.failing_since.get_or_insert(now).after(session_timeout);
-        let is_alive = self.session.is_some_and(|(heard, _)| limit <= heard);
+        let is_alive = self.session.is_some_and(|it| limit <= it.last_heartbeat);
         if is_alive || matches!(failure, ProbeFailure::Denied(_)) {
             self.access = Access::Missing;
         }
@@ -157,27 +173,28 @@ impl Link {
     }
 }
 
-impl Links {
+impl ProbedBrokers {
     pub(super) fn new(
         cluster: &Cluster,
         term: LeaderEpoch,
         session_timeout: Duration,
         now: Now,
     ) -> Self {
-        let link = |broker: &Broker| (broker.id, Link::new(broker, Access::Presumed, now));
+        let probed =
+            |broker: &Broker| (broker.id, ProbedBroker::new(broker, Access::Presumed, now));
         Self {
             last_id: (term, 0),
             session_timeout,
-            brokers: cluster.brokers().map(link).collect(),
+            brokers: cluster.brokers().map(probed).collect(),
         }
     }
 
-    pub(super) fn get(&self, id: BrokerId) -> Option<&Link> {
+    pub(super) fn get(&self, id: BrokerId) -> Option<&ProbedBroker> {
         self.brokers.get(&id)
     }
 
     pub(super) fn is_accessible(&self, id: BrokerId) -> bool {
-        self.get(id).is_some_and(Link::is_accessible)
+        self.get(id).is_some_and(ProbedBroker::is_accessible)
     }
 
     pub(super) fn accessible(&self) -> impl Iterator<Item = BrokerId> {
@@ -187,7 +204,9 @@ impl Links {
 
     /// Whether no probe is outstanding.
     pub(super) fn is_idle(&self) -> bool {
-        self.brokers.values().all(|link| link.in_flight.is_none())
+        self.brokers
+            .values()
+            .all(|probed| probed.in_flight.is_none())
     }
 
     /// Follows the brokers' registrations, and returns whether any has changed.
@@ -196,20 +215,20 @@ impl Links {
         self.brokers.retain(|id, _| cluster.broker(*id).is_some());
         let mut has_changed = self.brokers.len() < count;
         for broker in cluster.brokers() {
-            let link = self.brokers.entry(broker.id);
-            let link = link.or_insert_with(|| Link::new(broker, Access::Untested, now));
-            if link.epoch != broker.epoch {
-                *link = Link {
-                    denied: std::mem::take(&mut link.denied),
-                    ..Link::new(broker, link.access, now)
+            let probed = self.brokers.entry(broker.id);
+            let probed = probed.or_insert_with(|| ProbedBroker::new(broker, Access::Untested, now));
+            if probed.epoch != broker.epoch {
+                *probed = ProbedBroker {
+                    denied: std::mem::take(&mut probed.denied),
+                    ..ProbedBroker::new(broker, probed.access, now)
                 };
-            } else if link.is_fenced != broker.fenced {
-                (link.is_fenced, link.changed_at) = (broker.fenced, now);
-                (link.failing_since, link.failures) = (None, 0);
-                (link.retry_at, link.check_at) = (now, now);
+            } else if probed.is_fenced != broker.fenced {
+                (probed.is_fenced, probed.changed_at) = (broker.fenced, now);
+                (probed.failing_since, probed.failures) = (None, 0);
+                (probed.retry_at, probed.check_at) = (now, now);
                 // An earlier probe may be stuck in a connection that a network partition broke.
                 if !broker.fenced {
-                    (link.in_flight, link.unanswered_since) = (None, None);
+                    (probed.in_flight, probed.unanswered_since) = (None, None);
                 }
             } else {
                 continue;
@@ -221,9 +240,17 @@ impl Links {
 
     /// Records a heartbeat or a registration of the broker's current incarnation.
     pub(super) fn heard(&mut self, id: BrokerId, is_starting: bool, now: Now) {
-        if let Some(link) = self.brokers.get_mut(&id) {
-            link.session = Some((now, now.after(self.session_timeout)));
-            link.is_starting = is_starting;
+        if let Some(probed) = self.brokers.get_mut(&id) {
+            // Kafka requires two heartbeats per session, so a longer gap is a pause.
+            let max_gap = self.session_timeout / 2;
+            let series = (probed.session).filter(|it| now <= it.last_heartbeat.after(max_gap));
+            probed.session = Some(Session {
+                first_heartbeat: series.map_or(now, |it| it.first_heartbeat),
+                previous_heartbeat: series.map_or(now, |it| it.last_heartbeat),
+                last_heartbeat: now,
+                expires: now.after(self.session_timeout),
+            });
+            probed.is_starting = is_starting;
         }
     }
 
@@ -233,10 +260,10 @@ impl Links {
         replicas: Vec<ProbedReplica>,
         now: Now,
     ) -> Option<ReplicaProbe> {
-        let link = self.brokers.get_mut(&broker.id)?;
+        let probed = self.brokers.get_mut(&broker.id)?;
         self.last_id.1 += 1;
-        link.in_flight = Some(self.last_id);
-        link.unanswered_since.get_or_insert(now);
+        probed.in_flight = Some(self.last_id);
+        probed.unanswered_since.get_or_insert(now);
         Some(ReplicaProbe {
             id: self.last_id,
             sent: now,
@@ -248,8 +275,8 @@ impl Links {
     /// Whether the probe was sent by this active controller, to the broker's current incarnation,
     /// and has no result yet.
     pub(super) fn is_outstanding(&self, probe: &ReplicaProbe) -> bool {
-        let link = self.get(probe.broker.id);
-        link.is_some_and(|link| link.in_flight == Some(probe.id))
+        let probed = self.get(probe.broker.id);
+        probed.is_some_and(|probed| probed.in_flight == Some(probe.id))
     }
 
     /// Records the result of the broker's outstanding probe, and reports a change of access.
@@ -260,17 +287,17 @@ impl Links {
         now: Now,
     ) -> Option<ReplicaEvent> {
         let id = probe.broker.id;
-        let link = self.brokers.get_mut(&id)?;
-        let before = link.access;
-        link.in_flight = None;
+        let probed = self.brokers.get_mut(&id)?;
+        let before = probed.access;
+        probed.in_flight = None;
         if let Some(ProbeFailure::Denied(_)) = failure {
-            link.remember_denied(&probe.replicas);
+            probed.remember_denied(&probe.replicas);
         }
         match failure {
-            Some(failure) => link.failed(failure, self.session_timeout, now),
-            None => link.succeeded(now),
+            Some(failure) => probed.failed(failure, self.session_timeout, now),
+            None => probed.succeeded(now),
         }
-        (link.access != before).then(|| match failure {
+        (probed.access != before).then(|| match failure {
             Some(failure) => ReplicaEvent::AccessLost(id, failure.clone()),
             None => ReplicaEvent::AccessGained(id),
         })
