@@ -9,6 +9,7 @@ mod accounts;
 mod active;
 mod admin_log;
 mod apis;
+mod broker_connector;
 mod decisions;
 mod fatal;
 mod handle;
@@ -42,12 +43,13 @@ use handle::{Inputs, Work};
 pub(crate) use accounts::StartupUsers;
 pub(crate) use active::{Active, CommitError};
 pub(crate) use apis::ControllerService;
+pub(crate) use broker_connector::{BrokerConnector, shared_with};
 pub use fatal::Fatal;
 pub(crate) use handle::{Handle, Shutdown, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use probe::{Prober, perform as probe_listener};
-pub(crate) use replica_probe::{BrokerConnector, ReplicaProber};
+pub(crate) use replica_probe::ReplicaProber;
 pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.

@@ -56,7 +56,7 @@ impl Controller {
             }
             Output::Appended(end) => self.metrics.appended(end, now),
             Output::Register(leader, request) => self.register(&leader, *request),
-            Output::Probe(probe) => self.prober.start(probe),
+            Output::Probe(probe) => self.prober.start(probe, self.runtime.image().cluster()),
             Output::ReplicaProbe(probe) => {
                 let cluster = self.runtime.image().cluster();
                 self.replica_prober.start(probe, cluster);

@@ -10,12 +10,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use klamm_controller::runtime::{Probe, ProbeOutcome};
+use klamm_metadata::Cluster;
 use klamm_net::{Cause, Connector, ServerAddress, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Handle;
+use super::{Handle, shared_with};
 
 const CLIENT_ID: &[u8] = b"klamm-probe";
 const CORRELATION_ID: [u8; 4] = *b"klam";
@@ -48,12 +49,17 @@ impl Prober {
         }
     }
 
-    pub(super) fn start(&mut self, probe: Probe) {
+    pub(super) fn start(&mut self, probe: Probe, cluster: &Cluster) {
         while self.tasks.try_join_next().is_some() {}
         let (connector, handle) = (Arc::clone(&self.connector), self.controller.clone());
+        let is_shared = shared_with(cluster, probe.broker, &probe.endpoint).is_some();
         let task = async move {
             let address = ServerAddress::new(&*probe.endpoint.host, probe.endpoint.port);
-            let outcome = perform(&*connector, &address, probe.uses_tls()).await;
+            let outcome = match is_shared {
+                // The address may lead to the other broker.
+                true => ProbeOutcome::Inconclusive,
+                false => perform(&*connector, &address, probe.uses_tls()).await,
+            };
             tracing::debug!(broker = probe.broker.0, %address, ?outcome, "probed broker listener");
             let reported = handle.run(move |controller| {
                 let (raft, now) = (&mut controller.quorum.raft, controller.clock.now());

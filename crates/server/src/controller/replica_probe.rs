@@ -1,68 +1,32 @@
 //! Performs the runtime's replica probes, with one client connection to each broker.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
-use klamm_client::{
-    Admin, Bootstrap, ClientBuilder, ClientConfig, ClientError, PartitionError, ReplicaOffsetKind,
-    TopicPartition,
-};
+use klamm_client::{Admin, ClientError, PartitionError, ReplicaOffsetKind, TopicPartition};
 use klamm_controller::runtime::{
     ProbeFailure, ProbedReplica, ReplicaProbe, ReplicaQuery, ReplicaReading,
 };
-use klamm_metadata::{Broker, BrokerEpoch, Cluster, Place};
-use klamm_net::{Cause, Connector, NetError, SecureConnector, ServerAddress};
+use klamm_metadata::{BrokerEpoch, Cluster, Place};
+use klamm_net::ServerAddress;
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 use klamm_replica::LogPosition;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Handle;
-
-const CLIENT_ID: &str = "klamm-replica-probe";
-/// Kafka's security protocols, by their numbers in a broker registration.
-const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-/// How long a broker's other listeners may take once one has failed. A firewall may drop their
-/// packets, and the failed one may be about to open.
-const OTHER_LISTENERS_TIMEOUT: Duration = Duration::from_secs(2);
+use super::broker_connector::{BrokerConnector, classify};
 
 type Readings = BTreeMap<Place, ReplicaReading>;
 
-/// Connects to brokers as `klamm.broker.client.config` describes. It needs no running controller.
-#[derive(Clone)]
-pub(crate) struct BrokerConnector {
-    config: ClientConfig,
-    protocol: &'static str,
-    connector: Arc<dyn Connector>,
-}
-
 impl BrokerConnector {
-    /// Without `client`, only PLAINTEXT listeners are used. `connector` must not add TLS or SASL.
-    pub(crate) fn new(client: Option<ClientBuilder>, connector: &Arc<dyn Connector>) -> Self {
-        let plaintext = || ClientConfig::new(Bootstrap::Brokers(Vec::new())).into();
-        let ClientBuilder {
-            mut config,
-            security,
-            ..
-        } = client.unwrap_or_else(plaintext);
-        config.client_id.get_or_insert_with(|| CLIENT_ID.to_owned());
-        config.request_timeout = ReplicaProbe::TIMEOUT;
-        config.default_api_timeout = ReplicaProbe::TIMEOUT;
-        Self {
-            config,
-            protocol: security.protocol(),
-            connector: Arc::new(SecureConnector::new(Arc::clone(connector), security)),
-        }
-    }
-
     /// Checks that the broker allows every request of a replica probe, for the given partitions.
     pub(crate) async fn check(
         &self,
-        broker: &Broker,
+        broker: BrokerId,
+        addresses: Vec<ServerAddress>,
         partitions: &[TopicPartition],
     ) -> Result<(), ProbeFailure> {
-        let admin = self.connect(broker).await?;
+        let admin = self.connect(broker, addresses).await?;
         // Unlike a search for the last epoch, a lookup sends its Fetch for an empty log too.
         let epochs = partitions.iter().map(|id| (id.clone(), LeaderEpoch(0)));
         let epochs = epochs.collect();
@@ -70,42 +34,6 @@ impl BrokerConnector {
         let ends = ends.await.map_err(|error| classify(&error))?;
         ends.iter()
             .try_for_each(|(id, result)| check_access(id, result))
-    }
-
-    /// Connects and logs in to the first of the broker's listeners that responds, among those with
-    /// the client's security protocol.
-    async fn connect(&self, broker: &Broker) -> Result<Admin, ProbeFailure> {
-        let mut attempts = JoinSet::new();
-        for endpoint in broker.listeners.values() {
-            let protocol = usize::try_from(endpoint.security_protocol).ok();
-            if protocol.and_then(|it| PROTOCOLS.get(it)) == Some(&self.protocol) {
-                let address = ServerAddress::new(&*endpoint.host, endpoint.port);
-                let config = ClientConfig {
-                    bootstrap: Bootstrap::Brokers(vec![address]),
-                    ..self.config.clone()
-                };
-                attempts.spawn(Admin::connect_with(config, Arc::clone(&self.connector)));
-            }
-        }
-        let mut failure = match attempts.join_next().await {
-            Some(Ok(Ok(admin))) => return Ok(admin),
-            Some(Ok(Err(error))) => classify(&error),
-            Some(Err(error)) => ProbeFailure::Disconnected(error.to_string()),
-            None => ProbeFailure::Denied(format!("the broker has no {} listener", self.protocol)),
-        };
-        while let Ok(Some(Ok(result))) =
-            timeout(OTHER_LISTENERS_TIMEOUT, attempts.join_next()).await
-        {
-            match result {
-                Ok(admin) => return Ok(admin),
-                // A denial is final only if no other listener may still open.
-                Err(error) if matches!(failure, ProbeFailure::Denied(_)) => {
-                    failure = classify(&error);
-                }
-                Err(_) => {}
-            }
-        }
-        Err(failure)
     }
 }
 
@@ -157,9 +85,10 @@ impl ReplicaProber {
         // Without a request, only a new connection shows anything.
         let is_reusable = |it: &Channel| it.epoch == epoch && !probe.replicas.is_empty();
         let idle = previous.filter(is_reusable).and_then(|it| it.idle);
+        let addresses = self.connector.addresses(&probe.broker, cluster);
         let (connector, handle) = (self.connector.clone(), self.controller.clone());
         let run = async move {
-            let result = perform(&connector, idle, &probe).await;
+            let result = perform(&connector, addresses, idle, &probe).await;
             let reported = handle.run(move |controller| {
                 let channel = controller.replica_prober.brokers.get_mut(&id);
                 if let Some(channel) = channel.filter(|it| it.epoch == epoch) {
@@ -186,13 +115,15 @@ impl ReplicaProber {
 
 async fn perform(
     connector: &BrokerConnector,
+    addresses: Result<Vec<ServerAddress>, ProbeFailure>,
     idle: Option<Admin>,
     probe: &ReplicaProbe,
 ) -> Result<(Admin, Readings), ProbeFailure> {
     let attempt = async {
+        let addresses = addresses?;
         let admin = match idle {
             Some(admin) => admin,
-            None => connector.connect(&probe.broker).await?,
+            None => connector.connect(probe.broker.id, addresses).await?,
         };
         let mut readings = read_offsets(&admin, &probe.replicas).await?;
         readings.extend(read_logs(&admin, &probe.replicas).await?);
@@ -293,19 +224,5 @@ fn check_access<T>(
             Err(ProbeFailure::Denied(text))
         }
         _ => Ok(()),
-    }
-}
-
-fn classify(error: &ClientError) -> ProbeFailure {
-    match error {
-        ClientError::NoServer { failures } if failures.len() == 1 => classify(&failures[0]),
-        ClientError::Net(NetError {
-            cause: Cause::Timeout { .. },
-            ..
-        }) => ProbeFailure::TimedOut,
-        ClientError::Net(net) if net.cause.is_retriable() => {
-            ProbeFailure::Disconnected(error.to_string())
-        }
-        _ => ProbeFailure::Denied(error.to_string()),
     }
 }

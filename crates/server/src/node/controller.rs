@@ -156,7 +156,8 @@ impl ControllerNode {
         });
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, responses, stopped);
-        let brokers = BrokerConnector::new(security.broker_client.clone(), &connector);
+        let client = security.broker_client.clone();
+        let brokers = BrokerConnector::new(&node.cluster_id, client, &connector);
         let replica_prober = ReplicaProber::new(brokers, handle.clone());
         let prober = Prober::new(connector, handle.clone());
         let controller = Controller::new(

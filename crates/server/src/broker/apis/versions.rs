@@ -1,15 +1,26 @@
 //! ApiVersions.
 
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
-use klamm_protocol::{ApiKey, Offset, VersionRange};
+use klamm_protocol::{ApiKey, ErrorCode, Offset, VersionRange};
 
 use super::ROUTES;
 use super::call::{Call, Handler, Outcome};
-use crate::rpc::{Authorization, NodeVersions, Route};
+use crate::rpc::{Authorization, ErrorResponse, NodeVersions, Route};
 use crate::settings::supported_features;
 
 impl Handler for ApiVersionsRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
+        // A client can name the broker that it means to reach (KIP-1242).
+        let error = match (self.cluster_id.as_deref(), self.node_id) {
+            (None, -1) => None,
+            (None, _) | (_, -1) => Some(ErrorCode::INVALID_REQUEST),
+            (Some(cluster), node) => (cluster != call.broker.cluster_id
+                || node != call.broker.id.0)
+                .then_some(ErrorCode::REBOOTSTRAP_REQUIRED),
+        };
+        if let Some(error) = error {
+            return Ok(self.error_response(call.version, error, None));
+        }
         let published = call.broker.published();
         let offered = |route: &Route<Call>| {
             let versions = announced(route, call.broker.forwarding.offered(route.key));

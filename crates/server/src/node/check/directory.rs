@@ -31,6 +31,7 @@ const DEPENDENT: &str = "feature levels, stored configs, voters and brokers";
 
 /// The replayed state of a metadata log.
 pub(super) struct Metadata {
+    pub(super) cluster_id: String,
     pub(super) image: Image,
     pub(super) voters: VoterSet,
     end: Offset,
@@ -157,6 +158,7 @@ impl Recovery {
             loaded => loaded?,
         };
         self.metadata = Some(Metadata {
+            cluster_id: meta.cluster_id.clone(),
             image: loaded.loader.into_image(),
             voters: voters(&start).clone(),
             end,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use super::directory::Metadata;
 use super::report::{CheckKind, CheckReport};
-use crate::controller::{BrokerConnector, probe_listener};
+use crate::controller::{BrokerConnector, probe_listener, shared_with};
 use crate::node::Network;
 use crate::node::setup::{advertised, secure};
 use crate::settings::{NodeSettings, Review};
@@ -56,7 +56,8 @@ pub(super) async fn check(review: &Review, metadata: Option<&Metadata>, report: 
         .stall_timeout()
         .or(settings.unclean_recovery_timeout());
     if let Some(security) = review.security.as_ref().filter(|_| timeout.is_some()) {
-        let connector = BrokerConnector::new(security.broker_client.clone(), &connector);
+        let client = security.broker_client.clone();
+        let connector = BrokerConnector::new(&metadata.cluster_id, client, &connector);
         check_replica_access(&metadata.image, &connector, report).await;
     }
 }
@@ -175,12 +176,12 @@ async fn check_brokers(
     connector: &Arc<dyn Connector>,
     report: &mut CheckReport,
 ) {
-    let brokers = metadata.image.cluster().brokers();
-    let attempts = brokers.map(|broker| {
-        (
-            broker.id,
-            probe_broker(broker.clone(), Arc::clone(connector)),
-        )
+    let cluster = metadata.image.cluster();
+    let attempts = cluster.brokers().map(|broker| {
+        let mut broker = broker.clone();
+        let (id, listeners) = (broker.id, &mut broker.listeners);
+        listeners.retain(|_, endpoint| shared_with(cluster, id, endpoint).is_none());
+        (id, probe_broker(broker, Arc::clone(connector)))
     });
     for (id, reason) in failures(attempts.collect()).await {
         report.unverified(format!("that klamm can probe broker {id}"), reason);
@@ -198,7 +199,8 @@ async fn check_replica_access(
         return;
     }
     let attempts = cluster.brokers().filter(|it| !it.fenced).map(|broker| {
-        let (broker, connector) = (broker.clone(), connector.clone());
+        let (id, connector) = (broker.id, connector.clone());
+        let addresses = connector.addresses(broker, cluster);
         let any = topics
             .of_broker(broker.id)
             .take(1)
@@ -209,8 +211,9 @@ async fn check_replica_access(
                 ))
             });
         let partitions = Vec::from_iter(any);
-        (broker.id, async move {
-            match timeout(Probe::TIMEOUT, connector.check(&broker, &partitions)).await {
+        (id, async move {
+            let check = async { connector.check(id, addresses?, &partitions).await };
+            match timeout(Probe::TIMEOUT, check).await {
                 Ok(Err(ProbeFailure::Denied(reason))) => {
                     Some(format!("{reason}; check klamm.broker.client.config"))
                 }
@@ -243,7 +246,10 @@ async fn probe_broker(broker: Broker, connector: Arc<dyn Connector>) -> Option<S
         };
         reasons.push(format!("{address} {outcome}"));
     }
-    reasons.push("without a reachable listener, failover waits for the session timeout".to_owned());
+    reasons.push(
+        "without a reachable listener of its own, failover waits for the session timeout"
+            .to_owned(),
+    );
     Some(reasons.join("; "))
 }
 
