@@ -46,6 +46,10 @@ pub(crate) struct Incarnation {
     pub(crate) stopping: bool,
     /// The end of the data disk's stall.
     pub(crate) stalled_until: Duration,
+    /// The end of the process's pause.
+    pub(crate) paused_until: Duration,
+    /// The end of the log recovery, until which the broker asks to stay fenced.
+    pub(crate) recovering_until: Duration,
     /// Whether stalled writes occupy all request handlers, so that probes wait too.
     pub(crate) are_handlers_blocked: bool,
     /// In-flight controller requests, by request id.
@@ -106,6 +110,9 @@ impl Broker {
 #[derive(Debug)]
 pub(crate) struct Hosted {
     pub(crate) log: MemoryLog,
+    /// The log start offset that replica probes see. The records stay, for the checkers and for
+    /// followers.
+    pub(crate) start: Offset,
     pub(crate) dir: Uuid,
     /// The replica's in-memory state; `None` until the broker process has received the partition's
     /// metadata.

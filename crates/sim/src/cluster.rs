@@ -9,6 +9,7 @@ mod mail;
 mod milestones;
 mod network;
 mod node;
+mod pauses;
 mod probes;
 mod producers;
 mod recovery;
@@ -17,6 +18,7 @@ mod replica_probes;
 mod setup;
 mod storage;
 mod voters;
+mod waits;
 mod workload;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,6 +37,7 @@ use self::network::Network;
 use self::node::Node;
 use self::producers::Producers;
 use self::storage::{Halt, NodeStorage};
+use self::waits::Waits;
 use crate::broker::Broker;
 use crate::checker::{Answers, Checker, Truth};
 use crate::plan::Plan;
@@ -59,6 +62,7 @@ pub(crate) struct Cluster {
     report: Report,
     coverage: Coverage,
     activity: Activity,
+    waits: Waits,
     trace: Option<Vec<String>>,
     failed: Option<String>,
     healed: bool,
@@ -100,6 +104,7 @@ impl Cluster {
             report: Report::default(),
             coverage: Coverage::new(),
             activity: Activity::default(),
+            waits: Waits::default(),
             trace: traced.then(Vec::new),
             failed: None,
             healed: false,
@@ -161,7 +166,9 @@ impl Cluster {
                 self.failed = Some("too many events: a state machine is in a livelock".into());
                 return false;
             }
-            self.happen(event);
+            if let Some(event) = self.unless_paused(event) {
+                self.happen(event);
+            }
         }
         false
     }
@@ -174,6 +181,8 @@ impl Cluster {
             (self.plan.resign_every, Event::Resign),
             (self.plan.stall_every(), Event::Stall),
             (self.plan.hang_every(), Event::Hang),
+            (self.plan.pause_every(), Event::Pause),
+            (self.plan.retention_every(), Event::Retention),
             (self.plan.change_voters_every(), Event::ChangeVoters),
             (self.plan.snapshot_every, Event::Snapshot),
             (
@@ -235,6 +244,8 @@ impl Cluster {
             Event::Probe(result) => self.finish_probe(&result),
             Event::ReplicaProbe(probe) => self.replica_probe_arrives(*probe),
             Event::Hang => self.hang_one(),
+            Event::Pause => self.pause_one(),
+            Event::Retention => self.apply_retention(),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),
@@ -321,6 +332,7 @@ impl Cluster {
             self.drain(id)?;
             self.check_standby(id)?;
             self.observe_activity(id);
+            self.check_waits(id)?;
         }
         Ok(())
     }

@@ -42,11 +42,6 @@ pub(crate) fn config(plan: &BrokerPlan, seed: u64, id: BrokerId, incarnation: u6
     config
 }
 
-/// `klamm.broker.stall.timeout.ms`. Like its default, it ends before a leader shrinks its ISR.
-pub(crate) fn stall_timeout(plan: &BrokerPlan) -> Duration {
-    plan.session.min(plan.lag) / 2
-}
-
 pub(crate) fn bootstrap_records(plan: &BrokerPlan) -> Vec<Record> {
     let level = |name: &str, feature_level| {
         Record::from(FeatureLevelRecord {

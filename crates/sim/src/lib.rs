@@ -16,8 +16,10 @@
 //! Each voter drives the production [`klamm_controller::runtime::Runtime`], sometimes with a
 //! request backlog. Each observer is a broker with a [`klamm_replica::Replica`] and an in-memory
 //! log per partition; the code that routes requests to those replicas is the simulator's own.
-//! Brokers shut down, crash with or without power loss, lose directories and connections, and hang
-//! on their data disks. In three of four runs the controller probes their replicas.
+//! Brokers shut down, pause, crash with or without power loss, recover their logs slowly, lose
+//! directories and connections, and hang on their data disks. In three of four runs the controller
+//! probes their replicas, from which retention hides records. Two thirds of those have the default
+//! timeouts.
 //! Clients change topics, assignments, configs and leaders, and idempotent producers retry.
 //!
 //! The checkers build their own model from the committed records, and verify that:
@@ -27,9 +29,11 @@
 //! - records acknowledged with `acks=all` survive clean elections, without duplicates or gaps;
 //! - replicas agree below their high watermarks, which never move back for a client;
 //! - each leader epoch has one leader;
-//! - only a broker that stopped fetching is fenced as hung, and without other faults a hung broker
-//!   is detected;
-//! - an unclean election that compares logs elects the best one, and only where Kafka would elect;
+//! - by default, only a refused connection fences a broker before a whole session has passed;
+//! - only a broker that sends heartbeats and stopped fetching is fenced as hung, and without other
+//!   faults a hung broker is detected, and is readmitted once it has caught up;
+//! - an unclean election overrides Kafka's choice only with a longer log that extends it, runs only
+//!   where Kafka would elect, and waits no longer than its deadlines;
 //! - automatic preferred elections keep the size of their waves;
 //! - after recovery, every partition that can have its preferred leader and a full ISR has them.
 //!
@@ -186,6 +190,22 @@ pub enum RuntimeFault {
     FenceWithHeartbeatQueued,
     /// A node sends Raft messages without persisting its election state.
     SkipPersist,
+    /// The controller fences a silent broker before its session expires.
+    FenceForSilence,
+    /// The controller fences a hung broker after half of the stall timeout.
+    FenceShortStall,
+    /// The controller counts a pause of a broker as a hang.
+    IgnoreMissingHeartbeats,
+    /// A hung broker stays fenced after it has caught up.
+    HoldRecoveredBroker,
+    /// A log with a higher epoch counts as extending Kafka's choice.
+    TrustHigherEpoch,
+    /// A log that retention has emptied counts as having records.
+    TrustEmptyLog,
+    /// Elections wait for missing replicas for five minutes.
+    AwaitEveryReplica,
+    /// Topics with unclean elections enabled wait for missing replicas by default.
+    DelayUncleanElection,
 }
 
 /// Runs a plan with an injected bug, which the checkers should catch.

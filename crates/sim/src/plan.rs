@@ -105,7 +105,7 @@ impl Plan {
 
     fn with_rarer_faults(mut self) -> Self {
         let rarer = |every: &mut Option<Duration>| *every = every.map(|every| every * 6);
-        self.faulty = Duration::from_secs(16);
+        self.faulty = Duration::from_secs(if self.has_default_timeouts() { 22 } else { 16 });
         (self.lost, self.slow) = (self.lost / 10, self.slow / 10);
         rarer(&mut self.crash_every);
         rarer(&mut self.partition_every);
@@ -143,6 +143,36 @@ impl Plan {
     /// Whether controllers probe replicas. Otherwise they follow Apache Kafka's rules.
     pub(crate) fn has_replica_probes(&self) -> bool {
         self.seed % 4 != 3
+    }
+
+    /// Whether controllers have the default timeouts. Otherwise they also fence silent brokers, fence
+    /// hung ones sooner, and let unclean elections wait for missing replicas.
+    pub(crate) fn has_default_timeouts(&self) -> bool {
+        self.has_replica_probes() && self.seed / 8 % 3 != 2
+    }
+
+    /// `klamm.broker.stall.timeout.ms`.
+    pub(crate) fn stall_timeout(&self) -> Duration {
+        let brokers = self.brokers.as_ref();
+        brokers.map_or(Duration::ZERO, |it| match self.has_default_timeouts() {
+            true => it.session,
+            // It ends before a leader shrinks its ISR.
+            false => it.session.min(it.lag) / 2,
+        })
+    }
+
+    /// The average time between pauses of a broker's process; `None` if this run has none. They
+    /// occur in runs with replica probes and network partitions.
+    pub(crate) fn pause_every(&self) -> Option<Duration> {
+        let has_pauses = self.brokers.is_some() && self.has_replica_probes();
+        self.partition_every.filter(|_| has_pauses)
+    }
+
+    /// The average time between deletions of a broker's committed records; `None` if this run has
+    /// none. They occur in two thirds of the runs with replica probes.
+    pub(crate) fn retention_every(&self) -> Option<Duration> {
+        let has_retention = self.brokers.is_some() && self.has_replica_probes();
+        (has_retention && self.seed % 3 != 1).then_some(Duration::from_millis(300))
     }
 
     /// The average time between stalls of a broker's data disk; `None` if this run has none. They

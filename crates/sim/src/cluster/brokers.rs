@@ -28,6 +28,8 @@ impl Cluster {
         let incarnation = Uuid::from_bytes(self.rng.u128(..).to_be_bytes());
         let new_dir = Uuid::from_bytes((self.rng.u128(..) | 1 << 100).to_be_bytes());
         let generation = self.nodes[&id].generation;
+        let is_slow = generation > 1 && self.plan.has_replica_probes() && self.rng.u8(..3) == 0;
+        let recovery = is_slow.then(|| self.up_to(self.broker_plan().session * 3));
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
         };
@@ -45,6 +47,7 @@ impl Cluster {
         broker.run = Incarnation {
             incarnation,
             previous_epoch: clean.unwrap_or(-1),
+            recovering_until: self.now + recovery.filter(|_| clean.is_none()).unwrap_or_default(),
             ..Incarnation::default()
         };
         let at = self.now + TICK;

@@ -17,6 +17,9 @@ use crate::records::records_of;
 use crate::requests::{Party, Request, Response};
 use crate::{RuntimeFault, controller};
 
+/// The recovery timeout of [`RuntimeFault::AwaitEveryReplica`].
+const LONG_WAIT: Duration = Duration::from_secs(300);
+
 /// The simulator's state for one controller process.
 #[derive(Debug, Default)]
 pub(super) struct Controller {
@@ -26,11 +29,20 @@ pub(super) struct Controller {
     backlog_until: Duration,
     decision: Option<SlowDecision>,
     closed: BTreeSet<ConnectionId>,
-    /// When the last heartbeat of each broker id and epoch was handled.
-    heartbeats: BTreeMap<(i32, i64), Duration>,
+    /// The handled heartbeats of each broker id and epoch.
+    heartbeats: BTreeMap<(i32, i64), Heartbeats>,
     /// This controller's applied metadata offset at the last standby check. That check compares a
     /// standby's metadata image with the committed log.
     pub(super) applied: Offset,
+}
+
+/// The latest series of a broker's heartbeats without a gap of over half a session.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Heartbeats {
+    first: Duration,
+    pub(super) last: Duration,
+    /// Whether the last one asked to stay fenced.
+    pub(super) wants_fence: bool,
 }
 
 #[derive(Debug)]
@@ -76,6 +88,29 @@ impl Cluster {
         Some(self.controllers.get(&id)?.inbox.front()?.arrived)
     }
 
+    /// Whether a controller has a request backlog or a slow decision, which delay its timers.
+    pub(super) fn is_busy(&self, id: BrokerId) -> bool {
+        self.queued_since(id).is_some() || self.controllers[&id].decision.is_some()
+    }
+
+    pub(super) fn heartbeats(
+        &self,
+        id: BrokerId,
+        broker: BrokerId,
+        epoch: i64,
+    ) -> Option<Heartbeats> {
+        let heartbeats = &self.controllers[&id].heartbeats;
+        heartbeats.get(&(broker.0, epoch)).copied()
+    }
+
+    /// For how long controller `id` has had regular heartbeats from a registered broker.
+    pub(super) fn heartbeat_span(&mut self, id: BrokerId, broker: BrokerId) -> Duration {
+        let registered = self.node(id).runtime().image().cluster().broker(broker);
+        let epoch = registered.map_or(-1, |it| it.epoch.0);
+        let heartbeats = self.heartbeats(id, broker, epoch);
+        heartbeats.map_or(Duration::ZERO, |it| it.last - it.first)
+    }
+
     pub(super) fn start_controller(&mut self, id: BrokerId) {
         if !self.controllers.contains_key(&id) {
             return;
@@ -84,12 +119,25 @@ impl Cluster {
         let mut config = controller::config(self.broker_plan(), self.plan.seed, id, generation);
         config.min_rebalance_wave = self.plan.rebalance_wave();
         if self.plan.has_replica_probes() {
-            config.stall_timeout = Some(controller::stall_timeout(self.broker_plan()));
+            config.stall_timeout = Some(self.plan.stall_timeout());
             config.unclean_recovery_timeout = Some(config.session_timeout);
             self.truth.asked.compares_logs = true;
         }
-        if self.fault == Some(RuntimeFault::FenceWithHeartbeatQueued) {
-            config.fault = Some(Fault::IgnoreQueue);
+        if self.plan.has_default_timeouts() {
+            config.unclean_elections_wait = self.fault == Some(RuntimeFault::DelayUncleanElection);
+            if self.fault != Some(RuntimeFault::FenceForSilence) {
+                config.silence_timeout = None;
+            }
+        }
+        match self.fault {
+            Some(RuntimeFault::FenceWithHeartbeatQueued) => config.fault = Some(Fault::IgnoreQueue),
+            Some(RuntimeFault::FenceShortStall) => {
+                config.stall_timeout = config.stall_timeout.map(|timeout| timeout / 2);
+            }
+            Some(RuntimeFault::AwaitEveryReplica) => {
+                config.unclean_recovery_timeout = config.stall_timeout.and(Some(LONG_WAIT));
+            }
+            _ => {}
         }
         let interval = self.plan.snapshot_every;
         let snapshots = SnapshotPolicy::new(interval.map_or(u64::MAX, |_| 4_096), interval);
@@ -226,7 +274,15 @@ impl Cluster {
             .map_err(|error| format!("{id} failed to handle a request: {error}"))?;
         if let Request::Heartbeat(request) = &inbound.request {
             let key = (request.broker_id, request.broker_epoch);
-            self.controller(id).heartbeats.insert(key, now.elapsed);
+            let (last, max_gap) = (now.elapsed, self.broker_plan().session / 2);
+            let known = &mut self.controller(id).heartbeats;
+            let series = known.get(&key).filter(|it| last <= it.last + max_gap);
+            let heartbeats = Heartbeats {
+                first: series.map_or(last, |it| it.first),
+                last,
+                wants_fence: request.want_fence,
+            };
+            known.insert(key, heartbeats);
         }
         let token = Box::new(PendingResponse {
             inbound,
@@ -368,12 +424,16 @@ impl Cluster {
             uncertain.insert(broker.0, (epoch, self.now + session));
             return Ok(());
         }
+        let heartbeats = self.heartbeats(id, broker, epoch);
+        if heartbeats.is_some_and(|it| self.now < it.last + session) {
+            return Err(format!("{id} fences {broker} before its session expires"));
+        }
         let (controller, key) = (self.controller(id), (broker.0, epoch));
         for inbound in &controller.inbox {
             if let Request::Heartbeat(request) = &inbound.request
                 && (request.broker_id, request.broker_epoch) == key
                 && let Some(previous) = controller.heartbeats.get(&key)
-                && inbound.arrived <= *previous + session
+                && inbound.arrived <= previous.last + session
             {
                 return Err(format!("{id} fences {broker} with its heartbeat queued"));
             }

@@ -55,6 +55,10 @@ pub(super) enum Event {
     DirectoryFails,
     /// A broker's data disk stops completing writes.
     Hang,
+    /// A broker's process stops running for a while.
+    Pause,
+    /// Retention deletes the committed records of a broker's replicas.
+    Retention,
 }
 
 /// A timer event for one node. A controller's timer ends a simulated request backlog. A broker's

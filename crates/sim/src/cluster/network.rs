@@ -77,6 +77,10 @@ impl Network {
         self.parts.clear();
     }
 
+    pub(super) fn is_healed(&self) -> bool {
+        self.links.is_empty() && self.parts.is_empty()
+    }
+
     fn connects(&self, a: BrokerId, b: BrokerId) -> bool {
         self.parts.get(&a).unwrap_or(&0) == self.parts.get(&b).unwrap_or(&0)
     }

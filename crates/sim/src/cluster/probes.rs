@@ -31,7 +31,7 @@ impl Cluster {
         };
         self.queue
             .push(self.now + Probe::TIMEOUT, result(ProbeOutcome::Unanswered));
-        if self.connects(controller, broker) && self.connects(broker, controller) {
+        if self.connects(controller, broker) && !self.is_paused(broker) {
             let outcome = match self.is_up(broker) && !self.is_firewalled(broker) {
                 true => ProbeOutcome::Answered,
                 false => ProbeOutcome::Refused,
@@ -76,7 +76,8 @@ impl Cluster {
         let is_false = match evidence {
             Evidence::GraceExpired => false,
             Evidence::ProbesRefused => is_running || self.is_firewalled(broker),
-            _ => self.is_firewalled(broker),
+            // By default, silence proves nothing.
+            _ => self.plan.has_default_timeouts() || self.is_firewalled(broker),
         };
         match is_false {
             true => Err(format!(

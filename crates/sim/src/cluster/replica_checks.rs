@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use klamm_controller::runtime::{LogComparison, ReplicaEvent};
 use klamm_metadata::{Partition, Place};
-use klamm_protocol::{BrokerId, Offset};
-use klamm_replica::testing::MemoryLog;
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 
 use super::Cluster;
 use super::replica_probes::position;
-use crate::controller::stall_timeout;
+use crate::broker::Hosted;
 use crate::disk::Entry;
 
 impl Cluster {
@@ -43,18 +42,22 @@ impl Cluster {
 
     /// The shortest pause in a follower's fetches that can look like a stall to the controller.
     fn long_fetch_gap(&self) -> Duration {
-        stall_timeout(self.broker_plan()) * 3 / 4
+        self.plan.stall_timeout() * 3 / 4
     }
 
-    /// Checks that a broker that is fenced as hung did stop fetching from two leaders.
+    /// Checks that a broker that is fenced as hung did stop fetching from two leaders, while it
+    /// sent heartbeats.
     fn check_hung(&mut self, controller: BrokerId, id: BrokerId) -> Result<(), String> {
         self.check_fencing(controller, id, klamm_controller::Why::ConnectionLost)?;
+        if self.heartbeat_span(controller, id) < self.plan.stall_timeout() {
+            return Err(format!("{controller} fences the silent {id} as hung"));
+        }
         let has_stalled = |leader: &&BrokerId| {
             let fetched = self.brokers[&id].run.fetched.get(*leader);
             // The evidence is a little older than the decision.
             fetched.is_none_or(|(last, resumed)| {
                 *last + self.long_fetch_gap() <= self.now
-                    || self.now < *resumed + stall_timeout(self.broker_plan())
+                    || self.now < *resumed + self.plan.stall_timeout()
             })
         };
         let leaders = self.brokers.keys().filter(|leader| **leader != id);
@@ -73,13 +76,16 @@ impl Cluster {
                 .partition_every
                 .or(self.plan.crash_every)
                 .is_none()
-            && plan.stop_every.or(plan.directory_every).is_none();
+            && plan.stop_every.or(plan.directory_every).is_none()
+            && 3 * plan.heartbeat < plan.session;
         if !is_calm || !self.is_data_disk_stalled(id) {
             return Ok(());
         }
-        let limit = 2 * stall_timeout(plan) + 2 * plan.heartbeat;
+        let limit = 2 * self.plan.stall_timeout() + 2 * plan.heartbeat;
         let is_obscured = |other: &BrokerId| {
-            self.is_firewalled(*other) || *other != id && self.is_data_disk_stalled(*other)
+            self.is_firewalled(*other)
+                || self.is_paused(*other)
+                || *other != id && self.is_data_disk_stalled(*other)
         };
         let active = self.nodes.values().find_map(|node| {
             let runtime = node.runtime.as_ref().filter(|it| it.is_active())?;
@@ -87,6 +93,7 @@ impl Cluster {
         });
         let active = active.filter(|_| !self.brokers.keys().any(is_obscured));
         let known = &self.brokers[&id].run.blocking;
+        let resumed = self.brokers[&id].run.paused_until;
         let (mut blocking, mut leaders, mut is_detected) = (Vec::new(), BTreeSet::new(), false);
         if let Some((runtime, term)) = active {
             let image = runtime.image();
@@ -96,7 +103,9 @@ impl Cluster {
             for (place, partition) in image.topics().with_in_isr(id) {
                 if self.is_blocked_by(id, place, partition) == Some(true) {
                     let key = (term, place, partition.partition_epoch());
-                    let since = known.get(&key).copied().unwrap_or(self.now);
+                    let since = known
+                        .get(&key)
+                        .map_or(self.now, |since| resumed.max(*since));
                     leaders.extend((since + limit < self.now).then_some(partition.leader()));
                     blocking.push((key, since));
                 }
@@ -131,7 +140,8 @@ impl Cluster {
         )
     }
 
-    /// Checks that an unclean election chose the best of the logs that the controller has read.
+    /// Checks that an unclean election overrides Kafka's choice only with a log that has all of its
+    /// records and more, and that it overrides it where the controller has read such a log.
     fn check_best_log(
         &mut self,
         controller: BrokerId,
@@ -144,39 +154,40 @@ impl Cluster {
             return Ok(());
         };
         // A broker may have restarted since its report, or follow this controller's successor.
-        let log = |id: BrokerId| -> Option<&MemoryLog> {
+        let log = |id: BrokerId| -> Option<&Hosted> {
             let (broker, registered) = (&self.brokers[&id], runtime.image().cluster().broker(id)?);
             let hosted = broker.replicas.get(&comparison.place)?;
             let is_same = broker.run.incarnation == registered.incarnation
                 && hosted.running.as_ref()?.replica.leader_epoch() < partition.leader_epoch();
-            is_same.then_some(&hosted.log)
+            is_same.then_some(hosted)
         };
         let (Some(elected), Some(default)) =
             (log(comparison.leader), log(comparison.default_leader))
         else {
             return Ok(());
         };
-        let extends_default = |log: &MemoryLog| {
-            let prefix = log.batches().iter().take(default.batches().len());
-            prefix
-                .map(Entry::of)
-                .eq(default.batches().iter().map(Entry::of))
+        // Records that either log has deleted cannot be compared.
+        let improves = |other: &Hosted| {
+            let first = default.log.count_before(default.start.max(other.start));
+            let has = |batch| {
+                let entry = Entry::of(batch);
+                other.log.batch_before(entry.end).map(Entry::of) == Some(entry)
+            };
+            position(other).last_epoch.is_some()
+                && other.log.end() > default.log.end()
+                && default.log.batches()[first..].iter().all(has)
         };
-        let is_read = |id| {
-            comparison
-                .logs
-                .iter()
-                .any(|it| it.0 == id && it.1.is_some())
+        let is_read = |id| (comparison.logs.iter()).any(|it| it.0 == id && it.1.is_some());
+        let is_justified = match is_read(comparison.default_leader) {
+            true => improves(elected),
+            false => !comparison.is_last_known_leader && self.is_inherited(controller, comparison),
         };
-        let must_extend = comparison.is_last_known_leader;
-        if must_extend && !extends_default(elected) {
+        if comparison.leader != comparison.default_leader
+            && !(is_justified && is_read(comparison.leader))
+        {
             return Err(format!(
-                "the last known leader is truncated: {comparison:?}"
+                "Kafka's choice is overridden without proof: {comparison:?}"
             ));
-        }
-        let rank = |log| (position(log).last_epoch, position(log).end);
-        if rank(elected) < rank(default) {
-            return Err(format!("Kafka's choice has a better log: {comparison:?}"));
         }
         for (id, reported) in &comparison.logs {
             let Some((log, reported)) = log(*id).zip(*reported) else {
@@ -186,13 +197,30 @@ impl Cluster {
                 return Err(format!("the report of {id} is outdated: {comparison:?}"));
             }
             // A later epoch needs a lookup, which may not finish in time.
-            let is_known_to_extend = extends_default(log) && rank(log).0 == rank(default).0;
-            let may_override =
-                is_read(comparison.default_leader) && (!must_extend || is_known_to_extend);
-            if may_override && rank(log) > rank(elected) {
+            let rank = |log| (position(log).last_epoch, position(log).end);
+            let is_known_to_improve = is_read(comparison.default_leader)
+                && improves(log)
+                && rank(default)
+                    .0
+                    .is_none_or(|epoch| rank(log).0 == Some(epoch));
+            if is_known_to_improve && rank(log) > rank(elected) {
                 return Err(format!("{id} has a better log: {comparison:?}"));
             }
         }
         Ok(())
+    }
+
+    /// Whether the partition has been offline since before the controller became active.
+    fn is_inherited(&self, controller: BrokerId, comparison: &LogComparison) -> bool {
+        let runtime = self.nodes[&controller].runtime.as_ref();
+        let partition = runtime.and_then(|it| it.image().topics().partition(comparison.place));
+        let offline_in = partition.map(|it| LeaderEpoch(it.leader_epoch().0 - 1));
+        // A deposed controller's activation is no longer on record.
+        let term = self.nodes[&controller]
+            .raft
+            .as_ref()
+            .map(|raft| raft.epoch());
+        term != Some(self.waits.term)
+            || offline_in == self.waits.inherited.get(&comparison.place).copied()
     }
 }

@@ -7,13 +7,14 @@ use klamm_controller::runtime::{
     ProbeFailure, ProbedReplica, ReplicaProbe, ReplicaQuery, ReplicaReading,
 };
 use klamm_metadata::Place;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, EpochEnd};
 use klamm_replica::testing::MemoryLog;
 use klamm_replica::{Isolation, LogPosition};
 
 use super::Cluster;
 use super::events::Event;
-use crate::broker::Broker;
+use crate::RuntimeFault;
+use crate::broker::{Broker, Hosted};
 
 /// How often a probe that cannot proceed tries again, as TCP does after a network partition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,7 +49,8 @@ impl Cluster {
             return;
         }
         let broker = &self.brokers[&id];
-        let is_blocked = self.is_data_disk_stalled(id) && broker.run.are_handlers_blocked;
+        let is_blocked =
+            self.is_paused(id) || self.is_data_disk_stalled(id) && broker.run.are_handlers_blocked;
         if !self.connects(controller, id) || is_blocked && transit.result.is_none() {
             let retry = Event::ReplicaProbe(Box::new(transit));
             return self.queue.push(self.now + RETRY_INTERVAL, retry);
@@ -65,7 +67,8 @@ impl Cluster {
         transit.result = Some(match broker.run.is_listening && !self.is_firewalled(id) {
             true => {
                 let replicas = transit.probe.replicas.iter();
-                let readings = replicas.filter_map(|it| Some((it.place, read(broker, it)?)));
+                let readings =
+                    replicas.filter_map(|it| Some((it.place, read(broker, it, self.fault)?)));
                 Ok(readings.collect())
             }
             false => Err(ProbeFailure::Disconnected("connection refused".into())),
@@ -77,17 +80,30 @@ impl Cluster {
     }
 }
 
-fn read(broker: &Broker, probed: &ProbedReplica) -> Option<ReplicaReading> {
+fn read(
+    broker: &Broker,
+    probed: &ProbedReplica,
+    fault: Option<RuntimeFault>,
+) -> Option<ReplicaReading> {
     let hosted = broker.replicas.get(&probed.place)?;
     let (log, replica) = (&hosted.log, &hosted.running.as_ref()?.replica);
     let leader_epoch = replica.leader_epoch();
     Some(match probed.query {
         ReplicaQuery::Position => ReplicaReading::Position {
             leader_epoch,
-            position: position(log),
+            position: match fault {
+                Some(RuntimeFault::TrustEmptyLog) => full_position(log),
+                _ => position(hosted),
+            },
         },
+        ReplicaQuery::EpochEnd(epoch) if fault == Some(RuntimeFault::TrustHigherEpoch) => {
+            let end = log.end();
+            ReplicaReading::EpochEnd(Some(EpochEnd { epoch, end }))
+        }
         ReplicaQuery::EpochEnd(epoch) => {
-            ReplicaReading::EpochEnd(log.epochs().end_of(epoch, log.end()))
+            let mut epochs = log.epochs().clone();
+            epochs.delete_before(hosted.start);
+            ReplicaReading::EpochEnd(epochs.end_of(epoch, log.end()))
         }
         query => {
             let offset = replica.latest_offset(Some(Isolation::ReadUncommitted), None);
@@ -100,7 +116,15 @@ fn read(broker: &Broker, probed: &ProbedReplica) -> Option<ReplicaReading> {
     })
 }
 
-pub(super) fn position(log: &MemoryLog) -> LogPosition {
+/// Where a replica's log ends, after retention.
+pub(super) fn position(hosted: &Hosted) -> LogPosition {
+    match hosted.start < hosted.log.end() {
+        true => full_position(&hosted.log),
+        false => LogPosition::new(None, hosted.log.end()),
+    }
+}
+
+fn full_position(log: &MemoryLog) -> LogPosition {
     let last = log.batches().last();
     LogPosition::new(last.map(|it| it.header().partition_leader_epoch), log.end())
 }

@@ -108,6 +108,42 @@ fn fencing_with_a_heartbeat_queued_is_caught() {
 }
 
 #[test]
+fn fencing_without_proof_is_caught() {
+    assert_runtime_fault_caught(
+        RuntimeFault::FenceForSilence,
+        "false evidence: Unresponsive",
+    );
+    assert_runtime_fault_caught(RuntimeFault::FenceShortStall, "fences the healthy");
+}
+
+#[test]
+fn pause_that_counts_as_a_hang_is_caught() {
+    assert_runtime_fault_caught(RuntimeFault::IgnoreMissingHeartbeats, "fences the silent");
+}
+
+#[test]
+fn hold_of_a_recovered_broker_is_caught() {
+    assert_runtime_fault_caught(RuntimeFault::HoldRecoveredBroker, "keeps the recovered");
+}
+
+#[test]
+fn override_of_kafkas_choice_without_proof_is_caught() {
+    for fault in [RuntimeFault::TrustHigherEpoch, RuntimeFault::TrustEmptyLog] {
+        assert_runtime_fault_caught(fault, "overridden without proof");
+    }
+}
+
+#[test]
+fn election_that_waits_too_long_is_caught() {
+    for fault in [
+        RuntimeFault::AwaitEveryReplica,
+        RuntimeFault::DelayUncleanElection,
+    ] {
+        assert_runtime_fault_caught(fault, "offline without a reason");
+    }
+}
+
+#[test]
 fn skipped_persist_is_caught() {
     assert_runtime_fault_caught(RuntimeFault::SkipPersist, "a vote that it has not");
 }

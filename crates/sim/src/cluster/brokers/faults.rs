@@ -29,6 +29,7 @@ impl Cluster {
         for (place, hosted) in &mut broker.replicas {
             let count = rng.usize(..=hosted.log.unflushed());
             hosted.log.lose(count);
+            hosted.start = hosted.start.min(hosted.log.end());
             lost.extend((count > 0).then_some(*place));
         }
         for place in lost {
@@ -138,15 +139,39 @@ impl Cluster {
         }
     }
 
+    /// Deletes the committed records of a random broker's online partitions.
+    pub(in crate::cluster) fn apply_retention(&mut self) {
+        self.again(self.plan.retention_every(), Event::Retention);
+        let Some(id) = self.any_broker() else {
+            return;
+        };
+        self.log(Some(id), "applies retention");
+        let Some(broker) = self.brokers.get_mut(&id) else {
+            return;
+        };
+        let topics = broker.run.loader.image().topics();
+        for (place, hosted) in &mut broker.replicas {
+            let partition = topics.partition(*place);
+            if let Some(running) = &hosted.running
+                && partition.is_some_and(|it| it.leader().known().is_some())
+            {
+                hosted.start = hosted.start.max(running.replica.log().high_watermark());
+            }
+        }
+    }
+
     pub(in crate::cluster) fn is_data_disk_stalled(&self, id: BrokerId) -> bool {
         !self.healed && self.now < self.brokers[&id].run.stalled_until
     }
 
-    /// Picks a random running, registered broker that is not shutting down. Returns `None` once
-    /// fault injection has stopped.
-    fn any_broker(&mut self) -> Option<BrokerId> {
+    /// Picks a random running, registered broker that is neither paused nor shutting down. Returns
+    /// `None` once fault injection has stopped.
+    pub(in crate::cluster) fn any_broker(&mut self) -> Option<BrokerId> {
         let up = self.brokers.iter().filter(|(id, broker)| {
-            broker.run.epoch.is_some() && !broker.run.stopping && self.is_up(**id)
+            broker.run.epoch.is_some()
+                && !broker.run.stopping
+                && self.is_up(**id)
+                && !self.is_paused(**id)
         });
         let up: Vec<BrokerId> = up.map(|(id, _)| *id).collect();
         if up.is_empty() || self.healed {

@@ -111,6 +111,7 @@ impl Cluster {
             let dir = choose_dir(broker, partition.directory(id), pick)?;
             let hosted = Hosted {
                 log: MemoryLog::default(),
+                start: Default::default(),
                 dir,
                 running: None,
             };

@@ -86,6 +86,10 @@ impl Cluster {
                 self.report.cuts += 1;
                 let left = hosted.batches().len();
                 self.truth.data.cut(place, (id, epoch), left)?;
+                let broker = self.brokers.get_mut(&id);
+                if let Some(hosted) = broker.and_then(|it| it.replicas.get_mut(&place)) {
+                    hosted.start = hosted.start.min(hosted.log.end());
+                }
             }
             Output::Acked(acked) => {
                 let Some(Waiting { batch, end, .. }) = running.waiting.remove(&acked.waiter) else {

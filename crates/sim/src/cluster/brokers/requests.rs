@@ -8,6 +8,7 @@ use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerH
 use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use klamm_protocol::{BrokerId, ErrorCode};
 
+use crate::RuntimeFault;
 use crate::broker::RequestKind;
 use crate::cluster::Cluster;
 use crate::controller::CLUSTER_ID;
@@ -62,16 +63,26 @@ impl Cluster {
     }
 
     pub(super) fn beat(&mut self, id: BrokerId) {
-        let broker = &self.brokers[&id];
-        let request = BrokerHeartbeatRequest {
+        let request = self.heartbeat_request(id);
+        self.go_on(id, RequestKind::Heartbeat, request.into());
+    }
+
+    pub(in crate::cluster) fn heartbeat_request(&self, id: BrokerId) -> BrokerHeartbeatRequest {
+        let (broker, run) = (&self.brokers[&id], &self.brokers[&id].run);
+        // To the checkers, this looks like a controller that holds the broker for a minimum time.
+        let extends_hold = self.fault == Some(RuntimeFault::HoldRecoveredBroker)
+            && !run.unfenced
+            && self.now < run.stalled_until + 3 * self.broker_plan().session
+            && run.is_listening;
+        BrokerHeartbeatRequest {
             broker_id: id.0,
-            broker_epoch: broker.run.epoch.unwrap_or(-1),
-            current_metadata_offset: broker.run.applied.0 - 1,
-            want_shut_down: broker.run.stopping,
+            broker_epoch: run.epoch.unwrap_or(-1),
+            current_metadata_offset: run.applied.0 - 1,
+            want_fence: self.now < run.recovering_until || extends_hold,
+            want_shut_down: run.stopping,
             offline_log_dirs: broker.failed.iter().copied().collect(),
             ..Default::default()
-        };
-        self.go_on(id, RequestKind::Heartbeat, request.into());
+        }
     }
 
     /// Reports replica directory assignments to the controller.
