@@ -1,6 +1,7 @@
 //! Turns the connection flags, the environment and the client properties file into a client.
 
 mod args;
+pub(crate) mod metadata_log;
 #[cfg(test)]
 pub(crate) mod testing;
 

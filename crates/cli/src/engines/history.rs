@@ -8,7 +8,6 @@ pub(crate) mod directory;
 mod filter;
 pub(crate) mod live;
 mod replay;
-mod snapshot;
 mod summary;
 
 pub(crate) use cause::Cause;

@@ -12,8 +12,8 @@ use klamm_protocol::records::RecordBatch;
 use klamm_raft::METADATA_TOPIC;
 
 use super::filter::Filter;
-use super::replay::{History, Replay, ReplayError};
-use super::snapshot::SnapshotLoader;
+use super::replay::{History, Replay};
+use crate::connect::metadata_log::{ReplayError, SnapshotLoader};
 use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 

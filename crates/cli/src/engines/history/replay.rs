@@ -3,14 +3,15 @@
 use std::collections::VecDeque;
 
 use jiff::Timestamp;
-use klamm_metadata::{ApplyError, Image, Loader, Record, RecordError};
-use klamm_protocol::records::{DecompressLimit, RecordBatch, RecordsError};
+use klamm_metadata::{ApplyError, Image, Loader, Record};
+use klamm_protocol::records::{DecompressLimit, RecordBatch};
 use serde::Serialize;
 
 use super::change::Change;
 use super::collector::Collector;
 use super::filter::Filter;
 use super::summary::Summary;
+use crate::connect::metadata_log::ReplayError;
 
 /// The changes that match the command's filter, in log order.
 #[derive(Debug, Serialize)]
@@ -30,22 +31,6 @@ pub(crate) struct LogRange {
     /// The offset after the last record.
     pub(crate) end_offset: i64,
     pub(crate) end_time: Option<Timestamp>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ReplayError {
-    #[error(transparent)]
-    Batch(#[from] RecordsError),
-    #[error(transparent)]
-    Record(#[from] RecordError),
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error("invalid record timestamp {0}")]
-    Timestamp(i64),
-    #[error("expected a batch at offset {expected}, found offset {found}")]
-    Gap { expected: i64, found: i64 },
-    #[error("the snapshot is incomplete: it does not end with a footer")]
-    IncompleteSnapshot,
 }
 
 /// A metadata record and its position in the log.

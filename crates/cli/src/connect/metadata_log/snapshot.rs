@@ -2,18 +2,18 @@ use klamm_explain::log::Cutter;
 use klamm_metadata::{Image, Record};
 use klamm_protocol::records::{ControlKey, ControlType, DecompressLimit, RecordBatch};
 
-use super::replay::ReplayError;
+use super::ReplayError;
 
 /// Builds a metadata image from a KRaft snapshot that is fed to it in chunks.
 #[derive(Default)]
-pub(super) struct SnapshotLoader {
+pub(crate) struct SnapshotLoader {
     cutter: Cutter,
     loader: klamm_metadata::SnapshotLoader,
     has_footer: bool,
 }
 
 impl SnapshotLoader {
-    pub(super) fn feed(&mut self, chunk: &[u8]) -> Result<(), ReplayError> {
+    pub(crate) fn feed(&mut self, chunk: &[u8]) -> Result<(), ReplayError> {
         self.cutter.feed(chunk);
         while let Some(piece) = self.cutter.next_batch() {
             let batch = RecordBatch::parse(piece.bytes)?;
@@ -32,7 +32,7 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Result<Image, ReplayError> {
+    pub(crate) fn finish(self) -> Result<Image, ReplayError> {
         if self.has_footer && self.cutter.finish().is_none() {
             Ok(self.loader.finish()?)
         } else {
