@@ -11,6 +11,7 @@ use crate::commands::drain::DrainArgs;
 use crate::commands::drill::DrillArgs;
 use crate::commands::elect::ElectArgs;
 use crate::commands::explain::ExplainArgs;
+use crate::commands::guard::GuardArgs;
 use crate::commands::history::HistoryArgs;
 use crate::commands::leaders::LeadersArgs;
 use crate::commands::pages::{CompletionsArgs, ManArgs};
@@ -58,6 +59,7 @@ pub(crate) enum Command {
     Reassignments(ReassignmentsArgs),
     Check(CheckArgs),
     Recover(RecoverArgs),
+    Guard(GuardArgs),
     Explain(ExplainArgs),
     Format(FormatArgs),
     Info(InfoArgs),

@@ -10,6 +10,7 @@ pub(crate) mod drain;
 pub(crate) mod drill;
 pub(crate) mod elect;
 pub(crate) mod explain;
+pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod leaders;
 pub(crate) mod pages;

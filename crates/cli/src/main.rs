@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Command::Reassignments(args) => commands::reassignments::run(args, &out),
         Command::Check(args) => commands::check::run(args, &out),
         Command::Recover(args) => commands::recover::run(args, &out),
+        Command::Guard(args) => commands::guard::run(args, &out),
         Command::Explain(args) => commands::explain::run(args, &out),
         Command::Format(args) => commands::storage::format(args, &out),
         Command::Info(args) => commands::storage::info(args, &out),

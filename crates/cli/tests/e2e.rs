@@ -13,6 +13,8 @@ mod explain_logs;
 mod explain_serve;
 mod forecast;
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod guard;
 mod history;
 mod inputs;
 mod interrupts;

@@ -49,3 +49,9 @@ pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode,
 pub use node::{CheckFinding, CheckKind, CheckReport, check_controller};
 pub use os::{raise_limit, random_uuid};
 pub use quorum::{ReplayError, StoreError};
+
+/// The Prometheus text format, for the klamm command. Not a stable API.
+#[doc(hidden)]
+pub mod prometheus {
+    pub use crate::metrics::{Descriptor, Kind, Samples};
+}

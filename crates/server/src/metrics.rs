@@ -19,6 +19,7 @@ pub(crate) use controller::MetricsRecorder;
 pub(crate) use disk::DiskMetrics;
 pub(crate) use log_limiter::LogLimiter;
 pub(crate) use requests::{ApiMetrics, ErrorCounts, RequestMetrics};
+pub use text::{Descriptor, Kind, Samples};
 pub(crate) use window::Summary;
 
 use std::sync::Arc;

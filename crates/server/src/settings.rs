@@ -17,6 +17,7 @@ pub(crate) mod effects;
 mod failure_detection;
 mod features;
 mod groups;
+mod guarded;
 mod keys;
 mod listeners;
 pub(crate) mod logs;
@@ -47,6 +48,8 @@ pub(crate) use connections::max_request_memory;
 pub(crate) use coordinators::{CoordinatorSettings, HostConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs, prefixed};
 pub(crate) use features::{KRAFT_VERSIONS, supported_features};
+#[doc(hidden)]
+pub use guarded::GuardedBroker;
 pub use listeners::Listener;
 pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};

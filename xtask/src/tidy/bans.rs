@@ -73,6 +73,7 @@ const PURE: &[&str] = &[
     "plan",
     "transaction",
     "group",
+    "guard",
 ];
 
 /// Files of pure crates that read schemas at build time.

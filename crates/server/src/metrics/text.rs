@@ -6,7 +6,7 @@ use super::window::{QUANTILES, Summary};
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A current value, which can rise and fall.
     Gauge,
     /// A counter since startup.
@@ -27,24 +27,27 @@ impl Kind {
 
 /// The name, type and help text of a metric.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Descriptor {
-    pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+pub struct Descriptor {
+    /// The metric's name.
+    pub name: &'static str,
+    /// The metric's type.
+    pub kind: Kind,
     /// The label names, separated by commas, or empty for a metric with one sample.
-    pub(crate) label: &'static str,
-    pub(crate) help: &'static str,
+    pub label: &'static str,
+    /// One sentence that describes the metric.
+    pub help: &'static str,
 }
 
 /// Writes the samples of one metric.
 #[derive(Debug)]
-pub(crate) struct Samples<'a> {
+pub struct Samples<'a> {
     descriptor: Descriptor,
     text: &'a mut String,
 }
 
 impl<'a> Samples<'a> {
     /// Writes the HELP and TYPE lines.
-    pub(crate) fn begin(descriptor: Descriptor, text: &'a mut String) -> Self {
+    pub fn begin(descriptor: Descriptor, text: &'a mut String) -> Self {
         let Descriptor { name, help, .. } = descriptor;
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
         let kind = descriptor.kind.name();
@@ -56,12 +59,12 @@ impl<'a> Samples<'a> {
     }
 
     /// Writes an unlabelled sample.
-    pub(crate) fn value(&mut self, value: impl Display) {
+    pub fn value(&mut self, value: impl Display) {
         self.write("", &[], value);
     }
 
     /// Writes a labelled sample: `name{label="<of>"} <value>`.
-    pub(crate) fn labelled(&mut self, of: impl Display, value: impl Display) {
+    pub fn labelled(&mut self, of: impl Display, value: impl Display) {
         self.write("", &[&of], value);
     }
 

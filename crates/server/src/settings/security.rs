@@ -17,7 +17,7 @@ use super::{
 };
 
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
-const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 
 /// A node's settings, with the certificates and credentials of its listeners. `Debug` output
 /// contains no secrets.

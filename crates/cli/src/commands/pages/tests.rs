@@ -33,6 +33,7 @@ fn help_texts() {
         .assert_eq(&help(&["reassignments"]));
     expect_file!["../../../tests/snapshots/help-check.txt"].assert_eq(&help(&["check"]));
     expect_file!["../../../tests/snapshots/help-recover.txt"].assert_eq(&help(&["recover"]));
+    expect_file!["../../../tests/snapshots/help-guard.txt"].assert_eq(&help(&["guard"]));
     expect_file!["../../../tests/snapshots/help-explain.txt"].assert_eq(&help(&["explain"]));
     expect_file!["../../../tests/snapshots/help-format.txt"].assert_eq(&help(&["format"]));
     expect_file!["../../../tests/snapshots/help-info.txt"].assert_eq(&help(&["info"]));
@@ -66,6 +67,7 @@ fn man_pages() {
         "klamm-reassignments",
         "klamm-check",
         "klamm-recover",
+        "klamm-guard",
         "klamm-explain",
         "klamm-format",
         "klamm-info",

@@ -1,0 +1,247 @@
+//! `klamm guard` beside klamm's own broker processes. A freeze and a hung disk need privileges, so
+//! their tests are in the interop suite.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use klamm_testkit::eventually;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::Child;
+
+use crate::support::{Signal, klamm, signal, start};
+
+/// A controller that fences a broker only on request, and the file of one broker.
+struct Cluster {
+    dir: TempDir,
+    _controller: Running,
+    config: String,
+}
+
+/// A process and its log.
+struct Running {
+    child: Child,
+    log: Arc<Mutex<String>>,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let controller = "node.id=9\nprocess.roles=controller\nbroker.session.timeout.ms=600000\n\
+                          klamm.broker.connection.loss.grace.ms=0\n\
+                          controller.quorum.bootstrap.servers=127.0.0.1:1\n\
+                          listeners=CONTROLLER://127.0.0.1:1\n";
+        let config = format(&dir, "controller", controller, "--standalone").await;
+        let any_port = "--override listeners=CONTROLLER://127.0.0.1:0";
+        let controller = Running::start(&format!("controller --config {config} {any_port}"));
+        let address = controller.field("listening", "address").await;
+        let broker = format!(
+            "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:0\n\
+             broker.heartbeat.interval.ms=200\ncontroller.quorum.bootstrap.servers={address}\n"
+        );
+        Self {
+            config: format(&dir, "broker", &broker, "").await,
+            _controller: controller,
+            dir,
+        }
+    }
+
+    fn broker(&self) -> Running {
+        Running::start(&format!("broker --config {}", self.config))
+    }
+
+    fn guard(&self, flags: &str) -> Running {
+        let config = &self.config;
+        Running::start(&format!(
+            "guard --config {config} --metrics-address 127.0.0.1:0 {flags}"
+        ))
+    }
+}
+
+impl Running {
+    fn start(words: &str) -> Self {
+        let mut child = start(words);
+        let mut lines = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+        let log = Arc::new(Mutex::new(String::new()));
+        let shared = Arc::clone(&log);
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = lines.next_line().await {
+                *shared.lock().expect("not poisoned") += &(line + "\n");
+            }
+        });
+        Self { child, log }
+    }
+
+    fn log(&self) -> String {
+        self.log.lock().expect("not poisoned").clone()
+    }
+
+    /// Waits for the first log line that contains `text`.
+    async fn line(&self, text: &str) -> String {
+        let find = |log: String| log.lines().find(|it| it.contains(text)).map(String::from);
+        eventually(text, async || find(self.log()).ok_or_else(|| self.log())).await
+    }
+
+    async fn field(&self, message: &str, key: &str) -> String {
+        let line = self.line(message).await;
+        let (_, rest) = line.split_once(&format!(" {key}=")).expect("the field");
+        rest.split(' ').next().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until this guard is armed for `broker`, and returns the broker epoch.
+    async fn armed(&self, broker: &Running) -> String {
+        let pid = broker.child.id().expect("the broker runs");
+        self.field(&format!(": armed broker=1 pid={pid} "), "epoch")
+            .await
+    }
+
+    async fn wait_for_metric(&self, sample: &str) {
+        let address = self.field("serving metrics", "address").await;
+        let scrape = async || {
+            let mut stream = TcpStream::connect(&address).await.expect("a connection");
+            let request = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
+            request.await.expect("a request");
+            let mut text = String::new();
+            stream.read_to_string(&mut text).await.expect("a response");
+            let is_found = text.lines().any(|line| line == sample);
+            is_found.then_some(()).ok_or(text)
+        };
+        eventually(sample, scrape).await;
+    }
+
+    async fn stop(mut self, name: Signal) -> Option<i32> {
+        signal(&self.child, name);
+        self.child.wait().await.expect("an exit status").code()
+    }
+}
+
+fn write_config(dir: &TempDir, name: &str, text: &str) -> String {
+    let (data, file) = (
+        dir.path().join(name),
+        dir.path().join(format!("{name}.properties")),
+    );
+    let common = format!(
+        "controller.listener.names=CONTROLLER\nlog.dirs={}",
+        data.display()
+    );
+    std::fs::write(&file, format!("{text}{common}\n")).expect("a file");
+    file.display().to_string()
+}
+
+async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
+    let config = write_config(dir, name, text);
+    let words = format!("format --config {config} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ {flags}");
+    let finished = klamm(&words).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    config
+}
+
+#[tokio::test]
+async fn each_killed_incarnation_is_fenced_once_and_a_clean_shutdown_is_not() {
+    let cluster = Cluster::start().await;
+    let guard = cluster.guard("");
+    guard.line("no process holds the lock").await;
+    let probe_file: PathBuf = cluster.dir.path().join("broker/.klamm-guard");
+    assert!(!probe_file.exists(), "an unused directory was written");
+
+    for _ in 0..2 {
+        let broker = cluster.broker();
+        let epoch = guard.armed(&broker).await;
+        guard
+            .wait_for_metric("klamm_guard_covered{fault=\"exit\"} 1")
+            .await;
+        broker.stop(Signal::KILL).await;
+        guard
+            .line(&format!("fencing the broker fault=exit epoch={epoch} "))
+            .await;
+        guard
+            .line(&format!("the broker is fenced epoch={epoch}"))
+            .await;
+    }
+    assert!(probe_file.exists());
+
+    let broker = cluster.broker();
+    guard.armed(&broker).await;
+    guard.wait_for_metric("klamm_guard_armed 1").await;
+    assert_eq!(broker.stop(Signal::TERM).await, Some(0));
+    guard.wait_for_metric("klamm_guard_armed 0").await;
+    guard
+        .wait_for_metric("klamm_guard_actions_total{action=\"fence\"} 2")
+        .await;
+    assert_eq!(guard.stop(Signal::TERM).await, Some(0));
+}
+
+#[tokio::test]
+async fn dry_run_and_check_leave_the_broker_unfenced() {
+    let cluster = Cluster::start().await;
+    let (broker, guard) = (cluster.broker(), cluster.guard("--dry-run"));
+    guard.armed(&broker).await;
+    let address = broker.field("bound broker listener", "address").await;
+
+    let config = &cluster.config;
+    let second = klamm(&format!("guard --config {config}")).await;
+    assert_eq!(second.code, Some(1), "{second}");
+    assert!(
+        second
+            .stderr
+            .contains("another guard is already running for broker 1"),
+        "{second}"
+    );
+
+    // The other faults depend on the privileges of the test.
+    let row = |text: &str, name: &str| {
+        let result = text.lines().find_map(|line| line.strip_prefix(name));
+        result.expect("a row").trim().to_owned()
+    };
+    let check = klamm(&format!("guard --config {config} --check")).await;
+    assert_eq!(row(&check.stdout, "exit"), "covered", "{check}");
+    let expected = i32::from(check.stdout.contains("not covered"));
+    assert_eq!(check.code, Some(expected), "{check}");
+    let leaders = klamm(&format!("leaders --bootstrap-server {address}")).await;
+    assert_eq!(leaders.code, Some(0), "{leaders}");
+
+    broker.stop(Signal::KILL).await;
+    guard
+        .line("dry run: would fence the broker fault=exit")
+        .await;
+    let check = klamm(&format!("guard --config {config} --check")).await;
+    assert_eq!(check.code, Some(1), "{check}");
+    assert!(
+        row(&check.stdout, "process").contains("no process holds the lock"),
+        "{check}"
+    );
+    assert!(
+        row(&check.stdout, "controllers").contains("1 unfenced broker"),
+        "{check}"
+    );
+}
+
+#[tokio::test]
+async fn file_that_is_not_of_a_kraft_broker_is_rejected() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for (text, expected) in [
+        (
+            "broker.id=1\nzookeeper.connect=127.0.0.1:1\n",
+            "ZooKeeper mode",
+        ),
+        (
+            "node.id=1\nprocess.roles=controller\nlisteners=CONTROLLER://127.0.0.1:1\n\
+             controller.quorum.voters=1@127.0.0.1:1\n",
+            "not beside a controller",
+        ),
+        (
+            "node.id=1\nprocess.roles=broker\n",
+            "must name the controllers",
+        ),
+        ("", "process.roles"),
+    ] {
+        let finished = klamm(&format!(
+            "guard --config {}",
+            write_config(&dir, "node", text)
+        ))
+        .await;
+        assert_eq!(finished.code, Some(2), "{finished}");
+        assert!(finished.stderr.contains(expected), "{finished}");
+    }
+}

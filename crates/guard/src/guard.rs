@@ -1,0 +1,354 @@
+//! The state machine for one broker process.
+
+use std::time::Duration;
+
+use klamm_metadata::{Broker, BrokerEpoch};
+use klamm_protocol::BrokerId;
+
+use crate::evidence::{Detector, MAX_AGE};
+use crate::exit::Exit;
+use crate::incident::{HEARTBEAT_TIMEOUT, Incident};
+use crate::safety::{Membership, PeerHealth};
+use crate::{
+    Decision, Directory, Event, Fault, Observation, ProcessState, Refusal, Responsiveness,
+    Resumption, SendSample,
+};
+
+/// How long a pause lasts unless a step renews it. If two steps are further apart, the guard itself
+/// was stalled, perhaps together with the broker, and it discards its evidence.
+pub const LEASE: Duration = Duration::from_millis(750);
+
+/// The age up to which an idle guard's metadata counts as current.
+const MAX_IDLE_AGE: Duration = Duration::from_secs(3);
+
+/// The guard's configuration.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The broker's `node.id`.
+    pub broker: BrokerId,
+    /// Whether the node is also a controller.
+    pub is_controller: bool,
+    /// The `min.insync.replicas` in the broker's file.
+    pub min_isr: usize,
+    /// The `unclean.leader.election.enable` in the broker's file.
+    pub unclean_election: bool,
+    /// How long a freeze or a hung disk must last.
+    pub timeout: Duration,
+    /// Whether to report actions without taking them.
+    pub dry_run: bool,
+}
+
+/// Guards one process of a broker. A restarted broker needs a new value.
+#[derive(Debug)]
+pub struct Guard {
+    settings: Settings,
+    last_step: Duration,
+    arming: Arming,
+    /// The controller quorum's leader epoch, and when the guard first saw it.
+    controller: Option<(i32, Duration)>,
+    detector: Detector,
+    peers: PeerHealth,
+    exit: Option<Exit>,
+    freeze: Option<Incident>,
+    hung_disk: Option<HungDisk>,
+    /// When the guard last sent a heartbeat.
+    fenced_at: Option<Duration>,
+    is_resetting: bool,
+}
+
+/// Ties the process to a broker epoch. A broker takes its directory lock before it registers, and
+/// serves requests only afterwards. So the epoch is read after the process has responded.
+#[derive(Clone, Copy, Debug)]
+enum Arming {
+    Unarmed {
+        /// When the process first responded.
+        responded_at: Option<Duration>,
+        /// Whether the process has lost a registration before.
+        was_replaced: bool,
+    },
+    Armed(BrokerEpoch),
+}
+
+#[derive(Debug)]
+struct HungDisk {
+    incident: Incident,
+    /// The index of the log directory.
+    directory: usize,
+    /// When the probe write began whose completion ends the incident.
+    pending_since: Option<Duration>,
+}
+
+/// What the rules of an armed guard can read.
+#[derive(Debug)]
+pub(crate) struct Context<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) seen: &'a Observation,
+    pub(crate) epoch: BrokerEpoch,
+    peers: &'a PeerHealth,
+}
+
+impl Guard {
+    /// Creates the guard of a process that was alive at `now`.
+    pub fn new(settings: Settings, now: Duration) -> Self {
+        Self {
+            last_step: now,
+            arming: Arming::Unarmed {
+                responded_at: None,
+                was_replaced: false,
+            },
+            controller: None,
+            detector: Detector::new(settings.timeout, now),
+            peers: PeerHealth::new(settings.timeout),
+            exit: None,
+            freeze: None,
+            hung_disk: None,
+            fenced_at: None,
+            is_resetting: false,
+            settings,
+        }
+    }
+
+    /// The process's broker epoch, once the guard is armed.
+    pub fn epoch(&self) -> Option<BrokerEpoch> {
+        match self.arming {
+            Arming::Armed(epoch) => Some(epoch),
+            Arming::Unarmed { .. } => None,
+        }
+    }
+
+    /// Decides what to do. The driver must call this several times per [`LEASE`].
+    pub fn step(&mut self, seen: &Observation) -> Decision {
+        let mut decision = Decision::default();
+        let has_exited = seen.process.state == ProcessState::Exited;
+        if let Some(epoch) = seen.metadata.as_ref().map(|it| it.controller_epoch)
+            && self.controller.is_none_or(|(known, _)| known != epoch)
+        {
+            self.controller = Some((epoch, seen.now));
+        }
+        self.peers.observe(seen);
+        self.arm(seen, &mut decision);
+        match self.epoch() {
+            Some(epoch) if has_exited => self.handle_exit(seen, epoch, &mut decision),
+            Some(epoch) => self.handle_faults(seen, epoch, &mut decision),
+            None => decision.is_finished = has_exited,
+        }
+        if std::mem::replace(&mut self.is_resetting, decision.reset) && !decision.reset {
+            decision.events.push(Event::StoppedResetting);
+        }
+        self.last_step = seen.now;
+        decision
+    }
+
+    /// Checks whether the guard would act if `fault` happened now, and the other brokers were
+    /// healthy. For a hung disk, that must hold for each log directory.
+    pub fn check_coverage(&self, fault: Fault, seen: &Observation) -> Result<(), Refusal> {
+        let cx = Context {
+            settings: &self.settings,
+            seen,
+            epoch: self.epoch().ok_or(Refusal::NotArmed)?,
+            peers: &self.peers,
+        };
+        cx.check_means(fault)?;
+        let membership = cx.membership_since(seen.ago(MAX_IDLE_AGE));
+        let membership = membership.ok_or(Refusal::StaleMetadata)?;
+        let online = seen.directories.iter();
+        let online: Vec<_> = online.filter(|it| membership.is_online(it)).collect();
+        match fault {
+            Fault::Exit => membership.check_elections(),
+            // With two or more directories, each one works while another is hung.
+            Fault::HungDisk if online.len() > 1 => membership.check_removal(&online, |_| true),
+            Fault::Freeze | Fault::HungDisk => membership.check_removal(&[], |_| true),
+        }
+    }
+
+    fn arm(&mut self, seen: &Observation, decision: &mut Decision) {
+        let has_exited = seen.process.state == ProcessState::Exited;
+        let registration = |since| {
+            let metadata = seen.metadata_since(since)?;
+            Some(metadata.image.cluster().broker(self.settings.broker))
+        };
+        match &mut self.arming {
+            Arming::Armed(epoch) => {
+                let is_replaced = |it: Option<&Broker>| it.is_none_or(|it| it.epoch != *epoch);
+                if !registration(Duration::ZERO).is_some_and(is_replaced) {
+                    return;
+                }
+                self.arming = Arming::Unarmed {
+                    responded_at: None,
+                    was_replaced: true,
+                };
+                if let Some(mut hung) = self.hung_disk.take() {
+                    let reason = Resumption::Refused(Refusal::NotArmed);
+                    hung.incident.resume(reason, decision);
+                }
+                self.freeze = None;
+                decision
+                    .events
+                    .extend((!has_exited).then_some(Event::Disarmed));
+            }
+            Arming::Unarmed { .. } if has_exited => {}
+            Arming::Unarmed {
+                responded_at,
+                was_replaced,
+            } => {
+                *responded_at = responded_at.or(seen.process.responded_at);
+                let Some(registration) = responded_at.and_then(registration) else {
+                    decision.read_metadata = responded_at.is_some();
+                    return;
+                };
+                // A broker on another host may have registered with the same id.
+                let is_own = |broker: &Broker| {
+                    let mut ids = seen.directories.iter().filter_map(|it| it.id).peekable();
+                    match ids.peek().is_none() || broker.log_dirs.is_empty() {
+                        true => !*was_replaced,
+                        false => ids.any(|id| broker.log_dirs.contains(&id)),
+                    }
+                };
+                if let Some(broker) = registration.filter(|it| it.is_active() && is_own(it)) {
+                    self.arming = Arming::Armed(broker.epoch);
+                    self.detector = Detector::new(self.settings.timeout, seen.now);
+                    decision.events.push(Event::Armed(broker.epoch));
+                }
+            }
+        }
+    }
+
+    fn handle_exit(&mut self, seen: &Observation, epoch: BrokerEpoch, decision: &mut Decision) {
+        let cx = Context {
+            settings: &self.settings,
+            seen,
+            epoch,
+            peers: &self.peers,
+        };
+        let elected_at = self.controller.map(|(_, at)| at).unwrap_or_default();
+        let exit = self.exit.get_or_insert(Exit::new(self.last_step, seen.now));
+        exit.step(&cx, elected_at, decision);
+    }
+
+    fn handle_faults(&mut self, seen: &Observation, epoch: BrokerEpoch, decision: &mut Decision) {
+        let cx = Context {
+            settings: &self.settings,
+            seen,
+            epoch,
+            peers: &self.peers,
+        };
+        let was_stalled = seen.age(self.last_step) > LEASE;
+        let was_pausing = self.hung_disk.as_ref();
+        // A paused broker is silent, and its threads make no progress.
+        if was_stalled || was_pausing.is_some_and(|it| it.incident.is_pausing()) {
+            self.detector = Detector::new(self.settings.timeout, seen.now);
+        }
+        self.detector.observe(seen, decision);
+
+        // An overloaded broker may send a heartbeat long before it gets to the probe.
+        let has_responded = |it: &mut Incident| {
+            let is_pending = matches!(seen.process.probe, Responsiveness::PendingSince(_));
+            let has_sent = |sends: SendSample| sends.silence < cx.settings.timeout;
+            !is_pending
+                || seen.process.responded_at >= Some(self.last_step)
+                || it.has_unfenced_itself(&cx)
+                || !it.is_resetting() && seen.process.sends.is_some_and(has_sent)
+        };
+        if self.freeze.take_if(has_responded).is_some() {
+            self.detector = Detector::new(self.settings.timeout, seen.now);
+            decision.events.push(Event::Ended(Fault::Freeze));
+        }
+        let freeze = self.detector.freeze(seen);
+        if self.freeze.is_none() {
+            self.freeze = freeze.clone().map(|it| Incident::new(it, seen.now));
+        }
+        if let Some(incident) = &mut self.freeze {
+            incident.step(&cx, freeze, decision);
+            decision.sample_sends &= !incident.is_resetting();
+            decision.reset = incident.is_resetting();
+            decision.fault = Some(Fault::Freeze);
+        }
+
+        let has_completed =
+            |it: &mut HungDisk| seen.directories[it.directory].pending_since != it.pending_since;
+        if let Some(mut hung) = self.hung_disk.take_if(has_completed) {
+            hung.incident.resume(Resumption::Recovered, decision);
+            decision.events.push(Event::Ended(Fault::HungDisk));
+        }
+        let membership = cx.membership_since(Duration::ZERO);
+        let is_online = |index| membership.is_none_or(|it| it.is_online(&seen.directories[index]));
+        // A frozen broker needs no pause, because it cannot unfence itself.
+        let hung_disk = self.detector.hung_disk(seen, is_online);
+        let hung_disk = hung_disk.filter(|_| self.freeze.is_none());
+        if self.hung_disk.is_none() {
+            self.hung_disk = hung_disk.clone().map(|(directory, evidence)| HungDisk {
+                incident: Incident::new(evidence, seen.now),
+                directory,
+                pending_since: seen.directories[directory].pending_since,
+            });
+        }
+        if let Some(HungDisk { incident, .. }) = &mut self.hung_disk {
+            if was_stalled {
+                incident.resume(Resumption::LeaseExpired, decision);
+            }
+            incident.step(&cx, hung_disk.map(|(_, evidence)| evidence), decision);
+            decision.pause = incident.is_pausing();
+            decision.reset |= incident.is_resetting();
+            decision.fault.get_or_insert(Fault::HungDisk);
+        }
+
+        // A heartbeat may take effect after the broker has recovered.
+        self.fenced_at = decision.fence.map(|_| seen.now).or(self.fenced_at);
+        let is_in_flight = |at| seen.age(at) < HEARTBEAT_TIMEOUT;
+        decision.reset |= self.fenced_at.is_some_and(is_in_flight);
+    }
+}
+
+impl<'a> Context<'a> {
+    /// The broker's registration, if the metadata is at least as recent as `time`.
+    pub(crate) fn membership_since(&self, time: Duration) -> Option<Membership<'a>> {
+        let image = &*self.seen.metadata_since(time)?.image;
+        let broker = image.cluster().broker(self.settings.broker);
+        Some(Membership {
+            settings: self.settings,
+            image,
+            broker: broker.filter(|it| it.epoch == self.epoch)?,
+        })
+    }
+
+    /// The broker's registration, if the metadata is recent enough to act on.
+    pub(crate) fn current_membership(&self) -> Option<Membership<'a>> {
+        self.membership_since(self.seen.ago(MAX_AGE))
+    }
+
+    /// Checks that the guard can and may take every action that `fault` needs.
+    pub(crate) fn check_means(&self, fault: Fault) -> Result<(), Refusal> {
+        let process = &self.seen.process;
+        match (fault, &process.reset_error, &process.pause_error) {
+            (Fault::Exit, ..) => Ok(()),
+            (Fault::HungDisk, ..) if self.settings.is_controller => Err(Refusal::Controller),
+            (_, Some(error), _) => Err(Refusal::CannotReset(error.clone())),
+            (Fault::HungDisk, _, Some(error)) => Err(Refusal::CannotPause(error.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the cluster can spare the live broker, on recent reads from `since` or later.
+    pub(crate) fn check_removal(&self, fault: Fault, since: Duration) -> Result<(), Refusal> {
+        let since = since.max(self.seen.ago(MAX_AGE));
+        let membership = self.membership_since(since);
+        let membership = membership.ok_or(Refusal::StaleMetadata)?;
+        if membership.broker.in_controlled_shutdown {
+            return Err(Refusal::ShuttingDown);
+        }
+        let working = match fault {
+            Fault::HungDisk => self.working(membership),
+            Fault::Exit | Fault::Freeze => Vec::new(),
+        };
+        membership.check_removal(&working, |id| self.peers.is_healthy(self.seen, id, since))
+    }
+
+    /// The log directories that still complete writes.
+    pub(crate) fn working(&self, membership: Membership<'_>) -> Vec<&'a Directory> {
+        let is_stalled = |since| self.seen.age(since) >= self.settings.timeout / 2;
+        let directories = self.seen.directories.iter();
+        directories
+            .filter(|it| membership.is_online(it) && !it.pending_since.is_some_and(is_stalled))
+            .collect()
+    }
+}

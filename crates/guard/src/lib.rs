@@ -1,0 +1,39 @@
+//! The decisions of `klamm guard`, which runs beside a Kafka broker and shortens its failover.
+//!
+//! This crate is a building block of that command, and has no stable API. It is pure: no clock,
+//! socket, file or randomness. A driver passes an `Observation` to `Guard::step` several times a
+//! second, and carries out the `Decision`.
+//!
+//! | Fault | Evidence | Action |
+//! | --- | --- | --- |
+//! | Exit | The process has exited, and the broker is unfenced | fence |
+//! | Freeze | A probe is unanswered, and the process sends no data | reset, fence |
+//! | Hung disk | A probe write, a request thread and the device all stall | pause, reset, fence |
+//!
+//! - **Fence:** a BrokerHeartbeat with WantFence makes the controller elect new leaders at once.
+//! - **Reset:** destroying the broker's connections makes clients fail over, and keeps a broker
+//!   that wakes up from acknowledging the writes that it has buffered.
+//! - **Pause:** SIGSTOP keeps a broker with a hung disk from unfencing itself. Killing it would
+//!   leave its sockets open, and would make later elections unclean.
+//!
+//! The `evidence` module decides whether there is a fault, `safety` whether the cluster can spare
+//! the broker, and `incident` orders the actions. When in doubt the guard does nothing, and Kafka's
+//! own timeouts apply.
+
+mod decision;
+mod evidence;
+mod exit;
+mod guard;
+mod incident;
+mod observation;
+mod safety;
+
+#[doc(hidden)]
+pub use {
+    decision::{Action, Decision, Event, Evidence, Fault, Refusal, Resumption},
+    guard::{Guard, LEASE, Settings},
+    observation::{
+        BlockedThread, Directory, IoSample, Metadata, Observation, PeerResponse, Process,
+        ProcessState, Responsiveness, SendSample,
+    },
+};

@@ -1,0 +1,194 @@
+//! Decides whether the cluster can spare the broker.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use klamm_metadata::{Broker, ConfigResource, Image, Partition, Topic};
+use klamm_protocol::{BrokerId, Offset, PartitionIndex};
+
+use crate::{Directory, Observation, Refusal, Settings};
+
+const MIN_ISR: &str = "min.insync.replicas";
+const UNCLEAN: &str = "unclean.leader.election.enable";
+
+/// The longest delay between the guards of the first and the last broker.
+const MAX_STAGGER: Duration = Duration::from_secs(1);
+/// The delay between two guards in a small cluster.
+const STAGGER_STEP: Duration = Duration::from_millis(250);
+/// How far a healthy broker may be behind the guard in the metadata log, unless the timeout is
+/// shorter than twice this.
+const MAX_METADATA_LAG: Duration = Duration::from_millis(1500);
+
+/// The guarded broker's place in the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Membership<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) image: &'a Image,
+    pub(crate) broker: &'a Broker,
+}
+
+/// Tells healthy peers from those that only respond.
+///
+/// A broker whose disk has stalled still responds to a probe, as long as one request handler is
+/// free. But it cannot append to its copy of the metadata log, to which an idle controller adds a
+/// record twice a second. So when shared storage stalls, no guard finds a healthy peer.
+#[derive(Debug)]
+pub(crate) struct PeerHealth {
+    max_lag: Duration,
+    /// When the guard first saw each recent offset. Only the first entry is older than `max_lag`.
+    offsets: VecDeque<(Duration, Offset)>,
+}
+
+impl Membership<'_> {
+    /// Checks that every partition that depends on the broker keeps its min ISR without it.
+    ///
+    /// A partition depends on a replica in one of the `working` directories, even if that replica
+    /// is still catching up. It depends on a failed replica only while that replica is in the ISR
+    /// and is not the only one: a single-replica partition is unavailable either way.
+    pub(crate) fn check_removal(
+        &self,
+        working: &[&Directory],
+        is_healthy: impl Fn(BrokerId) -> bool,
+    ) -> Result<(), Refusal> {
+        let id = self.broker.id;
+        self.check_min_isr(is_healthy, |partition| {
+            let is_replicated = partition.replicas().len() > 1;
+            is_replicated && partition.isr().contains(&id) || self.is_in(partition, working)
+        })
+    }
+
+    /// Checks that no partition needs the replicas in the `working` directories of a paused broker.
+    pub(crate) fn check_pause(&self, working: &[&Directory]) -> Result<(), Refusal> {
+        match working {
+            [] => Ok(()),
+            _ => self.check_min_isr(|_| true, |partition| self.is_in(partition, working)),
+        }
+    }
+
+    /// Checks that fencing the broker causes no unclean election, which a quick restart might
+    /// still prevent.
+    pub(crate) fn check_elections(&self) -> Result<(), Refusal> {
+        let id = self.broker.id;
+        for (topic, index, partition) in self.partitions() {
+            if **partition.isr() != [id] || partition.elr().iter().any(|it| self.is_peer(*it)) {
+                continue;
+            }
+            let value = self.image.configs().topic_value(topic.name(), id, UNCLEAN);
+            let is_enabled = value.map_or(self.settings.unclean_election, |value| {
+                !value.trim().eq_ignore_ascii_case("false")
+            });
+            if is_enabled && partition.replicas().iter().any(|it| self.is_peer(*it)) {
+                return Err(Refusal::UncleanElection(name(topic, index)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The active brokers that share a partition with the guarded one, and are in its ISR.
+    pub(crate) fn peers(&self) -> BTreeSet<BrokerId> {
+        let partitions = self.image.topics().of_broker(self.broker.id);
+        let mut peers = BTreeSet::new();
+        peers.extend(partitions.flat_map(|(_, partition)| partition.isr().iter()));
+        peers.retain(|id| self.is_peer(*id));
+        peers
+    }
+
+    /// How long this guard waits for those of brokers with lower ids, which may have the same
+    /// fault.
+    pub(crate) fn stagger(&self) -> Duration {
+        let active = || self.image.cluster().brokers().filter(|it| it.is_active());
+        let rank = active().filter(|it| it.id < self.broker.id).count() as u32;
+        let count = active().count().max(1) as u32;
+        STAGGER_STEP.min(MAX_STAGGER / count) * rank
+    }
+
+    /// Whether the broker uses a log directory, and has not reported it as failed.
+    pub(crate) fn is_online(&self, directory: &Directory) -> bool {
+        directory.id.is_none_or(|id| self.broker.has_online_dir(id))
+    }
+
+    fn check_min_isr(
+        &self,
+        is_healthy: impl Fn(BrokerId) -> bool,
+        is_affected: impl Fn(&Partition) -> bool,
+    ) -> Result<(), Refusal> {
+        let (brokers, configs) = (self.image.cluster().brokers(), self.image.configs());
+        // An invalid value requires every replica.
+        let parse = |value: &str| value.trim().parse().unwrap_or(usize::MAX);
+        // Any broker may become the leader, and each can have its own default.
+        let defaults = brokers.map(|it| configs.node_value(it.id, MIN_ISR));
+        let defaults = defaults.map(|value| value.map_or(self.settings.min_isr, parse));
+        let default = defaults.max().unwrap_or(self.settings.min_isr);
+        for (topic, index, partition) in self.partitions().filter(|it| is_affected(it.2)) {
+            let configured = configs.value(&ConfigResource::topic(topic.name()), MIN_ISR);
+            let configured = configured.map_or(default, parse);
+            let needed = configured.min(partition.replicas().len()).max(1);
+            let others = partition.isr().iter().filter(|id| self.is_peer(**id));
+            let healthy = others.filter(|id| is_healthy(**id)).count();
+            if healthy < needed {
+                return Err(Refusal::MinIsr {
+                    partition: name(topic, index),
+                    healthy,
+                    needed,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
+        let topics = self.image.topics();
+        let partitions = topics.of_broker(self.broker.id);
+        partitions.filter_map(|(place, it)| Some((topics.by_id(place.topic)?, place.index, it)))
+    }
+
+    /// Whether the broker's replica of `partition` may be in one of `directories`.
+    fn is_in(&self, partition: &Partition, directories: &[&Directory]) -> bool {
+        let Some(assigned) = partition.directory(self.broker.id) else {
+            return false;
+        };
+        let is_known = self.broker.log_dirs.contains(&assigned);
+        let may_hold = |it: &&Directory| !is_known || it.id.is_none_or(|id| id == assigned);
+        self.broker.has_online_dir(assigned) && directories.iter().any(may_hold)
+    }
+
+    fn is_peer(&self, id: BrokerId) -> bool {
+        let broker = self.image.cluster().broker(id);
+        id != self.broker.id && broker.is_some_and(Broker::is_active)
+    }
+}
+
+impl PeerHealth {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self {
+            max_lag: MAX_METADATA_LAG.min(timeout / 2),
+            offsets: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn observe(&mut self, seen: &Observation) {
+        if let Some(offset) = seen.metadata.as_ref().and_then(|it| it.offset)
+            && self.offsets.back().is_none_or(|(_, last)| *last != offset)
+        {
+            self.offsets.push_back((seen.now, offset));
+        }
+        let is_old = |(at, _): &(Duration, Offset)| seen.age(*at) >= self.max_lag;
+        while self.offsets.get(1).is_some_and(is_old) {
+            self.offsets.pop_front();
+        }
+    }
+
+    /// Whether a broker has responded to a probe that was sent at `since` or later, and keeps up
+    /// with the metadata log.
+    pub(crate) fn is_healthy(&self, seen: &Observation, id: BrokerId, since: Duration) -> bool {
+        let required = self.offsets.front().map(|(_, offset)| *offset);
+        seen.peers.get(&id).is_some_and(|response| {
+            let is_current = |offset| required.is_none_or(|required| offset >= required);
+            response.sent_at >= since && response.metadata_offset.is_none_or(is_current)
+        })
+    }
+}
+
+fn name(topic: &Topic, index: PartitionIndex) -> String {
+    format!("{}-{}", topic.name(), index.0)
+}

@@ -1,0 +1,228 @@
+//! One rule each, in a cluster of three brokers. The fault is on broker 0.
+
+use klamm_guard::{Action, Event, Fault, Refusal, Resumption, Settings};
+
+use crate::world::World;
+use crate::{NEVER, ms, secs};
+
+fn cluster(configure: impl Fn(&mut Settings)) -> World {
+    World::new(0, 3, configure)
+}
+
+/// A cluster whose broker 0 is paused and fenced, because its first directory hangs.
+fn paused(prepare: impl FnOnce(&mut World)) -> World {
+    let mut world = cluster(|_| {});
+    prepare(&mut world);
+    world.hosts[0].hung_until[0] = NEVER;
+    world.run(secs(5));
+    assert!(world.hosts[0].decision.pause && world.is_fenced(0));
+    world
+}
+
+fn min_isr(partition: &str, healthy: usize, needed: usize) -> Refusal {
+    Refusal::MinIsr {
+        partition: partition.to_owned(),
+        healthy,
+        needed,
+    }
+}
+
+#[test]
+fn starting_process_is_not_tied_to_the_previous_epoch() {
+    let mut world = cluster(|_| {});
+    world.restart(0);
+    world.run(secs(2));
+    world.hosts[0].has_exited = true;
+    world.run(secs(2));
+    assert_eq!(world.actions(0), []);
+    assert!(world.hosts[0].decision.is_finished);
+}
+
+#[test]
+fn registration_from_another_host_is_never_fenced() {
+    let mut world = cluster(|_| {});
+    world.controller.brokers[0].epoch += 1;
+    world.controller.brokers[0].is_on_another_host = true;
+    world.run(secs(2));
+    assert_eq!(world.hosts[0].events.last(), Some(&Event::Disarmed));
+    world.restart_guard(0);
+    world.run(secs(2));
+    assert_eq!(world.hosts[0].guard.epoch(), None);
+}
+
+#[test]
+fn broker_in_controlled_shutdown_gets_no_heartbeat_and_no_pause() {
+    for fault in Fault::ALL {
+        let mut world = cluster(|_| {});
+        world.controller.brokers[0].is_shutting_down = true;
+        match fault {
+            Fault::Exit => world.hosts[0].has_exited = true,
+            Fault::Freeze => world.hosts[0].frozen_until = NEVER,
+            Fault::HungDisk => world.hosts[0].hung_until[0] = NEVER,
+        }
+        world.run(secs(6));
+        assert_eq!(world.actions(0), []);
+        assert_eq!(world.refusals(0), [Refusal::ShuttingDown]);
+    }
+}
+
+#[test]
+fn exit_is_fenced_after_a_controller_failover() {
+    let mut world = cluster(|_| {});
+    world.controller.fail(world.now, secs(5));
+    world.hosts[0].has_exited = true;
+    world.run(ms(5500));
+    assert_eq!(world.refusals(0), [Refusal::StaleMetadata]);
+    assert!(world.is_fenced(0));
+}
+
+#[test]
+fn exit_that_is_noticed_late_does_not_renew_the_session() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].guard_stalled_until = world.now + secs(4);
+    world.hosts[0].has_exited = true;
+    world.run(secs(5));
+    assert_eq!(world.refusals(0), [Refusal::TooLate]);
+    assert_eq!(world.actions(0), []);
+}
+
+#[test]
+fn exit_does_not_hasten_an_unclean_election() {
+    let mut world = cluster(|settings| settings.unclean_election = true);
+    world.hosts[1].hung_until[1] = NEVER;
+    world.controller.add_partition(&[0, 1], 1);
+    world.controller.partitions[3].isr = vec![0];
+    world.hosts[0].has_exited = true;
+    world.run(secs(2));
+    assert_eq!(
+        world.refusals(0),
+        [Refusal::UncleanElection("t-3".to_owned())]
+    );
+    assert!(!world.is_fenced(0));
+}
+
+#[test]
+fn frozen_broker_at_the_min_isr_is_reset_only_once_the_controller_has_fenced_it() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].frozen_until = NEVER;
+    world.hosts[1].frozen_until = NEVER;
+    world.run(secs(6));
+    assert_eq!(world.refusals(0), [min_isr("t-0", 1, 2)]);
+    assert_eq!(world.actions(0), []);
+    world.run(secs(4));
+    assert_eq!(world.actions(0), [Action::Reset]);
+}
+
+#[test]
+fn live_broker_is_not_fenced_without_the_means_to_reset_it() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].seen.process.reset_error = Some("denied".to_owned());
+    world.hosts[0].frozen_until = NEVER;
+    world.run(secs(6));
+    assert_eq!(
+        world.refusals(0),
+        [Refusal::CannotReset("denied".to_owned())]
+    );
+    world.hosts[0].has_exited = true;
+    world.run(ms(500));
+    assert_eq!(world.actions(0), [Action::Fence]);
+}
+
+#[test]
+fn live_broker_is_left_alone_without_a_controller() {
+    let mut world = cluster(|_| {});
+    world.controller.fail(world.now, secs(60));
+    world.hosts[0].frozen_until = NEVER;
+    world.run(secs(20));
+    assert_eq!(world.refusals(0), [Refusal::StaleMetadata]);
+    assert_eq!(world.actions(0), []);
+}
+
+#[test]
+fn combined_node_is_not_paused() {
+    let mut world = cluster(|settings| settings.is_controller = true);
+    world.hosts[0].hung_until[0] = NEVER;
+    world.run(secs(10));
+    assert_eq!(world.refusals(0), [Refusal::Controller]);
+    assert_eq!(world.actions(0), []);
+}
+
+#[test]
+fn single_replica_blocks_a_pause_only_if_its_directory_works() {
+    paused(|world| world.controller.add_partition(&[0], 0));
+
+    let mut world = cluster(|_| {});
+    world.controller.add_partition(&[0], 1);
+    world.hosts[0].hung_until[0] = NEVER;
+    world.run(secs(10));
+    assert_eq!(world.refusals(0), [min_isr("t-3", 0, 1)]);
+    assert_eq!(world.actions(0), []);
+    let host = &world.hosts[0];
+    let coverage = Fault::ALL.map(|fault| host.guard.check_coverage(fault, &host.seen));
+    assert_eq!(coverage, [Ok(()), Ok(()), Err(min_isr("t-3", 0, 1))]);
+}
+
+#[test]
+fn paused_broker_is_resumed_early_only_for_a_working_directory() {
+    for (directory, expected) in [
+        (0, vec![]),
+        (1, vec![Resumption::Refused(min_isr("t-3", 1, 2))]),
+    ] {
+        let mut world = paused(|world| world.controller.add_partition(&[0, 1, 2], directory));
+        world.hosts[1].has_exited = true;
+        world.run(secs(20));
+        assert_eq!(world.resumptions(0), expected);
+        assert_eq!(world.actions(0), Action::ALL);
+    }
+}
+
+#[test]
+fn operator_overrides_a_pause_for_the_rest_of_the_fault() {
+    for sends_sigterm in [true, false] {
+        let mut world = paused(|_| {});
+        match sends_sigterm {
+            true => world.hosts[0].has_pending_sigterm = true,
+            false => world.hosts[0].paused_until = world.now,
+        }
+        world.run(secs(20));
+        assert_eq!(
+            world.resumptions(0),
+            [Resumption::Refused(Refusal::Overridden)]
+        );
+        assert_eq!(world.actions(0), Action::ALL);
+    }
+}
+
+#[test]
+fn pause_outlasts_a_controller_failover_but_not_an_outage() {
+    for (outage, expected) in [(3, vec![]), (60, vec![Resumption::Unconfirmed])] {
+        let mut world = paused(|_| {});
+        world.controller.fail(world.now, secs(outage));
+        world.run(secs(6));
+        assert_eq!(world.resumptions(0), expected);
+    }
+}
+
+#[test]
+fn one_fault_gets_at_most_two_heartbeats() {
+    let mut world = paused(|_| {});
+    for _ in 0..3 {
+        world.hosts[0].guard_stalled_until = world.now + secs(1);
+        world.run(secs(10));
+    }
+    assert_eq!(
+        world.resumptions(0),
+        [Resumption::LeaseExpired, Resumption::LeaseExpired]
+    );
+    assert_eq!(world.hosts[0].heartbeats, 2);
+    assert!(world.refusals(0).contains(&Refusal::HeartbeatLimit));
+}
+
+#[test]
+fn dry_run_reports_each_action_once() {
+    let mut world = cluster(|settings| settings.dry_run = true);
+    world.hosts[0].hung_until[0] = NEVER;
+    world.run(secs(20));
+    assert_eq!(world.actions(0), Action::ALL);
+    assert!(!world.is_fenced(0));
+}
