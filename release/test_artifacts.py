@@ -111,6 +111,7 @@ def test_archive_has_completions_manual_and_unit(target: Target) -> None:
         "share/man/man1/klamm.1": ".TH klamm 1",
         "share/man/man1/klamm-drill.1": ".TH klamm-drill 1",
         "lib/systemd/system/klamm-controller.service": "ExecStart=/usr/local/bin/klamm controller",
+        "lib/systemd/system/klamm-guard.service": "ExecStart=/usr/local/bin/klamm guard",
     }.items():
         assert text in (target.prefix / path).read_text()
 

@@ -13,7 +13,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/site-functions/_klamm"),
 ];
 const MANUAL: &str = "share/man/man1";
-const UNIT: &str = "klamm-controller.service";
+const UNITS: [&str; 2] = ["klamm-controller.service", "klamm-guard.service"];
 
 /// The sources of an archive's files.
 pub(super) struct Contents<'a> {
@@ -41,8 +41,10 @@ pub(super) fn build(contents: &Contents, staging: &Path, name: &str) -> Result<S
     };
 
     copy(contents.binary, &add("bin/klamm")?)?;
-    let unit = root.join("release").join(UNIT);
-    copy(&unit, &add(&format!("lib/systemd/system/{UNIT}"))?)?;
+    for unit in UNITS {
+        let source = root.join("release").join(unit);
+        copy(&source, &add(&format!("lib/systemd/system/{unit}"))?)?;
+    }
     for file in contents.licenses {
         copy(&root.join(file), &add(&format!("share/doc/klamm/{file}"))?)?;
     }
