@@ -11,7 +11,8 @@ RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates libgssapi-krb5-2 libssl3t64 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --user-group appuser \
-    && install -d -o appuser -g root -m 775 /opt/kafka/config /var/lib/kafka/data
+    && install -d -o appuser -g root -m 775 \
+        /opt/kafka /opt/kafka/config /var/lib/kafka /var/lib/kafka/data
 COPY --from=build /src/target/dist/klamm /usr/local/bin/
 COPY container/run container/server.properties /etc/kafka/docker/
 

@@ -196,8 +196,53 @@ def test_format_flags_create_a_dynamic_quorum(container: Container) -> None:
 
 @pytest.mark.parametrize("name", ["KAFKA_LOG4J_ROOT_LOGLEVEL", "KAFKA_SSL_KEY_CREDENTIALS"])
 def test_invalid_variable_is_named(container: Container, name: str) -> None:
-    assert container.start({name: "absent"}).wait() == 2
+    variables = {name: "absent", "KAFKA_ADVERTISED_LISTENERS": "SASL_SSL://kafka:9092"}
+    assert container.start(variables).wait() == 2
     assert container.log().startswith(f"error: {name}")
+
+
+@pytest.mark.parametrize("store", ["KEY", "KEYSTORE", "TRUSTSTORE"])
+def test_plaintext_node_needs_no_credentials(container: Container, store: str) -> None:
+    name = f"KAFKA_SSL_{store}_CREDENTIALS"
+    for value in ["", "absent"]:
+        variables = {name: value, "KAFKA_SSL_KEYSTORE_FILENAME": "", "KAFKA_LOG_DIR": "/data"}
+        assert container.configure(variables) == ["log.dir=/data"]
+    assert container.log().startswith(f"warning: {name} is ignored")
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (["tmp/kafka-logs/meta.properties", "var/lib/kafka/data/x"], "tmp/kafka-logs"),
+        (
+            ["tmp/kafka-logs/x", "tmp/kraft-combined-logs/meta.properties"],
+            "tmp/kraft-combined-logs",
+        ),
+        (["tmp/kafka-logs/x", "var/lib/kafka/data/meta.properties"], "var/lib/kafka/data"),
+        (["tmp/kafka-logs/x", "var/lib/kafka/data/x"], "tmp/kafka-logs"),
+    ],
+)
+def test_existing_log_directory_is_used(
+    container: Container, files: list[str], expected: str
+) -> None:
+    for file in files:
+        container.write(file, "")
+    for variables in [{}, {"KAFKA_NODE_ID": "1"}]:
+        assert container.configure(variables)[-1] == f"log.dirs={container.root / expected}"
+
+
+def test_several_formatted_directories_are_refused(container: Container) -> None:
+    directories = ["tmp/kafka-logs", "var/lib/kafka/data"]
+    for directory in directories:
+        container.write(f"{directory}/meta.properties", "")
+    assert container.start({"KAFKA_NODE_ID": "1"}).wait() == 2
+    assert all(directory in container.log() for directory in directories)
+
+
+def test_user_owns_the_directories_of_apache_kafka() -> None:
+    dockerfile = (ROOT / "container/Dockerfile").read_text().replace("\\\n", "")
+    (owned,) = re.findall(r"install -d -o appuser .*", dockerfile)
+    assert {"/opt/kafka", "/var/lib/kafka"} <= set(owned.split())
 
 
 def test_compose_example_forms_a_cluster(
