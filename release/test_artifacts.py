@@ -114,6 +114,9 @@ def test_archive_has_completions_manual_and_unit(target: Target) -> None:
         "lib/systemd/system/klamm-guard.service": "ExecStart=/usr/local/bin/klamm guard",
     }.items():
         assert text in (target.prefix / path).read_text()
+    # The controller exits with 0 on SIGHUP.
+    unit = target.prefix / "lib/systemd/system/klamm-controller.service"
+    assert "Restart=always" in unit.read_text().splitlines()
 
 
 def test_wheel_has_the_binary_and_licenses_of_the_archive(target: Target) -> None:
