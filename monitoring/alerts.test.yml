@@ -9,6 +9,8 @@ tests:
         values: 1x4 0x10
       - series: kafka_controller_kafkacontroller_activecontrollercount{job="klamm",instance="standby"}
         values: 0x15
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="other",instance="k1"}
+        values: 1x15
     alert_rule_test:
       - { alertname: NoActiveController, eval_time: 5m }
       - alertname: NoActiveController

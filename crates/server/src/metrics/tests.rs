@@ -47,11 +47,14 @@ fn docs_list_exactly_the_defined_metrics() {
 }
 
 #[test]
-fn alert_rules_use_only_defined_metrics() {
+fn alert_rules_use_only_defined_metrics_of_their_own_job() {
     let rules = include_str!("../../../../monitoring/alerts.yml");
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in words.filter(|word| word.starts_with("kafka_") || word.starts_with("klamm_")) {
         assert!(descriptors().any(|it| it.name == name), "{name}");
+        let count = |text: &str| rules.matches(text).count();
+        let selected = format!("{name}{{job=\"klamm\"}}");
+        assert_eq!(count(name), count(&selected), "{name}");
     }
 }
 
