@@ -9,6 +9,7 @@ mod format;
 mod guard;
 mod merge;
 mod recovery;
+mod released;
 mod risks;
 mod verdict;
 

@@ -10,6 +10,7 @@
 //! controllers and two brokers after a clean shutdown; `node-1` to `node-3` are the combined nodes
 //! of a static quorum after `kill -9`. The transactional id `billing` aborted and then committed one
 //! record in `payments`. Each of [`GROUPS`] has committed offset 7 of `orders-0`.
+//! `format-1/b1773334` has the same nodes and contents, and each voter's `voter-checkpoint`.
 
 use std::path::Path;
 
@@ -81,7 +82,26 @@ async fn single_voter_directory_of_format_1_grows_to_three_voters() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn embedded_cluster_directory_of_637cdc60_opens() {
-    let dir = copy_fixture("637cdc60/up");
+    assert_embedded_cluster_opens("637cdc60").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_cluster_directory_of_b1773334_opens() {
+    assert_embedded_cluster_opens("b1773334").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashed_quorum_directories_of_637cdc60_open() {
+    assert_crashed_quorum_opens("637cdc60").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashed_quorum_directories_of_b1773334_open() {
+    assert_crashed_quorum_opens("b1773334").await;
+}
+
+async fn assert_embedded_cluster_opens(release: &str) {
+    let dir = copy_fixture(&format!("{release}/up"));
     let mut builder = EmbeddedCluster::builder().controllers(3).brokers(2);
     for (key, value) in NO_EXPIRY {
         builder = builder.property(key, value);
@@ -93,15 +113,14 @@ async fn embedded_cluster_directory_of_637cdc60_opens() {
     cluster.stop().await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn crashed_quorum_directories_of_637cdc60_open() {
+async fn assert_crashed_quorum_opens(release: &str) {
     let mut cluster = Cluster::quorum(Role::Combined, 3);
     cluster.set_static_voters(1..=3);
     for (key, value) in NO_EXPIRY {
         cluster.set(key, value);
     }
     for id in 1..=3 {
-        copy_fixture_to(&format!("637cdc60/node-{id}"), &cluster.path(id));
+        copy_fixture_to(&format!("{release}/node-{id}"), &cluster.path(id));
         cluster.spawn(id).await;
     }
     cluster.ready().await;
