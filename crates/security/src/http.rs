@@ -31,7 +31,6 @@ const MAX_REDIRECTS: usize = 5;
 /// An HTTP or HTTPS URL, with the settings for connecting to it.
 pub(crate) struct Endpoint {
     url: Url,
-    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "HTTPS is rejected"))]
     tls: Option<TlsClient>,
     proxy: Option<Proxy>,
     pub(crate) connect_timeout: Duration,
@@ -63,7 +62,7 @@ impl Endpoint {
     ) -> Result<Self, String> {
         let url =
             Url::parse(url).ok_or("the URL must have the form http[s]://host[:port][/path]")?;
-        let tls = url.is_https.then(|| TlsClient::new(tls_options, env));
+        let tls = url.is_https.then(|| TlsClient::for_https(tls_options, env));
         Ok(Self {
             url,
             tls: tls.transpose().map_err(|Invalid { key, message }| {
@@ -73,6 +72,11 @@ impl Endpoint {
             connect_timeout: DEFAULT_TIMEOUT,
             read_timeout: DEFAULT_TIMEOUT,
         })
+    }
+
+    /// Accepts a trusted certificate that is for another host.
+    pub(crate) fn skip_host_check(&mut self) {
+        self.tls.iter_mut().for_each(TlsClient::skip_host_check);
     }
 
     pub(crate) fn url(&self) -> &Url {

@@ -65,7 +65,10 @@ fn parse(address: &str) -> Option<Proxy> {
     // ureq would replace an invalid port with the default.
     let authority = proxy.uri().authority()?;
     let has_valid_port = authority.port().is_some() || authority.as_str().ends_with(proxy.host());
-    let is_valid = has_valid_port && !proxy.host().is_empty();
+    // A password with an unescaped `/`, `?` or `#` ends the authority, and the user becomes the host.
+    let has_whole_password =
+        address.matches('@').count() == authority.as_str().matches('@').count();
+    let is_valid = has_valid_port && has_whole_password && !proxy.host().is_empty();
     (is_valid && proxy.protocol() == ProxyProtocol::Http).then_some(proxy)
 }
 
@@ -186,6 +189,15 @@ mod tests {
             route("https://idp.test", &[VARIABLE, ("NO_PROXY", "*")]),
             "direct"
         );
+    }
+
+    #[test]
+    fn user_is_never_taken_for_the_proxy() {
+        for password in ["123#x", "123/x", "123?x", "x@y#z"] {
+            let proxy = format!("http://user:{password}@p.test");
+            let error = route("https://idp.test", &[("HTTPS_PROXY", &proxy)]);
+            assert!(error.starts_with("HTTPS_PROXY must"), "{error}");
+        }
     }
 
     #[test]

@@ -143,19 +143,8 @@ fn malformed_urls_are_rejected() {
 #[cfg(feature = "tls")]
 #[test]
 fn https_is_tunnelled_through_the_proxy_and_verified() {
-    use openssl::pkey::PKey;
-    use openssl::ssl::{SslAcceptor, SslMethod};
-    use openssl::x509::X509;
-
-    let certificates = crate::tls::LoopbackCertificates::generate("idp", Some("idp.test"), 1);
-    let certificates = certificates.unwrap();
-    let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls()).unwrap();
-    let key = PKey::private_key_from_pem(&certificates.key_store).unwrap();
-    acceptor.set_private_key(&key).unwrap();
-    acceptor
-        .set_certificate(&X509::from_pem(&certificates.key_store).unwrap())
-        .unwrap();
-    let (acceptor, (sender, tunnels)) = (acceptor.build(), mpsc::channel());
+    let (acceptor, trusted) = tls_acceptor();
+    let (sender, tunnels) = mpsc::channel();
     // The proxy also plays the endpoint. It ends the body without a length or close_notify.
     let proxy = listen(move |mut stream| {
         let _ = sender.send(read_request(&stream)?);
@@ -166,7 +155,6 @@ fn https_is_tunnelled_through_the_proxy_and_verified() {
         read_request(&mut stream)?;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nhello")
     });
-    let trusted = String::from_utf8(certificates.trust_store).unwrap();
     let tls = Options::from_iter([("ssl.truststore.certificates", trusted)]);
     let variables = [("HTTPS_PROXY", &*format!("http://u:p@{proxy}"))];
 
@@ -226,4 +214,66 @@ fn response_is_returned_only_when_complete() {
         assert!((0..bytes.len()).all(|length| parse_response(&bytes[..length], true).is_none()));
     }
     assert!(parse_response(b"HTTP/1.1 200 OK\r\n\r\nhello", false).is_none());
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn only_the_option_of_strimzi_sends_the_client_secret_to_another_host() {
+    const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
+    const STRIMZI: &str = "io.strimzi.kafka.oauth.client.JaasClientOauth";
+    let (acceptor, trusted) = tls_acceptor();
+    let (sender, requests) = mpsc::channel();
+    let proxy = listen(move |mut stream| {
+        read_request(&stream)?;
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+        if let Ok(mut stream) = acceptor.accept(stream) {
+            let _ = sender.send(read_request(&mut stream)?);
+            stream.write_all(b"HTTP/1.1 401 X\r\n\r\n")?;
+        }
+        Ok(())
+    });
+    let env = Environment::for_test(&[("HTTPS_PROXY", &format!("http://{proxy}"))]);
+    let (url, trusted) = ("https://other.test", trusted.replace('\n', " "));
+    for (handler, prefix, is_sent) in [
+        (OAUTH, "", false),
+        (OAUTH, "oauth.", false),
+        (STRIMZI, "", false),
+        (STRIMZI, "oauth.", true),
+    ] {
+        let text = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER
+            sasl.login.callback.handler.class={handler}LoginCallbackHandler
+            sasl.oauthbearer.token.endpoint.url={url}
+            sasl.jaas.config={OAUTH}LoginModule required clientId=a clientSecret=b \
+                oauth.client.id=a oauth.client.secret=b oauth.token.endpoint.uri='{url}' \
+                ssl.truststore.certificates='{trusted}' \
+                {prefix}ssl.endpoint.identification.algorithm='';"
+        );
+        let properties = klamm_config::Properties::parse("f", &text).unwrap();
+        let (security, warnings) = crate::ClientSecurity::load(&properties, &env).unwrap();
+        let error = security.sasl().unwrap().start("broker").err().unwrap();
+        assert_eq!(requests.try_recv().is_ok(), is_sent, "{handler} {prefix}");
+        assert!(!error.to_string().contains("skip"), "{error}");
+        let is_ignored = |it: &klamm_config::Warning| it.what.contains("identification");
+        assert_eq!(warnings.iter().any(is_ignored), !is_sent, "{warnings:?}");
+    }
+}
+
+/// An acceptor with a certificate for `idp.test`, and the certificate of its CA.
+#[cfg(feature = "tls")]
+fn tls_acceptor() -> (openssl::ssl::SslAcceptor, String) {
+    use openssl::pkey::PKey;
+    use openssl::ssl::{SslAcceptor, SslMethod};
+    use openssl::x509::X509;
+
+    let certificates = crate::tls::LoopbackCertificates::generate("idp", Some("idp.test"), 1);
+    let certificates = certificates.unwrap();
+    let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls()).unwrap();
+    let key = PKey::private_key_from_pem(&certificates.key_store).unwrap();
+    acceptor.set_private_key(&key).unwrap();
+    acceptor
+        .set_certificate(&X509::from_pem(&certificates.key_store).unwrap())
+        .unwrap();
+    let trusted = String::from_utf8(certificates.trust_store).unwrap();
+    (acceptor.build(), trusted)
 }

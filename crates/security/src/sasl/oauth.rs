@@ -166,6 +166,13 @@ fn strimzi_source(jaas: &Options, env: &Environment) -> Result<TokenSource, Inva
     let mut endpoint = jaas
         .scoped("oauth.", |tls| Endpoint::new(url, tls, env))
         .map_err(|message| Invalid::new(URI, message))?;
+    if jaas.one_of(
+        "oauth.ssl.endpoint.identification.algorithm",
+        &["https", ""],
+    )? == Some("")
+    {
+        endpoint.skip_host_check();
+    }
     endpoint.set_timeouts(
         jaas,
         [

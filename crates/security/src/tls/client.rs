@@ -23,16 +23,33 @@ const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
 #[derive(Clone, Debug)]
 pub struct TlsClient {
     context: ContextSource,
-    verify_host: bool,
+    host_check: HostCheck,
+}
+
+/// Whether the server's certificate must be valid for the host name.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum HostCheck {
+    Required,
+    /// Required unless [`IDENTIFICATION`] is emptied.
+    Configurable,
+    Skipped,
 }
 
 impl TlsClient {
     pub(crate) fn new(options: &Options, env: &Environment) -> Result<Self, Invalid> {
-        let stores = Stores {
-            trusted: context::trust_store(options, env)?,
-            identity: stores::identity(options)?,
-        };
-        Self::with_context(options, ContextSource::Fixed(build(options, stores)?))
+        Self::with_context(options, ContextSource::load(options, env)?)
+    }
+
+    /// A client for HTTPS. As in Java, [`IDENTIFICATION`] does not apply to it.
+    pub(crate) fn for_https(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        Ok(Self {
+            context: ContextSource::load(options, env)?,
+            host_check: HostCheck::Required,
+        })
+    }
+
+    pub(crate) fn skip_host_check(&mut self) {
+        self.host_check = HostCheck::Skipped;
     }
 
     /// Like [`TlsClient::new`], but reloads the stores when their files change.
@@ -66,7 +83,10 @@ impl TlsClient {
             })?;
         Ok(Self {
             context,
-            verify_host: algorithm != Some(""),
+            host_check: match algorithm {
+                Some("") => HostCheck::Skipped,
+                _ => HostCheck::Configurable,
+            },
         })
     }
 
@@ -85,14 +105,15 @@ impl TlsClient {
 
     fn configure(&self, host: &str) -> Result<Ssl, ErrorStack> {
         let mut ssl = Ssl::new(&self.context.current())?;
+        let verify_host = self.host_check != HostCheck::Skipped;
         if let Ok(address) = host.parse::<IpAddr>() {
-            if self.verify_host {
+            if verify_host {
                 ssl.param_mut().set_ip(address)?;
             }
             return Ok(ssl);
         }
         ssl.set_hostname(host)?;
-        if self.verify_host {
+        if verify_host {
             // OpenSSL 4 ignores the common name without this flag. With it, the common name also
             // overrules DNS names that do not match, so the callback rejects that case.
             ssl.param_mut()
@@ -132,7 +153,7 @@ impl TlsClient {
     #[doc(hidden)]
     pub fn handshake_error(&self, host: &str, ssl: &SslRef, error: &ssl::Error) -> SecurityError {
         if ssl.verify_result() != X509VerifyResult::OK {
-            return SecurityError::Tls(verification_failure(host, ssl));
+            return SecurityError::Tls(verification_failure(host, ssl, self.host_check));
         }
         // TLS 1.2 has no alert for a missing client certificate, so OpenSSL sends a generic one.
         const GENERIC_ALERT: &str = "handshake failure";
@@ -197,6 +218,14 @@ enum ContextSource {
 }
 
 impl ContextSource {
+    fn load(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        let stores = Stores {
+            trusted: context::trust_store(options, env)?,
+            identity: stores::identity(options)?,
+        };
+        build(options, stores).map(Self::Fixed)
+    }
+
     fn current(&self) -> SslContext {
         match self {
             Self::Fixed(context) => context.clone(),
@@ -211,7 +240,7 @@ fn build(options: &Options, stores: Stores) -> Result<SslContext, Invalid> {
     Ok(context.build())
 }
 
-fn verification_failure(host: &str, ssl: &SslRef) -> String {
+fn verification_failure(host: &str, ssl: &SslRef, host_check: HostCheck) -> String {
     // OpenSSL's X509_V_ERR codes.
     const REJECTED_BY_CALLBACK: i32 = 50;
     const HOSTNAME_MISMATCH: i32 = 62;
@@ -220,10 +249,11 @@ fn verification_failure(host: &str, ssl: &SslRef) -> String {
     match result.as_raw() {
         REJECTED_BY_CALLBACK | HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH => {
             let advice = diagnosis::unsupported_wildcard(ssl, host).unwrap_or_else(|| {
-                format!(
-                    "connect with a name that it lists, or leave {IDENTIFICATION} empty to skip \
-                     this check"
-                )
+                let mut advice = "connect with a name that it lists".to_owned();
+                if host_check == HostCheck::Configurable {
+                    advice += &format!(", or leave {IDENTIFICATION} empty to skip this check");
+                }
+                advice
             });
             format!("the server's certificate is not valid for {host}; {advice}")
         }

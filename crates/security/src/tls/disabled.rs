@@ -20,6 +20,14 @@ impl TlsClient {
         Err(Invalid::new("security.protocol", NO_TLS))
     }
 
+    pub(crate) fn for_https(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        Self::new(options, env)
+    }
+
+    pub(crate) fn skip_host_check(&mut self) {
+        match self.0 {}
+    }
+
     pub(crate) fn reloading(_: &Options, _: &Environment) -> Result<Self, Invalid> {
         Err(Invalid::new("listener.security.protocol.map", NO_TLS))
     }
@@ -67,6 +75,11 @@ impl ReloadableStores {
 
     /// Loads the stores now.
     pub fn load(&self) -> Result<(), String> {
+        match self.0 {}
+    }
+
+    /// Checks that a store would load with these overrides.
+    pub fn validate(&self, _: &str, _: &BTreeMap<String, String>) -> Result<(), String> {
         match self.0 {}
     }
 

@@ -17,9 +17,6 @@ use super::stores::{self, Stores};
 use crate::error::Invalid;
 use crate::options::Options;
 
-const KEY_STORE: &str = "ssl.keystore.location";
-const TRUST_STORE: &str = "ssl.truststore.location";
-
 /// The delay before a failed certificate reload is retried if the files have not changed again. The
 /// failure may be temporary, such as exhausted file descriptors or a certificate that is not valid
 /// yet.
@@ -44,7 +41,7 @@ impl ReloadableStores {
         build: impl Fn(&Options, Stores) -> Result<SslContext, Invalid> + Send + 'static,
     ) -> Result<Self, Invalid> {
         // Taken first, so that a change during the load causes another load.
-        let attempted = Inputs::new(options, Overrides::default());
+        let attempted = Inputs::new(options, Overrides::default(), &Default::default());
         let stores = Stores {
             trusted: load_trusted(options)?,
             identity: stores::identity(options)?,
@@ -55,6 +52,7 @@ impl ReloadableStores {
             load_trusted: Box::new(load_trusted),
             build: Box::new(build),
             options: options.clone(),
+            loaded: Default::default(),
             attempted,
             retry_at: None,
         };
@@ -76,13 +74,24 @@ impl ReloadableStores {
         let mut reloader = lock(&self.reloader);
         let inputs = self.inputs(&reloader);
         match reloader.load(inputs).first() {
-            Some(Invalid { key, message }) => Err(format!("{key}: {message}")),
+            Some(invalid) => Err(describe(invalid)),
             None => Ok(()),
         }
     }
 
-    /// Reloads the stores if they have changed. A store that fails to load is logged, and keeps its
-    /// previous contents.
+    /// Checks that the store to which the setting `key` belongs would load with these overrides.
+    /// Changes nothing. The error is like that of [`Self::load`].
+    pub fn validate(&self, key: &str, overrides: &BTreeMap<String, String>) -> Result<(), String> {
+        let store = match key.starts_with("ssl.truststore.") {
+            true => Store::Trust,
+            false => Store::Key,
+        };
+        let built = lock(&self.reloader).rebuild(store, overrides);
+        built.map(drop).map_err(|invalid| describe(&invalid))
+    }
+
+    /// Reloads the stores if they have changed. A store that fails to load is logged, and keeps
+    /// following the settings with which it last loaded.
     pub fn refresh(&self) {
         self.current();
     }
@@ -96,7 +105,7 @@ impl ReloadableStores {
 
     fn inputs(&self, reloader: &Reloader) -> Inputs {
         let overrides = Arc::clone(&lock(&self.overrides));
-        Inputs::new(&reloader.options, overrides)
+        Inputs::new(&reloader.options, overrides, &reloader.loaded)
     }
 }
 
@@ -110,6 +119,27 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn describe(Invalid { key, message }: &Invalid) -> String {
+    format!("{key}: {message}")
+}
+
+#[derive(Clone, Copy)]
+enum Store {
+    Trust,
+    Key,
+}
+
+impl Store {
+    const ALL: [Self; 2] = [Self::Trust, Self::Key];
+
+    fn location_key(self) -> &'static str {
+        match self {
+            Self::Trust => "ssl.truststore.location",
+            Self::Key => "ssl.keystore.location",
+        }
+    }
+}
+
 type LoadTrusted = dyn Fn(&Options) -> Result<Option<Vec<X509>>, Invalid> + Send;
 type Build = dyn Fn(&Options, Stores) -> Result<SslContext, Invalid> + Send;
 
@@ -121,6 +151,8 @@ struct Reloader {
     build: Box<Build>,
     /// The settings from the node's file.
     options: Options,
+    /// The overrides with which each [`Store`] last loaded.
+    loaded: [Overrides; 2],
     /// The inputs of the last load, whether or not it succeeded.
     attempted: Inputs,
     retry_at: Option<Instant>,
@@ -131,8 +163,8 @@ impl Reloader {
         if inputs == self.attempted && self.retry_at.is_none_or(|at| Instant::now() < at) {
             return;
         }
-        let files = inputs.paths.join(", ");
         let failures = self.load(inputs);
+        let files = Vec::from_iter(self.attempted.files.keys().cloned()).join(", ");
         if failures.is_empty() {
             tracing::info!(files, "reloaded TLS certificates");
         }
@@ -141,41 +173,61 @@ impl Reloader {
                 files,
                 key,
                 reason = message,
-                "failed to reload TLS certificates; keeping the previous version of this store"
+                "failed to reload TLS certificates; keeping the last version of this store that loads"
             );
         }
     }
 
     /// Loads each store on its own, so that a broken key store cannot delay the removal of a CA,
     /// nor a broken trust store a renewal. Returns the failures.
-    fn load(&mut self, inputs: Inputs) -> Vec<Invalid> {
-        let overrides = inputs.overrides.iter();
-        let overrides = overrides.map(|(key, value)| (key.as_str(), value.as_str()));
-        let options = self.options.with_prefix("").chain(overrides).collect();
+    fn load(&mut self, mut inputs: Inputs) -> Vec<Invalid> {
+        let mut failures = Vec::new();
+        for store in Store::ALL {
+            let Err(failure) = self.install(store, &inputs.overrides) else {
+                continue;
+            };
+            failures.push(failure);
+            // Broken overrides must not delay a change of the file that is still in use.
+            let in_use = Arc::clone(&self.loaded[store as usize]);
+            if in_use != inputs.overrides {
+                failures.extend(self.install(store, &in_use).err());
+            }
+        }
+        let watched = watched_paths(&self.options, &inputs.overrides, &self.loaded);
+        inputs.files.retain(|path, _| watched.contains(path));
         self.attempted = inputs;
-        let trust_store = (self.load_trusted)(&options).and_then(|trusted| {
-            let identity = self.stores.identity.clone();
-            self.install(&options, Stores { identity, trusted })
-        });
-        let key_store = stores::identity(&options).and_then(|identity| {
-            let trusted = self.stores.trusted.clone();
-            self.install(&options, Stores { identity, trusted })
-        });
-        let failures = Vec::from_iter(trust_store.err().into_iter().chain(key_store.err()));
         self.retry_at = (!failures.is_empty()).then(|| Instant::now() + RETRY_INTERVAL);
         failures
     }
 
-    fn install(&mut self, options: &Options, stores: Stores) -> Result<(), Invalid> {
-        let context = (self.build)(options, stores.clone())?;
+    fn install(&mut self, store: Store, overrides: &Overrides) -> Result<(), Invalid> {
+        (self.context, self.stores) = self.rebuild(store, overrides)?;
+        self.loaded[store as usize] = Arc::clone(overrides);
+        Ok(())
+    }
+
+    /// Loads one store, and builds a context from it and the current contents of the other.
+    fn rebuild(
+        &self,
+        store: Store,
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<(SslContext, Stores), Invalid> {
+        let overrides = overrides.iter();
+        let overrides = overrides.map(|(key, value)| (key.as_str(), value.as_str()));
+        let options = self.options.with_prefix("").chain(overrides).collect();
+        let mut stores = self.stores.clone();
+        match store {
+            Store::Trust => stores.trusted = (self.load_trusted)(&options)?,
+            Store::Key => stores.identity = stores::identity(&options)?,
+        }
+        let context = (self.build)(&options, stores.clone())?;
         if has_valid_certificate(&self.context) && !has_valid_certificate(&context) {
             return Err(Invalid::new(
-                KEY_STORE,
+                Store::Key.location_key(),
                 "the certificate is missing, expired or not valid yet",
             ));
         }
-        (self.context, self.stores) = (context, stores);
-        Ok(())
+        Ok((context, stores))
     }
 }
 
@@ -183,22 +235,28 @@ impl Reloader {
 #[derive(PartialEq)]
 struct Inputs {
     overrides: Overrides,
-    paths: Vec<String>,
-    versions: Vec<Option<FileVersion>>,
+    files: BTreeMap<String, Option<FileVersion>>,
 }
 
 impl Inputs {
-    fn new(options: &Options, overrides: Overrides) -> Self {
-        let paths: Vec<_> = [KEY_STORE, TRUST_STORE]
-            .into_iter()
-            .filter_map(|key| overrides.get(key).cloned().or_else(|| options.owned(key)))
-            .collect();
+    fn new(options: &Options, overrides: Overrides, loaded: &[Overrides; 2]) -> Self {
+        let paths = watched_paths(options, &overrides, loaded).into_iter();
+        let files = paths.map(|path| (path.clone(), FileVersion::of(&path)));
         Self {
-            versions: file_versions(&paths),
+            files: files.collect(),
             overrides,
-            paths,
         }
     }
+}
+
+/// The files that `requested` names, and those from which the stores last loaded.
+fn watched_paths(options: &Options, requested: &Overrides, loaded: &[Overrides; 2]) -> Vec<String> {
+    let paths = |store: Store| {
+        let key = store.location_key();
+        [requested, &loaded[store as usize]]
+            .map(|overrides| overrides.get(key).cloned().or_else(|| options.owned(key)))
+    };
+    Store::ALL.into_iter().flat_map(paths).flatten().collect()
 }
 
 fn has_valid_certificate(context: &SslContext) -> bool {
@@ -218,14 +276,13 @@ struct FileVersion {
     ctime: (i64, i64),
 }
 
-fn file_versions(paths: &[String]) -> Vec<Option<FileVersion>> {
-    let version = |file: std::fs::Metadata| FileVersion {
-        inode: file.ino(),
-        len: file.len(),
-        ctime: (file.ctime(), file.ctime_nsec()),
-    };
-    paths
-        .iter()
-        .map(|path| std::fs::metadata(path).ok().map(version))
-        .collect()
+impl FileVersion {
+    fn of(path: &str) -> Option<Self> {
+        let file = std::fs::metadata(path).ok()?;
+        Some(Self {
+            inode: file.ino(),
+            len: file.len(),
+            ctime: (file.ctime(), file.ctime_nsec()),
+        })
+    }
 }

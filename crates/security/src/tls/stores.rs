@@ -73,7 +73,16 @@ pub(super) fn trusted(options: &Options) -> Result<Option<Vec<X509>>, Invalid> {
             let leaves = jks.keys.iter().filter_map(|key| key.chain.first());
             store.certificates(jks.certificates.iter().chain(leaves))?
         }
-        Contents::Pkcs12 { .. } => store.pkcs12_trusted()?,
+        Contents::Pkcs12 {
+            key,
+            mut certificates,
+        } => store.pkcs12_trusted().unwrap_or_else(|| {
+            // Without a key, no certificate is there only as part of a chain.
+            if let Some(key) = key {
+                certificates.retain(|it| certifies(it, &key) || has_entry_name(it));
+            }
+            certificates
+        }),
         Contents::Pem(text) => pem_certificates(&text, store.origin)?,
     };
     if certificates.is_empty() {
@@ -138,6 +147,13 @@ fn certifies(certificate: &X509, key: &PKey<Private>) -> bool {
     certificate
         .public_key()
         .is_ok_and(|public| public.public_eq(key))
+}
+
+/// Whether a certificate of a PKCS#12 file is an entry of its own, rather than an issuer in a key's
+/// chain. keytool names an issuer after its subject, and other tools leave it without a name.
+fn has_entry_name(certificate: &X509) -> bool {
+    let name = certificate.alias();
+    name.is_some_and(|name| !name.is_empty() && !name.contains(&b'='))
 }
 
 /// Selects the chain of the first certificate. PKCS#12 keeps the certificates of all entries in one
@@ -279,34 +295,22 @@ impl<'a> Store<'a> {
 
     /// The certificates that Java trusts in a PKCS#12 file: the trusted certificate entries, and
     /// the leaf of each key entry. OpenSSL drops the attribute that marks the former, so another
-    /// parser reads the file again.
-    fn pkcs12_trusted(&self) -> Result<Vec<X509>, Invalid> {
-        let decode = |password| Pkcs12Archive::from_pkcs12(&self.bytes, password);
-        let archive = decode(self.password(self.keys.password)?)
-            .or_else(|error| decode("").map_err(|_| error))
-            .map_err(|error| {
-                self.invalid(&format!(
-                    "failed to read the entries of the PKCS#12 file ({error}); convert it with \
-                     keytool -importkeystore"
-                ))
-            })?;
+    /// parser reads the file again. Returns `None` if it finds neither, or cannot read the file: it
+    /// lacks BER and several ciphers.
+    fn pkcs12_trusted(&self) -> Option<Vec<X509>> {
+        let decode = |password| Pkcs12Archive::from_pkcs12(&self.bytes, password).ok();
+        let archive = decode(self.password(self.keys.password).ok()?).or_else(|| decode(""))?;
         let certificates = |is_trusted| {
             let bags = archive.certs.iter().filter(|bag| bag.trusted == is_trusted);
-            self.certificates(&Vec::from_iter(bags.map(|bag| bag.cert.as_der())))
+            let ders = Vec::from_iter(bags.map(|bag| bag.cert.as_der()));
+            self.certificates(&ders).ok()
         };
         let (mut trusted, chains) = (certificates(true)?, certificates(false)?);
         for bag in &archive.keys {
-            let key = PKey::private_key_from_pkcs8(bag.key.as_der())
-                .map_err(|error| self.undecodable("a private key", &error))?;
+            let key = PKey::private_key_from_pkcs8(bag.key.as_der()).ok()?;
             trusted.extend(chains.iter().find(|it| certifies(it, &key)).cloned());
         }
-        if trusted.is_empty() {
-            return Err(self.invalid(
-                "the PKCS#12 file has no trusted certificate entry; import the CA with keytool \
-                 -importcert, or use a PEM file",
-            ));
-        }
-        Ok(trusted)
+        (!trusted.is_empty()).then_some(trusted)
     }
 
     fn pem_key(&self, text: &str) -> Result<PKey<Private>, Invalid> {
@@ -370,7 +374,7 @@ impl<'a> Store<'a> {
 /// Loads OpenSSL's legacy provider, which supplies RC2 and DES. Older keytool and openssl releases
 /// encrypted key stores with these ciphers. A missing provider is not an error, because other key
 /// stores do not need it.
-fn load_legacy_ciphers() {
+pub(super) fn load_legacy_ciphers() {
     static PROVIDER: OnceLock<Option<Provider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Provider::try_load(None, "legacy", true).ok());
 }

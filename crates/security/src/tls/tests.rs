@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
 use openssl::pkcs12::Pkcs12;
 use openssl::pkey::{PKey, Private};
 use openssl::rsa::Rsa;
@@ -127,8 +128,10 @@ fn presenting(issued: &Issued) -> Settings {
 }
 
 /// Writes a PKCS#12 file as `openssl pkcs12 -export` does, without trusted certificate entries.
-fn openssl_pkcs12(issued: Option<&Issued>, others: &[&Issued]) -> NamedTempFile {
+fn openssl_pkcs12(issued: Option<&Issued>, others: &[&Issued], cipher: Nid) -> NamedTempFile {
+    stores::load_legacy_ciphers();
     let mut builder = Pkcs12::builder();
+    builder.cert_algorithm(cipher);
     let mut stack = Stack::new().unwrap();
     for other in others {
         stack.push(other.chain[0].clone()).unwrap();
@@ -215,7 +218,7 @@ fn pkcs12_key_store_sends_only_the_chain_of_its_key() {
     let unrelated = ca().issue("unrelated", None);
     let node = leaf().issue("node", Some(&issuer));
     let others = [&unrelated, &root, &namesake, &issuer, &root];
-    let file = openssl_pkcs12(Some(&node), &others);
+    let file = openssl_pkcs12(Some(&node), &others, Nid::AES_256_CBC);
     let server = listener([store("keystore", &file), trusting(&[&root])]);
     let client = client([store("keystore", &file), trusting(&[&root])]);
     let stream = connect(&client, HOST, &server).unwrap();
@@ -237,28 +240,33 @@ fn pkcs12_trust_store_trusts_only_trusted_entries_and_the_leaves_of_keys() {
         entries.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
     }
     let writer = entries.writer("hunter2").encryption_iterations(1);
-    let keytool = file(&writer.mac_iterations(1).write().unwrap());
-    let openssl = openssl_pkcs12(Some(&first), &[&root, &trusted]);
-
-    for (file, expected) in [
-        (keytool, [true, true, false, true]),
-        (openssl, [true, false, false, false]),
+    let der = writer.mac_iterations(1).write().unwrap();
+    // The outer sequence has two length bytes, which become an indefinite length.
+    let ber = [&[0x30, 0x80], &der[4..], &[0, 0]].concat();
+    let mut cases = vec![
+        (file(&der), [true, true, false, true]),
+        // Unlike keytool, this writer names a leaf after its subject, so only the first key counts.
+        (file(&ber), [true, false, false, true]),
+    ];
+    for cipher in [
+        Nid::AES_256_CBC,
+        Nid::PBE_WITHSHA1AND128BITRC2_CBC,
+        Nid::PBE_WITHSHA1AND128BITRC4,
     ] {
+        let with_key = openssl_pkcs12(Some(&first), &[&root, &trusted], cipher);
+        cases.push((with_key, [true, false, false, false]));
+        let without_key = openssl_pkcs12(None, &[&trusted], cipher);
+        cases.push((without_key, [false, false, false, true]));
+    }
+
+    for (index, (file, expected)) in cases.into_iter().enumerate() {
         let server = listener([presenting(&first), store("truststore", &file)]);
         let admitted = [&first, &second, &sibling, &customer].map(|peer| {
             let client = client([presenting(peer), trusting(&[&root])]);
             connect(&client, HOST, &server).is_ok()
         });
-        assert_eq!(admitted, expected);
+        assert_eq!(admitted, expected, "case {index}");
     }
-
-    let file = openssl_pkcs12(None, &[&root]);
-    let unmarked = options([store("truststore", &file)]);
-    let error = TlsClient::new(&unmarked, &Environment::for_test(&[])).unwrap_err();
-    assert!(
-        error.message.contains("no trusted certificate entry"),
-        "{error:?}"
-    );
 }
 
 #[test]
@@ -454,4 +462,49 @@ fn store_that_fails_to_load_does_not_block_changes_to_the_other() {
     let corrupt = settings([("ssl.truststore.certificates", "corrupt")]);
     set([presenting(&new), corrupt]);
     assert!(connects(&old, &new) && !connects(&new, &new));
+}
+
+#[test]
+fn broken_override_does_not_stop_the_reloading_of_the_files_in_use() {
+    let nodes = ["a", "b", "c"].map(|name| leaf().issue(name, None));
+    // The file serves as both stores, so the listener admits only the node that it presents.
+    let write = |file: &NamedTempFile, node| {
+        let staged = self::file(
+            presenting(node)
+                .into_values()
+                .collect::<String>()
+                .as_bytes(),
+        );
+        std::fs::rename(staged.path(), file.path()).unwrap();
+    };
+    let both = |file| [store("keystore", file), store("truststore", file)];
+    let (own, stored) = (file(b""), file(b""));
+    write(&own, &nodes[0]);
+    let server = listener(both(&own));
+    let admitted = || {
+        let connects = |node| {
+            connect(
+                &client([presenting(node), trusting(&[node])]),
+                HOST,
+                &server,
+            )
+        };
+        nodes.iter().position(|node| connects(node).is_ok())
+    };
+    let misspelt = settings([
+        ("ssl.keystore.location", "/misspelt"),
+        ("ssl.truststore.location", "/misspelt"),
+    ]);
+    for (in_use, overrides) in [
+        (&own, Settings::new()),
+        (&stored, both(&stored).into_iter().flatten().collect()),
+    ] {
+        write(in_use, &nodes[1]);
+        server.stores().set_overrides(overrides);
+        assert_eq!(admitted(), Some(1));
+        server.stores().set_overrides(misspelt.clone());
+        assert_eq!(admitted(), Some(1));
+        write(in_use, &nodes[2]);
+        assert_eq!(admitted(), Some(2));
+    }
 }
