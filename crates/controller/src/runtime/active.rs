@@ -302,7 +302,8 @@ impl<T> Active<'_, T> {
         let bytes = batches.len();
 
         state.changes += 1;
-        state.checkpoints.prepare_write(records.len(), bytes);
+        let partitions = state.image.topics().partition_count();
+        state.checkpoints.prepare_write(records, bytes, partitions);
         // Apply first: a record that the image rejects must never reach the log.
         let was_poisoned = std::mem::replace(&mut state.is_poisoned, true);
         let mut changes_features = false;

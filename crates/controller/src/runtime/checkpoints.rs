@@ -2,18 +2,22 @@
 //! down with uncommitted records.
 //!
 //! A copy shares its memory with the current image, until writes change that. Two copies at most
-//! exist, and none is kept across a large write. Without one, the replay starts at the latest
-//! snapshot.
+//! exist. A failover changes partitions all over the image, so each copy then costs as much memory
+//! as the image. A very large cluster cannot afford that and discards them; its replay starts at the
+//! latest snapshot.
 
-use klamm_metadata::Image;
+use klamm_metadata::{Image, Record};
 use klamm_protocol::Offset;
 
 use super::replay::Replay;
 
 /// The bytes of log between two checkpoints, which limit the replay.
 const INTERVAL_BYTES: usize = 1 << 20;
-/// A write of this many records can copy most of the image, as the failover of a broker does.
+/// A write that changes this many partitions can copy most of the image.
 pub(super) const LARGE_WRITE_RECORDS: usize = 5_000;
+/// The largest image of which the copies are kept across a large write. A copy takes about 90 bytes
+/// per partition, so the peak stays below that of a million partitions without copies.
+const MAX_COPIED_PARTITIONS: usize = 500_000;
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
@@ -33,10 +37,13 @@ impl Checkpoints {
         }
     }
 
-    /// Accounts for a write, before it is applied to the image.
-    pub(super) fn prepare_write(&mut self, records: usize, bytes: usize) {
+    /// Accounts for a write, before it is applied to an image that has this many partitions.
+    pub(super) fn prepare_write(&mut self, records: &[Record], bytes: usize, partitions: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
-        if records >= LARGE_WRITE_RECORDS {
+        let changes = records
+            .iter()
+            .filter(|it| matches!(it, Record::PartitionChange(_)));
+        if partitions > MAX_COPIED_PARTITIONS && changes.count() >= LARGE_WRITE_RECORDS {
             (self.committed, self.pending) = Default::default();
             self.bytes = INTERVAL_BYTES;
         }
@@ -58,10 +65,13 @@ impl Checkpoints {
 
 #[cfg(test)]
 mod tests {
+    use klamm_protocol::data::metadata::{PartitionChangeRecord, PartitionRecord};
+
     use super::*;
 
-    fn write(checkpoints: &mut Checkpoints, records: usize, bytes: usize, end: i64) {
-        checkpoints.prepare_write(records, bytes);
+    fn write(checkpoints: &mut Checkpoints, changes: usize, bytes: usize, end: i64) {
+        let records = vec![PartitionChangeRecord::default().into(); changes];
+        checkpoints.prepare_write(&records, bytes, MAX_COPIED_PARTITIONS + 1);
         checkpoints.capture(&Image::new(), Offset(end), false);
     }
 
@@ -76,7 +86,22 @@ mod tests {
     }
 
     #[test]
-    fn large_write_replaces_all_checkpoints() {
+    fn other_large_writes_keep_the_committed_checkpoint() {
+        for (record, partitions) in [
+            (
+                Record::from(PartitionChangeRecord::default()),
+                MAX_COPIED_PARTITIONS,
+            ),
+            (PartitionRecord::default().into(), usize::MAX),
+        ] {
+            let mut checkpoints = Checkpoints::new(Replay::new(Image::new(), Offset(1)));
+            checkpoints.prepare_write(&vec![record; LARGE_WRITE_RECORDS], 1, partitions);
+            assert_eq!(checkpoints.committed.end, Offset(1));
+        }
+    }
+
+    #[test]
+    fn failover_in_a_very_large_cluster_replaces_all_checkpoints() {
         let mut checkpoints = Checkpoints::new(Replay::new(Image::new(), Offset(1)));
         write(&mut checkpoints, 1, INTERVAL_BYTES, 2);
         write(&mut checkpoints, LARGE_WRITE_RECORDS, 1, 3);

@@ -285,6 +285,8 @@ fn step_down_after_a_large_write_restores_the_committed_metadata() {
     node.write(fixture.image.snapshot().filter(is_topic).collect())
         .unwrap();
     node.drain();
+    // The committed metadata must not come from the disk.
+    node.storage.log.clear();
     node.raft.resign(node.raft.epoch(), node.now);
     node.drain();
     assert_eq!(*node.runtime.image(), committed);
