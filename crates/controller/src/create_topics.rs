@@ -119,7 +119,8 @@ impl CreateTopics<'_> {
             return Err(Refusal::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
         }
         if view.image().topics().by_name(name).is_some() {
-            let text = format!("topic {name} already exists");
+            // Scripts match this text of Kafka's.
+            let text = format!("Topic '{name}' already exists.");
             return Err(Refusal::new(ErrorCode::TOPIC_ALREADY_EXISTS, text));
         }
         check_name(name)?;
@@ -201,7 +202,11 @@ fn configs(view: &View<'_>, topic: &CreatableTopic) -> Result<Vec<Record>, Refus
 
 /// The configs of a new topic for the CreateTopics response, sorted by name.
 fn described(view: &View<'_>, topic: &CreatableTopic) -> Vec<CreatableTopicConfigs> {
-    let mut listed: Vec<_> = TOPIC_KEYS.iter().filter(|key| !key.internal).collect();
+    let is_set = |name| topic.configs.iter().any(|config| &*config.name == name);
+    let listed = TOPIC_KEYS
+        .iter()
+        .filter(|key| !key.internal || is_set(key.name));
+    let mut listed = Vec::from_iter(listed);
     listed.sort_unstable_by_key(|key| key.name);
     let described = listed.into_iter().map(|key| {
         let mut own = topic.configs.iter().rev();

@@ -80,7 +80,7 @@ pub(crate) fn topics(context: &mut Context) {
     let (status, printed) = context.peer.tool("TopicCommand", &again).unwrap();
     assert_eq!(status, 1, "{printed}");
     assert!(
-        printed.contains("topic created already exists"),
+        printed.contains("Topic 'created' already exists."),
         "{printed}"
     );
     context.tool("TopicCommand", &["--delete", "--topic", "created"]);

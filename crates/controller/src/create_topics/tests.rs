@@ -377,3 +377,25 @@ fn validate_only_changes_nothing() {
     );
     assert_eq!(decision.records, []);
 }
+
+#[test]
+fn response_lists_an_internal_config_only_if_it_is_set() {
+    const KEY: &str = "internal.segment.bytes";
+    let topics = vec![
+        with_config(topic("a", 1, 1), KEY, Some("4096")),
+        topic("b", 1, 1),
+    ];
+    for result in decide(&Fixture::new(1), topics).response.topics {
+        let is_listed = result.configs.unwrap().iter().any(|it| &*it.name == KEY);
+        assert_eq!(is_listed, &*result.name == "a");
+    }
+}
+
+#[test]
+fn existing_topic_is_reported_with_the_message_of_kafka() {
+    let mut fixture = Fixture::new(1);
+    fixture.topic("orders", &[&[1]]);
+    let response = decide(&fixture, vec![topic("orders", 1, 1)]).response;
+    let message = response.topics[0].error_message.as_deref();
+    assert_eq!(message, Some("Topic 'orders' already exists."));
+}
