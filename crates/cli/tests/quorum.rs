@@ -3,9 +3,12 @@
 use std::sync::{Arc, Mutex};
 
 use expect_test::expect;
-use klamm_net::testing::Reply;
+use klamm_net::testing::{FakeServer, Reply};
 use klamm_protocol::messages::add_raft_voter::AddRaftVoterRequest;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+use klamm_protocol::messages::describe_cluster::{
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+};
 use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, ReplicaState, ResponsePartitionData,
     ResponseTopicData,
@@ -164,6 +167,70 @@ async fn status_fails_for_a_voter_that_has_just_stopped() {
         "id=3 role=follower caught_up=false log_end_offset=40 lag=2",
     )
     .await;
+}
+
+#[tokio::test]
+async fn status_fails_for_a_voter_that_has_applied_other_records() {
+    // The scripted voters have applied no record, so a high watermark makes a voter merely late.
+    for (known_to_follower, high_watermark, has_diverged) in
+        [(2, 0, false), (1, 42, false), (1, 0, true)]
+    {
+        let apis = [
+            (DescribeClusterRequest::KEY, DescribeClusterRequest::STABLE),
+            (DescribeQuorumRequest::KEY, DescribeQuorumRequest::STABLE),
+        ];
+        let servers = [(); 2].map(|()| FakeServer::offering(&apis));
+        let addresses = [servers[0].listen().await, servers[1].listen().await];
+        for (server, known) in servers.iter().zip([2, known_to_follower]) {
+            let nodes = (1..=known)
+                .zip(&addresses)
+                .map(|(id, address)| DescribeClusterBroker {
+                    broker_id: id,
+                    host: address.host().into(),
+                    port: address.port().into(),
+                    ..Default::default()
+                });
+            let response = DescribeClusterResponse {
+                endpoint_type: 2,
+                controller_id: 1,
+                brokers: nodes.collect(),
+                ..Default::default()
+            };
+            server.on(move |_, _: DescribeClusterRequest| Reply::Answer(response.clone()));
+        }
+        servers[0].on(move |_, _: DescribeQuorumRequest| {
+            let voter = |replica_id| ReplicaState {
+                replica_id,
+                log_end_offset: 42,
+                ..Default::default()
+            };
+            let log = ResponsePartitionData {
+                leader_id: 1,
+                high_watermark,
+                current_voters: [1, 2].into_iter().map(voter).collect(),
+                ..Default::default()
+            };
+            Reply::Answer(DescribeQuorumResponse {
+                topics: vec![ResponseTopicData {
+                    partitions: vec![log],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            })
+        });
+        let run = klamm(&format!(
+            "quorum status --bootstrap-controller {}",
+            addresses[0]
+        ))
+        .await;
+        assert_eq!(run.code, Some(has_diverged.into()), "{run}");
+        assert_eq!(
+            run.stdout.contains("2  follower  diverged"),
+            has_diverged,
+            "{run}"
+        );
+        assert_eq!(run.stdout.contains("healthy"), !has_diverged, "{run}");
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 mod cluster;
 mod configs;
+mod divergence;
 mod elect_leaders;
 mod quorum;
 mod reassignments;

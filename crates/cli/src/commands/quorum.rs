@@ -38,12 +38,21 @@ pub(crate) fn run(args: &QuorumArgs, out: &Output) -> Result<Exit, Problem> {
 }
 
 async fn status(args: &CommonArgs, out: &Output) -> Result<Exit, Problem> {
-    let observed = wait_until(args, out, |quorum| StatusReport::new(quorum).ok);
+    let observed = async {
+        let is_ok = |quorum: &_| StatusReport::new(quorum, &[]).ok;
+        let (admin, quorum) = wait_until(args, out, is_ok).await?;
+        Ok::<_, Problem>((admin.diverged_voters(&quorum).await, quorum))
+    };
     let observed = Interrupt::new().race(observed).await;
-    let (_, quorum) = observed
+    let (diverged, quorum) = observed
         .map_err(|by| Problem::interrupted(by, "the quorum is not known to be healthy"))??;
-    let report = StatusReport::new(&quorum);
+    let report = StatusReport::new(&quorum, &diverged);
     show(&report.render(args.output, out.look()), out)?;
+    if !diverged.is_empty() {
+        return Err(Problem::failure("the voters have different metadata")
+            .because("their logs have diverged, and Raft does not repair that")
+            .next("do not restart the controllers yet; see \"Voters have diverged\" in docs/guides/quorum.md"));
+    }
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
 

@@ -1,7 +1,7 @@
 //! The output of `klamm quorum`.
 
 use klamm_client::{QuorumDescription, QuorumReplica};
-use klamm_plan::Quorum;
+use klamm_plan::{BrokerId, Quorum};
 use serde::Serialize;
 
 use super::change::{Change, Refusal};
@@ -12,7 +12,7 @@ use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, word};
 
 #[derive(Serialize)]
 pub(super) struct StatusReport {
-    /// Whether the leader has committed a record and every voter is caught up.
+    /// Whether the leader has committed a record and every voter is caught up with its log.
     pub(super) ok: bool,
     leader: i32,
     leader_epoch: i32,
@@ -27,6 +27,8 @@ struct ReplicaRow {
     id: i32,
     role: &'static str,
     caught_up: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    diverged: bool,
     log_end_offset: Option<i64>,
     lag: Option<i64>,
     directory_id: Option<String>,
@@ -34,7 +36,7 @@ struct ReplicaRow {
 }
 
 impl StatusReport {
-    pub(super) fn new(quorum: &QuorumDescription) -> Self {
+    pub(super) fn new(quorum: &QuorumDescription, diverged: &[BrokerId]) -> Self {
         let leader_end = quorum
             .leader_replica()
             .and_then(|leader| leader.log_end_offset);
@@ -45,7 +47,8 @@ impl StatusReport {
             } else {
                 role
             },
-            caught_up: quorum.is_caught_up(replica),
+            caught_up: quorum.is_caught_up(replica) && !diverged.contains(&replica.id),
+            diverged: diverged.contains(&replica.id),
             log_end_offset: replica.log_end_offset,
             lag: leader_end
                 .zip(replica.log_end_offset)
@@ -62,7 +65,8 @@ impl StatusReport {
             .observers
             .iter()
             .map(|observer| row(observer, "observer"));
-        let health = Quorum::from(quorum);
+        let mut health = Quorum::from(quorum);
+        health.caught_up.retain(|id| !diverged.contains(id));
         Self {
             ok: quorum.high_watermark.is_some() && health.caught_up == health.voters,
             leader: quorum.leader.0,
@@ -100,6 +104,8 @@ impl StatusReport {
                 row.role.into(),
                 if row.caught_up {
                     "caught up".into()
+                } else if row.diverged {
+                    Cell::new("diverged", Style::Bad)
                 } else {
                     Cell::new("lagging", Style::Bad)
                 },
