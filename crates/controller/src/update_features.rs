@@ -214,7 +214,7 @@ fn check_metadata_version(view: &View<'_>, level: i16, is_unsafe: bool) -> Resul
 fn not_supported(view: &View<'_>, name: &str, level: i16) -> Option<String> {
     let own = view.config().node_id;
     let cluster = view.image().cluster();
-    let local = local_range(name);
+    let local = local_range(view, name);
     if let Some(reason) = out_of_range(level, &format!("Local controller {own}"), local) {
         return Some(reason);
     }
@@ -242,14 +242,21 @@ fn not_supported(view: &View<'_>, name: &str, level: i16) -> Option<String> {
         .map(|id| format!("controller {id} has not registered, and may not support this feature"))
 }
 
-/// The levels of a feature that this release supports.
-fn local_range(name: &str) -> Option<VersionRange> {
+/// The levels of a feature that this controller supports.
+fn local_range(view: &View<'_>, name: &str) -> Option<VersionRange> {
+    let unstable = view
+        .config()
+        .properties
+        .get("unstable.feature.versions.enable");
+    let latest = match unstable.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        true => MetadataVersion::all().next_back()?,
+        false => MetadataVersion::LATEST_PRODUCTION,
+    };
     let (min, max) = match Feature::from_name(name) {
         Some(feature) => (0, feature.max_level()),
-        None if name == MetadataVersion::FEATURE => (
-            MetadataVersion::MINIMUM.level(),
-            MetadataVersion::LATEST_PRODUCTION.level(),
-        ),
+        None if name == MetadataVersion::FEATURE => {
+            (MetadataVersion::MINIMUM.level(), latest.level())
+        }
         None => return None,
     };
     Some(VersionRange { min, max })

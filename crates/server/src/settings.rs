@@ -44,10 +44,10 @@ pub use authorization::TokenSettings;
 pub(crate) use auto_creation::AutoCreationSettings;
 pub use broker::BrokerSettings;
 pub use connections::ConnectionSettings;
-pub(crate) use connections::max_request_memory;
+pub(crate) use connections::{ConnectionLimits, max_request_memory};
 pub(crate) use coordinators::{CoordinatorSettings, HostConfig, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs, prefixed};
-pub(crate) use features::{KRAFT_VERSIONS, supported_features};
+pub(crate) use dynamic::{DynamicConfigError, DynamicConfigs, StoreValidator, prefixed};
+pub(crate) use features::{KRAFT_VERSIONS, latest_metadata_version, supported_features};
 #[doc(hidden)]
 pub use guarded::GuardedBroker;
 pub use listeners::Listener;

@@ -40,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<i32, ServerNode>,
     /// The ID with which directories are formatted.
     pub(crate) id: &'static str,
+    /// The release version with which directories are formatted.
+    pub(crate) release: Option<&'static str>,
     /// A node without an entry is a broker.
     pub(crate) roles: BTreeMap<i32, Role>,
     /// The controllers' ports. A bound socket that does not listen keeps other tests from getting
@@ -59,6 +61,7 @@ impl Cluster {
         let mut cluster = Self {
             nodes: BTreeMap::new(),
             id: CLUSTER_ID,
+            release: None,
             ports: roles.keys().map(|id| (*id, reserve_port())).collect(),
             roles,
             properties: String::new(),
@@ -163,7 +166,7 @@ impl Cluster {
     pub(crate) fn format_with(&self, id: i32, quorum: InitialQuorum) {
         let request = format::Request {
             cluster_id: self.id.to_owned(),
-            release: None,
+            release: self.release.map(|it| it.parse().unwrap()),
             features: Vec::new(),
             quorum,
             scram: Vec::new(),

@@ -37,7 +37,7 @@ use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
     Account, AccountQuery, Authorizer, Origin, RequestResult, Route, Service, dispatch, reject_sasl,
 };
-use crate::settings::BrokerSettings;
+use crate::settings::{BrokerSettings, StoreValidator};
 use alter_configs::validated;
 pub(crate) use auto_creation::AutoCreation;
 use call::{Call, local, on_cluster};
@@ -120,6 +120,7 @@ pub(crate) struct ApiContext {
     pub(crate) authorizer: Option<Authorizer>,
     pub(crate) auto_creation: AutoCreation,
     pub(crate) tokens: DelegationTokenConfig,
+    pub(crate) stores: StoreValidator,
     /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
     pub(crate) replicas: Replicas,

@@ -17,7 +17,8 @@ pub enum Fatal {
          format it again with klamm format"
     )]
     NoBootstrap,
-    /// The records that a controller appends on becoming active could not be written.
+    /// The records that a controller appends on becoming active could not be written, or it must
+    /// not become active at the cluster's `metadata.version`.
     #[error("failed to activate the controller: {0}")]
     Activation(String),
 }

@@ -8,6 +8,7 @@ use klamm_raft::{Effect, Node};
 
 use super::{Controller, Fatal, Readiness, Responder, replica_events};
 use crate::os::Now;
+use crate::settings::latest_metadata_version;
 
 impl Controller {
     pub(super) fn drain_outputs(&mut self) -> Result<(), Fatal> {
@@ -27,6 +28,7 @@ impl Controller {
             && Some(self.end()) >= self.quorum.raft().high_watermark();
         // An image from the middle of the log could restore a withdrawn trust store.
         if self.has_caught_up {
+            self.check_metadata_version()?;
             self.dynamic_configs.apply(self.runtime.image().configs());
         }
         if let Some(local_log) = &self.local_log {
@@ -41,6 +43,18 @@ impl Controller {
             }
         }
         Ok(())
+    }
+
+    /// Fails at a level that this controller does not announce. Levels in the middle of the log do
+    /// not count, because the cluster may have been downgraded since.
+    fn check_metadata_version(&self) -> Result<(), Fatal> {
+        let latest = latest_metadata_version(self.node.settings.node.unstable_features);
+        match self.runtime.committed_features().metadata_version() {
+            Some(version) if version > latest => Err(Fatal::Activation(format!(
+                "metadata.version {version} is unstable; set unstable.feature.versions.enable=true"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     fn handle_output(&mut self, output: Output<Responder>, now: Now) {

@@ -133,9 +133,7 @@ fn version(
 }
 
 fn latest(node: &NodeSettings) -> MetadataVersion {
-    let last = MetadataVersion::all().next_back();
-    last.filter(|_| node.unstable_features)
-        .unwrap_or(MetadataVersion::LATEST_PRODUCTION)
+    crate::settings::latest_metadata_version(node.unstable_features)
 }
 
 fn check_kraft_version(level: i16, dynamic: bool) -> Result<(), FormatError> {

@@ -55,7 +55,7 @@ fn check_files(properties: &Properties) -> (CheckReport, Review, Option<Metadata
     }
     let metadata = directory::check(&review, &mut report);
     if let Some(metadata) = &metadata {
-        features::check(metadata, &mut report);
+        features::check(&review.settings.node, metadata, &mut report);
         configs::check(&review, &metadata.image, &mut report);
     }
     let image = metadata.as_ref().map(|metadata| &metadata.image);

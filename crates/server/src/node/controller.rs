@@ -27,8 +27,8 @@ use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, LastErrors, Quorum, StoreError, Transport, check_identity};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
 use crate::settings::{
-    ControllerSettings, DynamicConfigs, Listener, NodeSecurity, Secured, max_request_memory,
-    supported_features,
+    ConnectionLimits, ControllerSettings, DynamicConfigs, Listener, NodeSecurity, Secured,
+    max_request_memory, supported_features,
 };
 
 /// The state that a combined node's broker shares with the controller, for health checks and
@@ -93,6 +93,8 @@ impl ControllerNode {
         let (store, mut start) = open_store(&locked, options)?;
         let mut dynamic_configs = DynamicConfigs::new(&settings.node, &security);
         apply_local_configs(&mut dynamic_configs, &store, &locked)?;
+        let limits = ConnectionLimits::new(&settings.connections, &settings.controller.properties);
+        let limits = dynamic_configs.watch_limits(limits);
         let (outcomes, responses) = mpsc::unbounded_channel();
         let options = ConnectionOptions {
             client_id: Some(format!("raft-client-{}", settings.node.id).as_str().into()),
@@ -192,6 +194,7 @@ impl ControllerNode {
             .as_ref()
             .map(|broker| broker.listener_registry.clone());
         let listener_registry = listener_registry.unwrap_or_default();
+        tokio::spawn(listener_registry.clone().follow(limits));
         let connections = &node.settings.connections;
         let memory = max_request_memory(&node.settings.controller.properties);
         let mut listeners = listen(
@@ -332,7 +335,7 @@ fn registration(
         };
         (name.as_str().into(), endpoint)
     };
-    let features = supported_features();
+    let features = supported_features(settings.node.unstable_features);
     ControllerRegistration {
         id: settings.node.id,
         incarnation: random_id(),
@@ -482,7 +485,7 @@ mod tests {
 
     /// Registers broker 2, and unfences it with a heartbeat.
     async fn start_broker(node: &ControllerNode) {
-        let features = supported_features().map(|(name, range)| Feature {
+        let features = supported_features(false).map(|(name, range)| Feature {
             name: name.into(),
             min_supported_version: range.min,
             max_supported_version: range.max,

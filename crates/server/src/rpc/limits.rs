@@ -1,27 +1,30 @@
 //! Connection limits per listener, per address and per process.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::RequestMemory;
 use crate::metrics::ListenerStats;
-use crate::os::Descriptors;
-use crate::settings::ConnectionSettings;
+use crate::os::{Descriptors, joined};
+use crate::settings::{ConnectionLimits, ConnectionSettings};
 
 /// Connections reserved for each listener, so that brokers can reach a controller even when clients
 /// have used up the process's file descriptors.
 const RESERVED_CONNECTIONS: usize = 8;
 
+/// A listener may accept the connections of this period at once, as with Kafka's quota window.
+const RATE_BURST: Duration = Duration::from_secs(10);
+/// The longest delay of one connection, as in Kafka.
+const MAX_RATE_DELAY: Duration = Duration::from_secs(1);
+
 /// The limits and connection counts of a listener.
 #[derive(Debug)]
 pub(crate) struct Limits {
-    max: usize,
-    max_per_ip: usize,
-    /// `max.connections.per.ip.overrides`, with host names resolved to addresses.
-    overrides: HashMap<IpAddr, usize>,
+    quotas: Mutex<Arc<Quotas>>,
     /// Connection permits: first those reserved for this listener, then those shared by the whole
     /// process.
     permits: [Arc<Semaphore>; 2],
@@ -37,11 +40,38 @@ struct Counts {
     refused: u64,
     failed_authentications: u64,
     by_ip: HashMap<IpAddr, usize>,
+    /// When the connections so far would have been accepted, at exactly the maximum rate.
+    paced_until: Option<Instant>,
 }
 
-/// The listeners of a node, for metrics. Clones share the list.
+/// [`ConnectionLimits`] whose host names are resolved.
+#[derive(Debug)]
+struct Quotas {
+    limits: ConnectionLimits,
+    overrides: HashMap<IpAddr, usize>,
+}
+
+impl Quotas {
+    /// Blocks for the lookups.
+    fn resolve(limits: ConnectionLimits) -> Arc<Self> {
+        let mut overrides = HashMap::new();
+        for (host, max) in &limits.max_per_ip_overrides {
+            overrides.extend(addresses(host).into_iter().map(|ip| (ip, *max)));
+        }
+        Arc::new(Self { limits, overrides })
+    }
+}
+
+/// The listeners of a node, for metrics and dynamic limits. Clones share the list.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ListenerRegistry(Arc<Mutex<Vec<Registered>>>);
+pub(crate) struct ListenerRegistry(Arc<Mutex<Listeners>>);
+
+#[derive(Debug, Default)]
+struct Listeners {
+    all: Vec<Registered>,
+    /// The limits that replace those with which the listeners were created.
+    quotas: Option<Arc<Quotas>>,
+}
 
 #[derive(Debug)]
 struct Registered {
@@ -51,18 +81,35 @@ struct Registered {
 
 impl ListenerRegistry {
     pub(crate) fn add(&self, listener: &Arc<str>, limits: &Arc<Limits>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push(Registered {
+        let mut listeners = lock(&self.0);
+        if let Some(quotas) = &listeners.quotas {
+            *lock(&limits.quotas) = Arc::clone(quotas);
+        }
+        listeners.all.push(Registered {
             listener: Arc::clone(listener),
             limits: Arc::clone(limits),
         });
     }
 
+    /// Applies each value of `limits` to the new connections of all listeners, until its sender is
+    /// dropped.
+    pub(crate) async fn follow(self, mut limits: watch::Receiver<ConnectionLimits>) {
+        limits.mark_changed();
+        while limits.changed().await.is_ok() {
+            let limits = limits.borrow_and_update().clone();
+            let quotas = joined(tokio::task::spawn_blocking(|| Quotas::resolve(limits))).await;
+            let mut listeners = lock(&self.0);
+            for listener in &listeners.all {
+                *lock(&listener.limits.quotas) = Arc::clone(&quotas);
+            }
+            listeners.quotas = Some(quotas);
+        }
+    }
+
     /// Returns the current statistics of each listener.
     pub(crate) fn all(&self) -> Vec<(Arc<str>, ListenerStats)> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let stats = |it: &Registered| (Arc::clone(&it.listener), it.limits.stats());
-        all.iter().map(stats).collect()
+        lock(&self.0).all.iter().map(stats).collect()
     }
 }
 
@@ -76,10 +123,7 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     pub(super) fn record_failed_authentication(&self) {
-        let counts = self.limits.counts.lock();
-        counts
-            .unwrap_or_else(PoisonError::into_inner)
-            .failed_authentications += 1;
+        lock(&self.limits.counts).failed_authentications += 1;
     }
 }
 
@@ -94,32 +138,43 @@ impl Limits {
         settings: &ConnectionSettings,
         memory: RequestMemory,
     ) -> Arc<Self> {
-        let mut overrides = HashMap::new();
-        for (host, max) in &settings.max_per_ip_overrides {
-            for ip in addresses(host) {
-                overrides.insert(ip, *max);
-            }
-        }
+        let limits = ConnectionLimits::new(settings, &BTreeMap::new());
         Arc::new(Self {
-            max: settings.max,
-            max_per_ip: settings.max_per_ip,
-            overrides,
+            quotas: Mutex::new(Quotas::resolve(limits)),
             permits: [Arc::new(Semaphore::new(RESERVED_CONNECTIONS)), of_process],
             counts: Mutex::default(),
             memory,
         })
     }
 
+    /// Counts a new connection against the creation rate, and returns how long it must wait.
+    pub(super) fn throttle(&self, now: Instant) -> Duration {
+        let Some(rate) = lock(&self.quotas).limits.max_rate else {
+            return Duration::ZERO;
+        };
+        let Some(interval) = Duration::from_secs(1).checked_div(rate) else {
+            return MAX_RATE_DELAY;
+        };
+        let mut counts = lock(&self.counts);
+        let until = counts.paced_until.map_or(now, |until| until.max(now)) + interval;
+        counts.paced_until = Some(until);
+        (until - now).saturating_sub(RATE_BURST).min(MAX_RATE_DELAY)
+    }
+
     /// Admits a connection, unless a limit is reached.
     pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<ConnectionPermit> {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let quotas = Arc::clone(&lock(&self.quotas));
+        let mut counts = lock(&self.counts);
         let from_ip = counts.by_ip.get(&ip).copied().unwrap_or(0);
-        let max_from_ip = self.overrides.get(&ip).copied().unwrap_or(self.max_per_ip);
+        let max_from_ip = *quotas
+            .overrides
+            .get(&ip)
+            .unwrap_or(&quotas.limits.max_per_ip);
         let free = || {
             let mut permits = self.permits.iter().cloned();
             permits.find_map(|permits| permits.try_acquire_owned().ok())
         };
-        let is_full = counts.all >= self.max || from_ip >= max_from_ip;
+        let is_full = counts.all >= quotas.limits.max || from_ip >= max_from_ip;
         let Some(permit) = (!is_full).then(free).flatten() else {
             counts.refused += 1;
             return None;
@@ -136,7 +191,7 @@ impl Limits {
     }
 
     pub(crate) fn stats(&self) -> ListenerStats {
-        let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = lock(&self.counts);
         ListenerStats {
             open: counts.all,
             accepted: counts.accepted,
@@ -145,6 +200,10 @@ impl Limits {
             request_bytes: self.memory.reserved_bytes(),
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Resolves a host, logging a warning if that fails.
@@ -163,8 +222,7 @@ fn addresses(host: &str) -> Vec<IpAddr> {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let counts = self.limits.counts.lock();
-        let mut counts = counts.unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.limits.counts);
         counts.all -= 1;
         if let Some(from_ip) = counts.by_ip.get_mut(&self.ip) {
             *from_ip -= 1;
@@ -219,6 +277,21 @@ mod tests {
         );
         drop(first);
         assert_eq!(admitted(&listeners[1]).len(), 3);
+    }
+
+    #[test]
+    fn connections_beyond_the_burst_are_paced() {
+        let limits = limits(99, 99, &[]);
+        let mut now = Instant::now();
+        assert_eq!(limits.throttle(now), Duration::ZERO);
+        let mut paced = lock(&limits.quotas).limits.clone();
+        paced.max_rate = Some(2);
+        *lock(&limits.quotas) = Quotas::resolve(paced);
+        for index in 0..30 {
+            let delay = limits.throttle(now);
+            assert_eq!(delay.as_millis(), if index < 20 { 0 } else { 500 });
+            now += delay;
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use klamm_security::server::ListenerSecurity;
@@ -141,6 +141,10 @@ impl BoundListener {
                     continue;
                 }
             };
+            let delay = limits.throttle(Instant::now());
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             // A dual-stack socket reports IPv4 clients as IPv4-mapped addresses, but ACLs and
             // limits use the plain form.
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());

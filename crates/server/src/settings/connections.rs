@@ -4,8 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_config::Reading;
+use klamm_metadata::config_keys::Scope;
 
 use super::{bounded_millis, int};
+
+const MAX: &str = "max.connections";
+const MAX_PER_IP: &str = "max.connections.per.ip";
+const OVERRIDES: &str = "max.connections.per.ip.overrides";
+const MAX_RATE: &str = "max.connection.creation.rate";
 
 /// A node's connection limits and timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,18 +37,85 @@ impl ConnectionSettings {
         let size = |key| int(values, key).unsigned_abs() as usize;
         let settings = Self {
             max_idle: bounded_millis(values, "connections.max.idle.ms"),
-            max: size("max.connections"),
-            max_per_ip: size("max.connections.per.ip"),
+            max: size(MAX),
+            max_per_ip: size(MAX_PER_IP),
             max_per_ip_overrides: overrides,
             max_request_bytes: size("socket.request.max.bytes"),
             listen_backlog: int(values, "socket.listen.backlog.size").unsigned_abs(),
         };
         let forbids_all = settings.max_per_ip == 0 && settings.max_per_ip_overrides.is_empty();
-        if forbids_all && !reading.has("max.connections.per.ip.overrides") {
+        if forbids_all && !reading.has(OVERRIDES) {
             let what = "0 allows no connection at all; it needs max.connections.per.ip.overrides";
-            reading.wrong("max.connections.per.ip", what);
+            reading.wrong(MAX_PER_IP, what);
         }
         settings
+    }
+}
+
+/// The connection limits that dynamic configs can change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ConnectionLimits {
+    pub(crate) max: usize,
+    pub(crate) max_per_ip: usize,
+    pub(crate) max_per_ip_overrides: BTreeMap<String, usize>,
+    /// `max.connection.creation.rate`: new connections per second and listener.
+    pub(crate) max_rate: Option<u32>,
+}
+
+impl ConnectionLimits {
+    /// The limits of a node with these settings and validated properties.
+    pub(crate) fn new(
+        settings: &ConnectionSettings,
+        properties: &BTreeMap<String, String>,
+    ) -> Self {
+        Self {
+            max: settings.max,
+            max_per_ip: settings.max_per_ip,
+            max_per_ip_overrides: settings.max_per_ip_overrides.clone(),
+            max_rate: properties.get(MAX_RATE).and_then(|rate| rate.parse().ok()),
+        }
+    }
+
+    /// Checks a dynamic config. Returns `None` if it is not a connection limit.
+    pub(super) fn validate(key: &str, value: &str) -> Option<Result<(), String>> {
+        match key {
+            MAX | MAX_PER_IP | MAX_RATE => Some(
+                Scope::Node
+                    .validate(key, value)
+                    .map_err(|it| it.to_string()),
+            ),
+            OVERRIDES => Some(match parse_overrides(value) {
+                Some(_) => Ok(()),
+                None => Err(format!("{key} must be a list of HOST:NUMBER")),
+            }),
+            _ => None,
+        }
+    }
+
+    /// Applies dynamic configs in ascending order of precedence, and skips invalid ones.
+    pub(super) fn with_dynamic<'a>(
+        &self,
+        configs: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Self {
+        let mut limits = self.clone();
+        for (key, value) in
+            configs.filter(|(key, value)| Self::validate(key, value) == Some(Ok(())))
+        {
+            match (key, value.trim().parse::<u32>()) {
+                (MAX, Ok(max)) => limits.max = max as usize,
+                (MAX_PER_IP, Ok(max)) => limits.max_per_ip = max as usize,
+                (MAX_RATE, Ok(rate)) => limits.max_rate = Some(rate),
+                _ => limits.max_per_ip_overrides = parse_overrides(value).unwrap_or_default(),
+            }
+        }
+        if limits.max_per_ip == 0 && limits.max_per_ip_overrides.is_empty() {
+            tracing::warn!("dynamic config has no effect: {MAX_PER_IP}=0 requires {OVERRIDES}");
+            limits.max_per_ip = self.max_per_ip;
+            limits
+                .max_per_ip_overrides
+                .clone_from(&self.max_per_ip_overrides);
+        }
+        limits
     }
 }
 
@@ -58,19 +131,63 @@ pub(crate) fn max_request_memory(properties: &BTreeMap<String, String>) -> usize
 }
 
 fn overrides(reading: &mut Reading<'_>) -> BTreeMap<String, usize> {
-    const KEY: &str = "max.connections.per.ip.overrides";
     let mut overrides = BTreeMap::new();
-    for item in reading.values().list(KEY).to_vec() {
-        // Split at the last colon, because IPv6 addresses contain colons.
-        let parsed = item
-            .rsplit_once(':')
-            .and_then(|(host, most)| Some((host.trim(), most.trim().parse::<u32>().ok()?)));
-        match parsed {
-            Some((host, most)) if !host.is_empty() => {
-                overrides.insert(host.to_owned(), most as usize);
-            }
-            _ => reading.wrong(KEY, format!("{item:?} must be HOST:NUMBER")),
+    for item in reading.values().list(OVERRIDES).to_vec() {
+        match parse_override(&item) {
+            Some((host, max)) => drop(overrides.insert(host, max)),
+            None => reading.wrong(OVERRIDES, format!("{item:?} must be HOST:NUMBER")),
         }
     }
     overrides
+}
+
+fn parse_overrides(list: &str) -> Option<BTreeMap<String, usize>> {
+    let items = list.split(',').filter(|item| !item.trim().is_empty());
+    items.map(parse_override).collect()
+}
+
+fn parse_override(item: &str) -> Option<(String, usize)> {
+    // Split at the last colon, because IPv6 addresses contain colons.
+    let (host, max) = item.rsplit_once(':')?;
+    let (host, max) = (host.trim(), max.trim().parse::<u32>().ok()?);
+    (!host.is_empty()).then(|| (host.to_owned(), max as usize))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_valid_dynamic_limit_applies() {
+        let file = ConnectionLimits {
+            max: 9,
+            max_per_ip: 8,
+            max_per_ip_overrides: BTreeMap::new(),
+            max_rate: None,
+        };
+        let valid = [
+            (MAX, "1"),
+            (MAX, " 2"),
+            (MAX_PER_IP, "0"),
+            (OVERRIDES, "::1:3"),
+            (MAX_RATE, "4"),
+        ];
+        let invalid = [
+            (MAX, "-1"),
+            (MAX_RATE, "x"),
+            (OVERRIDES, "a"),
+            (MAX_PER_IP, "4000000000"),
+        ];
+        let expected = ConnectionLimits {
+            max: 2,
+            max_per_ip: 0,
+            max_per_ip_overrides: [("::1".into(), 3)].into(),
+            max_rate: Some(4),
+        };
+        assert_eq!(
+            file.with_dynamic(valid.into_iter().chain(invalid)),
+            expected
+        );
+        assert_eq!(file.with_dynamic([(MAX_PER_IP, "0")].into_iter()), file);
+    }
 }

@@ -1,7 +1,9 @@
-//! Applies the TLS stores in a node's dynamic configs (KIP-226), and detects the other stored
-//! configs that would change which peers the node trusts.
+//! Applies the TLS stores and connection limits in a node's dynamic configs (KIP-226), and detects
+//! the other stored configs that would change which peers the node trusts.
 //!
 //! A node that cannot honour such a config refuses to start. A running node only logs it.
+
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,9 +12,12 @@ use klamm_metadata::config_keys::{BrokerKey, Flag, Scope, UpdateMode, broker_key
 use klamm_metadata::{ConfigResource, Configs};
 use klamm_protocol::BrokerId;
 use klamm_security::server::ReloadableStores;
+use tokio::sync::watch;
+
+pub(crate) use validation::StoreValidator;
 
 use super::listeners::PROTOCOL_MAP;
-use super::{NodeSecurity, NodeSettings, Role, effects};
+use super::{ConnectionLimits, NodeSecurity, NodeSettings, Role, effects};
 
 /// The key that lists the stored security configs that a node ignores.
 pub(super) const IGNORED: &str = "klamm.ignored.dynamic.security.configs";
@@ -106,6 +111,8 @@ pub(crate) struct DynamicConfigs {
     has_broker: bool,
     file: StaticSecurity,
     applied: Configs,
+    /// The connection limits in the node's file, and those in effect.
+    limits: Option<(ConnectionLimits, watch::Sender<ConnectionLimits>)>,
 }
 
 impl fmt::Debug for DynamicConfigs {
@@ -124,7 +131,19 @@ impl DynamicConfigs {
             has_broker: node.roles.contains(&Role::Broker),
             file: security.file.clone(),
             applied: Configs::default(),
+            limits: None,
         }
+    }
+
+    /// Starts to apply dynamic connection limits over `file`, and returns the limits in effect.
+    pub(crate) fn watch_limits(
+        &mut self,
+        file: ConnectionLimits,
+    ) -> watch::Receiver<ConnectionLimits> {
+        let (sender, receiver) = watch::channel(file.clone());
+        self.limits = Some((file, sender));
+        self.update_limits();
+        receiver
     }
 
     /// Whether the node uses TLS or SASL. Otherwise, no stored config can prevent its startup.
@@ -138,7 +157,7 @@ impl DynamicConfigs {
         let mut keys = self.file.ignored.clone();
         let mut reasons = BTreeSet::new();
         for (listener, stores) in &self.file.stores {
-            let overrides = self.overrides(listener);
+            let overrides = overrides(self.stored(), listener);
             stores.set_overrides(overrides.clone());
             if !overrides.is_empty()
                 && let Err(reason) = stores.load()
@@ -186,7 +205,7 @@ impl DynamicConfigs {
         }
         self.record(configs);
         for (listener, stores) in &self.file.stores {
-            if stores.set_overrides(self.overrides(listener)) {
+            if stores.set_overrides(overrides(self.stored(), listener)) {
                 // Reports unusable stores now, rather than at the next connection.
                 let stores = stores.clone();
                 tokio::task::spawn_blocking(move || stores.refresh());
@@ -242,6 +261,7 @@ impl DynamicConfigs {
             }
         }
         self.applied = configs.clone();
+        self.update_limits();
     }
 
     fn changes<'a>(
@@ -262,14 +282,31 @@ impl DynamicConfigs {
         self.is_secured() && !self.file.ignored.contains(key) && self.file.contradicts(key, value)
     }
 
-    /// The stored key store and trust store settings of a listener, without their prefix.
-    fn overrides(&self, listener: &str) -> BTreeMap<String, String> {
-        let own = self.stored().filter_map(|(key, value)| {
-            let (name, base) = split_store_key(key)?;
-            (name == listener).then(|| (base.to_owned(), value.trim().to_owned()))
-        });
-        own.collect()
+    /// Publishes the connection limits, if they have changed.
+    fn update_limits(&self) {
+        let Some((file, sender)) = &self.limits else {
+            return;
+        };
+        let values = self.applied.values(&self.cluster);
+        let values = values.chain(self.applied.values(&self.node));
+        let limits = file.with_dynamic(values.filter(|(key, _)| !self.file.ignored.contains(*key)));
+        if *sender.borrow() != limits {
+            tracing::info!(?limits, "connection limits changed");
+            sender.send_replace(limits);
+        }
     }
+}
+
+/// The key store and trust store settings of a listener in `configs`, without their prefix.
+fn overrides<'a>(
+    configs: impl IntoIterator<Item = (&'a str, &'a str)>,
+    listener: &str,
+) -> BTreeMap<String, String> {
+    let own = configs.into_iter().filter_map(|(key, value)| {
+        let (name, base) = split_store_key(key)?;
+        (name == listener).then(|| (base.to_owned(), value.trim().to_owned()))
+    });
+    own.collect()
 }
 
 /// Splits a listener's key store or trust store key into the listener's name and the base key.

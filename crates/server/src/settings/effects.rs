@@ -10,7 +10,7 @@ use klamm_security::server::SecurityReader;
 use super::dynamic::split_store_key;
 use super::keys::KEYS;
 use super::logs::{CLEANER_RATE, REPLICA_SELECTOR, check_cleaner_rate, check_replica_selector};
-use super::{NodeSettings, Role};
+use super::{ConnectionLimits, NodeSettings, Role};
 
 const UNSUPPORTED: &str = "is not supported by klamm's brokers";
 const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
@@ -118,6 +118,9 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
     if let Err(error) = validated {
         return Some(error.to_string());
     }
+    if let Some(validated) = ConnectionLimits::validate(key, value) {
+        return validated.err();
+    }
     let is_per_node = resource.kind == ConfigResourceKind::BROKER && !resource.name.is_empty();
     let definition = broker_name.and_then(node_key);
     let reason = match definition.map(|it| (it.support, it.roles)) {
@@ -136,6 +139,9 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
 /// Why a dedicated controller does not apply one of its own configs or a cluster default; `None`
 /// if it does.
 pub(super) fn controller_reason(scope: Scope, key: &str, value: &str) -> Option<String> {
+    if let Some(validated) = ConnectionLimits::validate(key, value) {
+        return validated.err();
+    }
     let is_applied =
         node_key(key).is_some_and(|it| it.support == Support::Topic && it.roles != Roles::Broker);
     match scope.validate(key, value) {

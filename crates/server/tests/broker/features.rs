@@ -1,7 +1,8 @@
 use klamm_protocol::ApiKey;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
-use crate::fixture::Cluster;
+use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn broker_accepts_default_features_without_advertising_share_or_streams_apis() {
@@ -19,6 +20,40 @@ async fn broker_accepts_default_features_without_advertising_share_or_streams_ap
             "{name}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unstable_metadata_version_runs_only_while_it_is_enabled() {
+    const KEY: &str = "unstable.feature.versions.enable";
+    let mut cluster = Cluster::dedicated();
+    cluster.set(KEY, "true");
+    cluster.release = Some("4.4");
+    cluster.add(CONTROLLER).await;
+    cluster.add(1).await;
+    let upgrade = UpdateFeaturesRequest {
+        feature_updates: vec![FeatureUpdateKey {
+            feature: "metadata.version".into(),
+            max_version_level: 34,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = cluster.connect(CONTROLLER).await.call(&upgrade).await;
+    assert_eq!(response.error_code, 0, "{response:?}");
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    for id in [1, CONTROLLER] {
+        let request = ApiVersionsRequest::default();
+        let response = cluster.connect(id).await.call_version(4, &request).await;
+        let mut supported = response.supported_features.iter();
+        assert!(supported.any(|feature| feature.max_version == 34), "{id}");
+        cluster.stop(id).await;
+    }
+
+    cluster.set(KEY, "false");
+    cluster.spawn(CONTROLLER).await;
+    let error = cluster.failure(CONTROLLER).await;
+    assert!(error.contains(KEY), "{error}");
 }
 
 /// A second node with the same ID does not displace the first.

@@ -5,11 +5,12 @@ use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
 use klamm_protocol::{ErrorCode, Request, decode};
-use klamm_testkit::eventually;
+use klamm_testkit::{Client, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::fixture::{CLUSTER_ID, CONTROLLER, Cluster};
+use crate::fixture::requests::set_config;
+use crate::fixture::{CLUSTER_ID, COMBINED, CONTROLLER, Cluster};
 
 async fn connect_raw(cluster: &Cluster) -> TcpStream {
     let address = cluster.controller_address(CONTROLLER);
@@ -148,6 +149,57 @@ async fn connection_limit_is_enforced() {
             .await
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dynamic_connection_limits_apply_to_every_role() {
+    let dedicated = Cluster::start_dedicated(1).await;
+    let combined = Cluster::start_combined(1).await;
+    for (cluster, controller) in [(dedicated, CONTROLLER), (combined, COMBINED)] {
+        let admin = Client::connect(&cluster.controller_address(controller)).await;
+        let addresses = [
+            cluster.controller_address(controller),
+            cluster.broker_address(1),
+        ];
+        for (key, value) in [
+            ("max.connections", "0"),
+            ("max.connections.per.ip.overrides", "127.0.0.1:0"),
+        ] {
+            for value in [Some(value), None] {
+                let mut request = set_config(key);
+                let config = &mut request.resources[0].configs[0];
+                config.config_operation = i8::from(value.is_none());
+                config.value = value.map(Into::into);
+                assert_eq!(admin.call(&request).await.responses[0].error_code, 0);
+                for address in &addresses {
+                    eventually("the limit to apply", async || {
+                        let (client, request) = (
+                            Client::connect(address).await,
+                            ApiVersionsRequest::default(),
+                        );
+                        client.try_call_version(0, &request).await.is_ok() == value.is_none()
+                    })
+                    .await;
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn describe_cluster_is_unsupported_before_controllers_can_register() {
+    let mut cluster = Cluster::dedicated();
+    cluster.release = Some("3.6");
+    cluster.add(CONTROLLER).await;
+    let request = DescribeClusterRequest {
+        endpoint_type: 2,
+        ..DescribeClusterRequest::default()
+    };
+    let response = cluster.connect(CONTROLLER).await.call(&request).await;
+    assert_eq!(
+        ErrorCode(response.error_code),
+        ErrorCode::UNSUPPORTED_VERSION
+    );
 }
 
 #[tokio::test]

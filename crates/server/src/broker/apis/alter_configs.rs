@@ -1,22 +1,23 @@
 //! AlterConfigs and IncrementalAlterConfigs, which the broker validates before it forwards them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use klamm_controller::{View, validate_alter_configs, validate_incremental_alter_configs};
-use klamm_metadata::{ConfigResourceKind, Operation};
+use klamm_metadata::{ConfigResource, ConfigResourceKind, Operation};
 use klamm_protocol::frame::{decode_response, encode_request};
 use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
 use klamm_protocol::{ApiKey, ErrorCode, Request};
 
 use super::call::Call;
 use super::forward::{Forwarded, send};
+use crate::os::joined;
 use crate::rpc::{Access, Authorization, ErrorResponse, RequestError, Route, decode, respond};
 
 /// A request that changes the configs of several resources, each with its own result.
 pub(super) trait ConfigRequest: ErrorResponse {
     /// Validates each resource. Returns a request with the valid resources, if there are any, and a
     /// response with the errors of the invalid ones.
-    fn split(&self, view: &View<'_>, access: &Access<'_>) -> (Option<Self>, Self::Response);
+    fn split(&self, view: &View<'_>, call: &Call) -> (Option<Self>, Self::Response);
 
     /// Combines the broker's errors with the controller's response, in request order.
     fn merge(&self, errors: Self::Response, response: Self::Response) -> Self::Response;
@@ -28,11 +29,14 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
             let (header, request) = decode::<R>(&frame)?;
-            let (valid, errors) = {
-                let image = call.broker.published().image;
-                let view = View::new(&image, &call.broker.settings.configs);
-                request.split(&view.ok_or(RequestError::Close)?, &call.access())
-            };
+            // The validation may read key stores.
+            let context = call.clone();
+            let split = tokio::task::spawn_blocking(move || {
+                let split = context.with_view(|view| request.split(view, &context));
+                (request, split)
+            });
+            let (request, split) = joined(split).await;
+            let (valid, errors) = split?;
             let Some(valid) = valid else {
                 return respond::<R>(&header, &errors);
             };
@@ -63,15 +67,13 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
 }
 
 /// Implements `ConfigRequest` for AlterConfigs or IncrementalAlterConfigs, which have distinct
-/// generated types with the same fields.
+/// generated types with the same fields. `$is_set` says whether a config of the request is set,
+/// rather than deleted.
 macro_rules! config_request {
-    ($api:ident :: $request:ident, $validate:ident) => {
+    ($api:ident :: $request:ident, $validate:ident, $is_set:expr) => {
         impl ConfigRequest for $api::$request {
-            fn split(
-                &self,
-                view: &View<'_>,
-                access: &Access<'_>,
-            ) -> (Option<Self>, Self::Response) {
+            fn split(&self, view: &View<'_>, call: &Call) -> (Option<Self>, Self::Response) {
+                let access = &call.access();
                 let mut valid = Self {
                     validate_only: self.validate_only,
                     ..Self::default()
@@ -79,7 +81,15 @@ macro_rules! config_request {
                 let mut errors = Self::Response::default();
                 for (resource, result) in self.resources.iter().zip($validate(view, self)) {
                     let authorized = authorize_logger(Self::KEY, resource.resource_type, access);
-                    let Err((code, message)) = authorized.and(result) else {
+                    let result = authorized.and(result).and_then(|()| {
+                        let kind = ConfigResourceKind(resource.resource_type);
+                        let changes = resource.configs.iter();
+                        let changes = changes
+                            .map(|it| (&*it.name, it.value.as_deref().filter(|_| $is_set(it))));
+                        let resource = ConfigResource::new(kind, &resource.resource_name);
+                        validate_stores(Self::KEY, view, call, &resource, changes)
+                    });
+                    let Err((code, message)) = result else {
                         valid.resources.push(resource.clone());
                         continue;
                     };
@@ -114,11 +124,45 @@ macro_rules! config_request {
     };
 }
 
-config_request!(alter_configs::AlterConfigsRequest, validate_alter_configs);
+config_request!(
+    alter_configs::AlterConfigsRequest,
+    validate_alter_configs,
+    |_| true
+);
 config_request!(
     incremental_alter_configs::IncrementalAlterConfigsRequest,
-    validate_incremental_alter_configs
+    validate_incremental_alter_configs,
+    |it: &incremental_alter_configs::AlterableConfig| it.config_operation != DELETE
 );
+
+/// The code of the operation that deletes a config.
+const DELETE: i8 = 1;
+
+/// Rejects a change of this broker's configs after which one of its TLS stores would not load.
+fn validate_stores<'a>(
+    api: ApiKey,
+    view: &View<'a>,
+    call: &Call,
+    resource: &ConfigResource,
+    requested: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<(), (ErrorCode, String)> {
+    // The controller rejects an unauthorized client, which must not learn about files either.
+    if *resource != ConfigResource::node(call.broker.id)
+        || !call.access().allows_on_cluster(Operation::AlterConfigs)
+    {
+        return Ok(());
+    }
+    let stored = || view.image().configs().values(resource);
+    let mut changes = BTreeMap::new();
+    if api == ApiKey::ALTER_CONFIGS {
+        changes.extend(stored().map(|(key, _)| (key, None)));
+    }
+    for (key, value) in requested {
+        changes.insert(key, value);
+    }
+    let validated = call.broker.stores.validate(stored(), &changes);
+    validated.map_err(|reason| (ErrorCode::INVALID_REQUEST, reason))
+}
 
 /// Authorizes a change of logger levels, the only config change that is never forwarded.
 fn authorize_logger(api: ApiKey, kind: i8, access: &Access<'_>) -> Result<(), (ErrorCode, String)> {

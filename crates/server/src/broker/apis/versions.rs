@@ -28,7 +28,7 @@ impl Handler for ApiVersionsRequest {
         };
         let node = NodeVersions {
             apis: ROUTES.iter().filter_map(offered).collect(),
-            supported: supported_features().collect(),
+            supported: supported_features(call.broker.settings.node.unstable_features).collect(),
             kraft_version: published.kraft_version,
             last: Offset(published.end.0 - 1),
         };

@@ -33,6 +33,14 @@ impl ReadHandler for DescribeClusterRequest {
             let text = "a controller can only describe controller endpoints";
             return self.error_response(call.version, error, Some(text));
         }
+        let version = controller.image().features().metadata_version();
+        if let Some(version) = version.filter(|it| !it.allows_controller_registration()) {
+            let text = format!(
+                "metadata.version {version} does not let clients connect to controllers; connect \
+                 to a broker, or upgrade it to 3.7"
+            );
+            return self.error_response(call.version, ErrorCode::UNSUPPORTED_VERSION, Some(&text));
+        }
         let controllers = controller.image().cluster().controllers();
         let known = controllers.filter_map(|known| {
             let endpoint = known.listeners.get(&*call.origin.listener)?;
@@ -67,7 +75,8 @@ impl ReadHandler for ApiVersionsRequest {
                 .iter()
                 .map(|route| (route.key, route.versions))
                 .collect(),
-            supported: supported_features().collect(),
+            supported: supported_features(controller.node().settings.node.unstable_features)
+                .collect(),
             kraft_version: controller.quorum().raft().kraft_version().0,
             last,
         };

@@ -37,7 +37,8 @@ use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry};
 use crate::settings::{
-    BrokerSettings, DynamicConfigError, DynamicConfigs, Listener, Secured, supported_features,
+    BrokerSettings, ConnectionLimits, DynamicConfigError, DynamicConfigs, Listener, Secured,
+    StoreValidator, supported_features,
 };
 
 /// The capacity of the queue of requests from the replicas to the controller.
@@ -147,7 +148,14 @@ pub(super) async fn start(
         observer_exit,
     } = match shared {
         None => {
-            let configs = DynamicConfigs::new(&startup.settings.node, &security);
+            let settings = &startup.settings;
+            let mut configs = DynamicConfigs::new(&settings.node, &security);
+            let limits = ConnectionLimits::new(&settings.connections, &settings.configs.properties);
+            tokio::spawn(
+                listener_registry
+                    .clone()
+                    .follow(configs.watch_limits(limits)),
+            );
             startup.observe(feed.clone(), dynamic_configs.insert(configs))?
         }
         Some(shared) => follow(shared, feed.clone())?,
@@ -162,7 +170,7 @@ pub(super) async fn start(
         published: published.subscribe(),
         offline_dirs: replicas.offline_dirs(),
         registration: startup.registration(&endpoints, &replicas),
-        supported: supported_features().collect(),
+        supported: supported_features(settings.node.unstable_features).collect(),
         heartbeat_interval: settings.heartbeat_interval,
         session_timeout: settings.session_timeout,
         registration_timeout: settings.registration_timeout,
@@ -198,6 +206,7 @@ pub(super) async fn start(
             settings: settings.clone(),
             authorizer: settings.authorizer().map(Authorizer::new),
             auto_creation: AutoCreation::new(settings.auto_creation()),
+            stores: StoreValidator::new(&security),
             tokens: security.tokens,
             published: published.subscribe(),
             replicas: replicas.clone(),
@@ -404,12 +413,13 @@ impl Startup {
                 security_protocol: listener.security_protocol_id(),
                 ..RegisteredListener::default()
             };
-        let features = supported_features().map(|(name, range)| Feature {
-            name: name.into(),
-            min_supported_version: range.min,
-            max_supported_version: range.max,
-            ..Feature::default()
-        });
+        let features =
+            supported_features(self.settings.node.unstable_features).map(|(name, range)| Feature {
+                name: name.into(),
+                min_supported_version: range.min,
+                max_supported_version: range.max,
+                ..Feature::default()
+            });
         let mut log_dirs: Vec<Uuid> = self.log_dirs().map(|locked| locked.directory).collect();
         log_dirs.sort_unstable();
         BrokerRegistrationRequest {

@@ -5,11 +5,12 @@ use klamm_protocol::data::metadata::FeatureLevelRecord;
 
 use super::directory::Metadata;
 use super::report::{CheckFinding, CheckKind, CheckReport};
+use crate::settings::NodeSettings;
 
 /// The highest `metadata.version` of Apache Kafka 3.9, the oldest supported source of a migration.
 const OLDEST_SOURCE: i16 = 21;
 
-pub(super) fn check(metadata: &Metadata, report: &mut CheckReport) {
+pub(super) fn check(node: &NodeSettings, metadata: &Metadata, report: &mut CheckReport) {
     let Metadata { image, voters, .. } = metadata;
     let Some(version) = image.features().metadata_version() else {
         return;
@@ -28,7 +29,7 @@ pub(super) fn check(metadata: &Metadata, report: &mut CheckReport) {
             }
         }
     }
-    if !version.is_production() {
+    if !version.is_production() && !node.unstable_features {
         let detail = format!(
             "metadata.version {version} is unstable; klamm supports up to {}",
             MetadataVersion::LATEST_PRODUCTION

@@ -2,7 +2,7 @@ use klamm_config::Properties;
 use klamm_metadata::config_keys::{ConfigType, broker_keys, node_keys};
 
 use super::*;
-use crate::settings::{ServerSettings, max_request_memory};
+use crate::settings::{ConnectionSettings, ServerSettings, max_request_memory};
 
 const BROKER: &str = "process.roles=broker\nlisteners=PLAINTEXT://h:1";
 const CONTROLLER: &str = "process.roles=controller\nlisteners=CONTROLLER://h:2";
@@ -44,13 +44,17 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     let groups = broker.as_ref().map(|broker| broker.groups());
     let auto_join = controller.as_ref().map(|it| it.auto_join());
     let quota_window = controller.as_ref().map(|it| it.mutation_quota_window());
-    let mut memory = 0;
+    let mut connections = String::new();
+    let describe = |settings: &ConnectionSettings, properties: &_| {
+        let limits = ConnectionLimits::new(settings, properties);
+        format!("{limits:?} {}", max_request_memory(properties))
+    };
     if let Some(controller) = &mut controller {
-        memory = max_request_memory(&controller.controller.properties);
+        connections = describe(&controller.connections, &controller.controller.properties);
         controller.controller.properties.clear();
     }
     if let Some(broker) = &mut broker {
-        memory = max_request_memory(&broker.configs.properties);
+        connections = describe(&broker.connections, &broker.configs.properties);
         // Brokers use the rest only to validate and describe configs.
         broker.configs = klamm_controller::ControllerConfig::new(broker.node.id);
         broker.replicas.properties.clear();
@@ -61,7 +65,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
         format!(
-            "{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} \
+            "{controller:?} {broker:?} {secret:?} {connections} {logs:?} {auto_creation:?} \
              {coordinators:?} {groups:?} {auto_join:?} {quota_window:?}"
         ),
         warnings,
@@ -204,7 +208,7 @@ fn reasons_contain_no_secrets() {
 }
 
 #[test]
-fn controller_reports_every_dynamic_key_except_the_election_settings() {
+fn controller_reports_every_dynamic_key_except_connection_limits_and_election_settings() {
     let applied = broker_keys().filter(|key| {
         let value = other_value(key.name, key.kind, key.default);
         controller_reason(Scope::Node, key.name, value).is_none()
@@ -212,11 +216,18 @@ fn controller_reports_every_dynamic_key_except_the_election_settings() {
     let applied: Vec<_> = applied.map(|key| key.name).collect();
     assert_eq!(
         applied,
-        ["min.insync.replicas", "unclean.leader.election.enable"]
+        [
+            "max.connection.creation.rate",
+            "max.connections",
+            "max.connections.per.ip",
+            "max.connections.per.ip.overrides",
+            "min.insync.replicas",
+            "unclean.leader.election.enable"
+        ]
     );
     let of_cluster = |key, value| controller_reason(Scope::Cluster, key, value);
     assert!(of_cluster("min.insync.replicas", "two").is_some());
-    assert!(of_cluster("max.connections", "5").is_some());
+    assert!(of_cluster("max.connections.per.ip.overrides", "5").is_some());
     assert!(of_cluster("listener.name.a.ssl.truststore.location", "/x").is_some());
     assert_eq!(of_cluster("log.retention.ms", "5"), None);
 }

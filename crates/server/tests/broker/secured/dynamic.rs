@@ -44,6 +44,19 @@ impl Files {
 
     /// Sets a config of `node`, or deletes it if `value` is `None`.
     async fn alter(&self, admin: &Client, node: i32, key: &str, value: Option<&str>) {
+        assert_eq!(
+            self.try_alter(admin, node, key, value).await,
+            ErrorCode::NONE
+        );
+    }
+
+    async fn try_alter(
+        &self,
+        admin: &Client,
+        node: i32,
+        key: &str,
+        value: Option<&str>,
+    ) -> ErrorCode {
         let value = value.map(|value| value.replace("DIR", self.0.path().to_str().unwrap()));
         let config = AlterableConfig {
             name: key.into(),
@@ -60,7 +73,7 @@ impl Files {
             }],
             ..Default::default()
         };
-        assert_eq!(admin.call(&request).await.responses[0].error_code, 0);
+        ErrorCode(admin.call(&request).await.responses[0].error_code)
     }
 }
 
@@ -136,6 +149,31 @@ async fn broker_applies_stored_stores_before_it_serves_clients() {
         let names_override = error.contains(&format!("{IGNORED}={BROKER_TRUST} "));
         assert!(names_override && !error.contains("disk"), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_rejects_a_store_that_does_not_load() {
+    let files = Files::new();
+    let node = files.start("").await;
+    let port = port(&node, TLS);
+    let admin = files.connect(port, &certificate("alice")).await.unwrap();
+    let key_store = "listener.name.tls.ssl.keystore.location";
+    for (key, value) in [
+        (BROKER_TRUST, "DIR/missing"),
+        (BROKER_TRUST, "${file:DIR/file:key}"),
+        (key_store, "DIR/other.ca"),
+        (key_store, "DIR/expired.pem"),
+        ("listener.name.sasl.ssl.keystore.type", "BCFKS"),
+    ] {
+        let code = files.try_alter(&admin, 1, key, Some(value)).await;
+        assert_eq!(code, ErrorCode::INVALID_REQUEST, "{key}={value}");
+    }
+    for (value, expected) in [(Some("DIR/other.ca"), "other"), (None, "alice")] {
+        files.alter(&admin, 1, BROKER_TRUST, value).await;
+        assert_eq!(files.admitted(port).await, [expected]);
+    }
+    node.stop().await.unwrap();
+    files.try_start("").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
