@@ -1,17 +1,24 @@
 //! FindCoordinator, which also creates the coordinators' internal topics on first use.
 
+use std::time::Duration;
+
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use klamm_protocol::{ErrorCode, SmallString};
+use tokio::time::timeout;
 
 use super::call::{Call, Handler, Outcome};
+use crate::broker::Published;
 use crate::broker::coordinator::coordinator_of;
 use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// The first FindCoordinator version that can look up several coordinator keys in one request.
 const BATCHED: i16 = 4;
+
+/// How long a coordinator waits for the metadata of its new internal topic.
+const NEW_TOPIC_WAIT: Duration = Duration::from_secs(1);
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -99,6 +106,16 @@ pub(super) async fn create_if_missing(call: &Call, topic: &str) {
         .is_none()
     {
         call.broker.auto_create(&[topic], None).await;
+    }
+}
+
+/// Waits briefly for an internal topic that this broker does not know yet. The broker that created
+/// it can name this one as coordinator before the topic's metadata arrives here.
+pub(super) async fn wait_if_missing(call: &Call, topic: &str) {
+    let has_topic = |published: &Published| published.image.topics().by_name(topic).is_some();
+    if !has_topic(&call.broker.published.borrow()) {
+        let mut published = call.broker.published.clone();
+        let _ = Box::pin(timeout(NEW_TOPIC_WAIT, published.wait_for(has_topic))).await;
     }
 }
 

@@ -12,10 +12,12 @@ use klamm_protocol::messages::{
     consumer_group_heartbeat, heartbeat, join_group, leave_group, offset_commit, offset_delete,
     sync_group,
 };
-use klamm_protocol::{ErrorCode, SmallString};
+use klamm_protocol::{ApiKey, ErrorCode, SmallString};
 
 use super::call::Call;
+use super::find_coordinator::wait_if_missing;
 use crate::rpc::{Authorization, Route, decode, respond};
+use crate::settings::OFFSETS_TOPIC;
 
 /// An API that group coordinators serve.
 pub(super) trait GroupApi: klamm_protocol::Request {
@@ -29,6 +31,10 @@ pub(super) const fn route<R: GroupApi>() -> Route<Call> {
         let frame = Bytes::copy_from_slice(&frame);
         Box::pin(async move {
             let (header, request) = decode::<R>(&frame)?;
+            // ListGroups goes to every broker, without a FindCoordinator request before it.
+            if R::KEY != ApiKey::LIST_GROUPS {
+                wait_if_missing(&call, OFFSETS_TOPIC).await;
+            }
             let client_id = header.client_id.clone().unwrap_or_default();
             respond::<R>(&header, &request.handle(&Caller { call, client_id }).await)
         })

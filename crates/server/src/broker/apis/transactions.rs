@@ -19,12 +19,12 @@ use klamm_transaction::{Operation, Reply};
 use tokio::task::JoinSet;
 
 use super::call::{Call, Handler, Outcome};
-use super::find_coordinator::create_if_missing;
+use super::find_coordinator::{create_if_missing, wait_if_missing};
 use super::record_access::authorize_producer;
 use crate::broker::coordinator::partition_of;
 use crate::broker::transactions::{ADD_PARTITIONS_FROM_BROKER, partition_results};
 use crate::rpc::ErrorResponse;
-use crate::settings::OFFSETS_TOPIC;
+use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// The first InitProducerId version with PRODUCER_FENCED.
 const INIT_WITH_FENCED: i16 = 4;
@@ -60,6 +60,7 @@ async fn init_producer_id(request: InitProducerIdRequest, call: &Call) -> Result
         let id = call.broker.replicas.next_producer_id().await?;
         return Ok(Reply::Producer(Producer { id, epoch: 0 }));
     };
+    wait_if_missing(call, TRANSACTIONS_TOPIC).await;
     let operation = Operation::InitProducerId {
         timeout_ms: request.transaction_timeout_ms,
         current,
