@@ -27,7 +27,8 @@ pub(crate) mod replicas;
 pub(crate) mod status;
 mod transactions;
 
-pub(crate) use apis::{ApiContext, AutoCreation, BrokerService};
+pub(crate) use apis::{ApiContext, AutoCreation, BrokerService, ClientFaults};
+pub use apis::{ClientFault, ClientFaultError, InjectedFault};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use groups::{Groups, start_groups};
 pub(crate) use lifecycle::Signals;

@@ -2,6 +2,7 @@
 
 mod builder;
 mod controllers;
+mod coordinators;
 mod data_dir;
 mod elections;
 mod error;
@@ -12,28 +13,33 @@ mod links;
 mod metadata;
 mod security;
 mod topics;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending, poll_fn};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 
-use klamm_config::{ConfigError, Properties, Warning};
+use klamm_config::Properties;
 use klamm_protocol::BrokerId;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::broker::ClientFaults;
 use crate::node::{BrokerNode, Network, Workers};
 use crate::settings::BrokerSettings;
-use crate::settings::effects::is_for_other_role;
 use controllers::Controller;
 use data_dir::DataDir;
 use hosts::Hosts;
 use links::Links;
 use security::Credentials;
+use warnings::Warnings;
 
 pub use builder::EmbeddedClusterBuilder;
+pub use coordinators::CoordinatorLocation;
 pub use elections::ElectionError;
 pub use error::EmbeddedError;
 pub use metadata::MetadataView;
@@ -105,7 +111,10 @@ const REQUEST_TIMEOUT_MS: u16 = 60_000;
 /// During a network partition, connections between the two nodes transfer nothing and new ones time
 /// out; buffered bytes arrive when it heals. A paused broker is partitioned from all nodes and does
 /// not respond to clients. Unlike in a process stopped with SIGSTOP, its threads and timers keep
-/// running.
+/// running. [`inject_client_fault`](Self::inject_client_fault) disturbs only a broker's clients.
+///
+/// By default, a killed leader is replaced within milliseconds. To see the outage that clients get
+/// from Apache Kafka, use [`EmbeddedClusterBuilder::kafka_failover`].
 ///
 /// The nodes are complete: they use the Kafka protocol over TCP and Kafka's file formats, in a
 /// temporary directory by default. Dropping the cluster stops it like a crash.
@@ -113,6 +122,8 @@ const REQUEST_TIMEOUT_MS: u16 = 60_000;
 pub struct EmbeddedCluster {
     /// Properties appended to every node's configuration.
     properties: String,
+    warnings: Warnings,
+    has_kafka_failover: bool,
     /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,
     controllers: BTreeMap<BrokerId, Controller>,
@@ -130,8 +141,12 @@ struct Broker {
     /// The broker's listener port. If 0, a free port is chosen at the first start and kept across
     /// restarts.
     port: u16,
+    rack: Option<String>,
     is_paused: watch::Sender<bool>,
+    client_faults: Arc<ClientFaults>,
     node: Option<BrokerNode>,
+    /// When the broker was killed, unless it has been restarted since.
+    killed_at: Option<Instant>,
 }
 
 impl EmbeddedCluster {
@@ -177,6 +192,9 @@ impl EmbeddedCluster {
 
     /// Restarts a stopped broker on its previous port and waits until it serves requests.
     pub async fn start_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        if self.has_kafka_failover {
+            self.wait_for_session_expiry(id).await?;
+        }
         self.spawn_broker(id).await?;
         self.ready(id).await
     }
@@ -194,6 +212,9 @@ impl EmbeddedCluster {
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
         self.mark_paused(id, false);
+        self.brokers
+            .entry(id)
+            .and_modify(|it| it.killed_at = Some(Instant::now()));
         Ok(())
     }
 
@@ -244,11 +265,15 @@ impl EmbeddedCluster {
         }
         // Without network partitions, all brokers reach the same controllers.
         let has_quorum = self.reaches_quorum(BrokerId(1));
+        // A controlled shutdown would also wait for the session of a killed broker to expire.
+        let image = self.metadata.latest();
+        let mut unfenced = image.cluster().brokers().filter(|broker| !broker.fenced);
+        let is_controlled = has_quorum && unfenced.all(|broker| self.is_running_broker(broker.id));
         let mut brokers = tokio::task::JoinSet::new();
         for (id, broker) in &mut self.brokers {
             if let Some(mut node) = broker.node.take() {
                 let id = *id;
-                if !has_quorum {
+                if !is_controlled {
                     node.skip_controlled_shutdown();
                 }
                 brokers.spawn(async move { (id, node.stop().await) });
@@ -269,6 +294,10 @@ impl EmbeddedCluster {
         outcome
     }
 
+    fn is_running_broker(&self, id: BrokerId) -> bool {
+        self.brokers.get(&id).is_some_and(|it| it.node.is_some())
+    }
+
     /// Takes ownership of a running broker's `BrokerNode`, so that the caller can stop it.
     fn take_broker(&mut self, id: BrokerId) -> Result<BrokerNode, EmbeddedError> {
         let broker = self.brokers.get_mut(&id);
@@ -285,10 +314,15 @@ impl EmbeddedCluster {
         if broker.node.is_some() {
             return Err(EmbeddedError::Runs(id));
         }
-        let settings = log_warnings(id, BrokerSettings::read_secured(&properties))?;
+        let (settings, warnings) = BrokerSettings::read_secured(&properties)
+            .map_err(|source| EmbeddedError::Config { id, source })?;
+        self.warnings.of_brokers.get_or_insert(warnings);
+        broker.client_faults.on_start();
+        self.links.exempt_nodes(id, &broker.client_faults);
         let network = Network {
             connector: self.links.connector(id, Network::TCP),
             is_paused: Some(broker.is_paused.subscribe()),
+            client_faults: Some(Arc::clone(&broker.client_faults)),
         };
         let started = BrokerNode::start_on(settings, network, workers).await;
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
@@ -296,6 +330,7 @@ impl EmbeddedCluster {
         self.links.register(id, broker.port);
         self.metadata.follow(id, &node);
         broker.node = Some(node);
+        broker.killed_at = None;
         Ok(())
     }
 
@@ -321,7 +356,7 @@ impl EmbeddedCluster {
     }
 
     fn broker_properties(&self, id: BrokerId) -> Result<Properties, EmbeddedError> {
-        let port = self.brokers.get(&id).map_or(0, |broker| broker.port);
+        let Broker { port, rack, .. } = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
         let protocol = self
             .credentials
             .as_ref()
@@ -330,10 +365,14 @@ impl EmbeddedCluster {
             "process.roles=broker\n\
              listeners={protocol}://{}\n\
              advertised.listeners={protocol}://{}\n",
-            self.hosts.bind_address(port),
-            self.hosts.advertised_address(port),
+            self.hosts.bind_address(*port),
+            self.hosts.advertised_address(*port),
         );
-        self.properties(id, &own)
+        let mut properties = self.properties(id, &own)?;
+        if let Some(rack) = rack {
+            properties.set(builder::RACK, rack);
+        }
+        Ok(properties)
     }
 
     fn properties(&self, id: BrokerId, own: &str) -> Result<Properties, EmbeddedError> {
@@ -366,11 +405,14 @@ impl EmbeddedCluster {
 }
 
 impl Broker {
-    fn new(port: u16) -> Self {
+    fn new(port: u16, rack: Option<String>) -> Self {
         Self {
             port,
+            rack,
+            client_faults: Arc::default(),
             is_paused: watch::Sender::new(false),
             node: None,
+            killed_at: None,
         }
     }
 
@@ -386,18 +428,4 @@ fn dir_name(id: BrokerId) -> String {
         id if id > CONTROLLER => format!("controller-{id}"),
         id => format!("broker-{id}"),
     }
-}
-
-/// Logs the warnings from reading a node's configuration, and returns its settings.
-fn log_warnings<T>(
-    id: BrokerId,
-    read: Result<(T, Vec<Warning>), ConfigError>,
-) -> Result<T, EmbeddedError> {
-    let (settings, warnings) = read.map_err(|source| EmbeddedError::Config { id, source })?;
-    // The controller and the brokers all get the same properties.
-    for warning in warnings.iter().filter(|it| !is_for_other_role(it)) {
-        // There is no file or line to report.
-        tracing::warn!(node = id.0, "{} {}", warning.key, warning.what);
-    }
-    Ok(settings)
 }

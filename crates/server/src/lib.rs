@@ -38,11 +38,13 @@ mod rpc;
 pub mod settings;
 
 pub use broker::replicas::OpenError;
-pub use broker::{LifecycleError, UnsupportedFeature};
+pub use broker::{
+    ClientFault, ClientFaultError, InjectedFault, LifecycleError, UnsupportedFeature,
+};
 pub use controller::Fatal;
 pub use embedded::{
-    CreateTopicError, ElectionError, EmbeddedCluster, EmbeddedClusterBuilder, EmbeddedError,
-    MetadataView,
+    CoordinatorLocation, CreateTopicError, ElectionError, EmbeddedCluster, EmbeddedClusterBuilder,
+    EmbeddedError, MetadataView,
 };
 pub use metrics::count_dropped_log_line;
 pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode, StartError};

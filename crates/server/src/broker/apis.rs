@@ -6,6 +6,7 @@
 mod alter_configs;
 mod auto_creation;
 mod call;
+mod client_faults;
 mod cluster_view;
 mod describe_cluster;
 mod describe_configs;
@@ -28,19 +29,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_controller::DelegationTokenConfig;
 use klamm_metadata::Operation::{Alter, Describe, DescribeConfigs};
-use klamm_protocol::{BrokerId, messages as api};
+use klamm_protocol::{ApiKey, BrokerId, messages as api};
 use tokio::sync::watch;
 
 use super::replicas::Replicas;
 use super::{ControllerChannel, Groups, Published, Transactions};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
-    Account, AccountQuery, Authorizer, Origin, RequestResult, Route, Service, dispatch, reject_sasl,
+    Account, AccountQuery, Authorization, Authorizer, Origin, RequestResult, Route, Service,
+    dispatch, reject_sasl,
 };
 use crate::settings::{BrokerSettings, StoreValidator};
 use alter_configs::validated;
 pub(crate) use auto_creation::AutoCreation;
 use call::{Call, local, on_cluster};
+pub(crate) use client_faults::ClientFaults;
+pub use client_faults::{ClientFault, ClientFaultError, InjectedFault};
 use forward::{forwarded, forwarded_and_awaited};
 
 /// Every API of a broker listener, sorted by key.
@@ -128,6 +132,8 @@ pub(crate) struct ApiContext {
     pub(crate) transactions: Transactions,
     /// The channel for requests forwarded to the active controller.
     pub(crate) forwarding: ControllerChannel,
+    /// `None` outside an embedded cluster.
+    pub(crate) client_faults: Option<Arc<ClientFaults>>,
 }
 
 impl ApiContext {
@@ -141,20 +147,47 @@ impl ApiContext {
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerService(pub(crate) Arc<ApiContext>);
 
-impl Service for BrokerService {
-    async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
-        let call = |version, authorization| Call {
+impl BrokerService {
+    fn call(&self, origin: Origin, version: i16, authorization: Authorization) -> Call {
+        Call {
             version,
             authorization,
             origin,
             client_id: None,
             broker: Arc::clone(&self.0),
-        };
-        dispatch(ROUTES, frame, call).await
+        }
+    }
+}
+
+impl Service for BrokerService {
+    async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
+        // Faults are boxed, to keep the future of an ordinary request small.
+        let peer = origin.peer.address;
+        let faults = || self.0.client_faults.as_ref().filter(|it| it.affect(peer));
+        if let Some(faults) = faults()
+            && let Some(result) = Box::pin(faults.on_request(self, &origin, &frame)).await
+        {
+            return result;
+        }
+        let api = frame
+            .first_chunk()
+            .map(|key| ApiKey(i16::from_be_bytes(*key)));
+        let call = |version, authorization| self.call(origin, version, authorization);
+        let response = dispatch(ROUTES, frame, call).await?;
+        if let (Some(faults), Some(api), Some(_)) = (faults(), api, &response) {
+            Box::pin(faults.on_response(api)).await?;
+        }
+        Ok(response)
     }
 
     async fn account(&self, query: AccountQuery) -> Option<Account> {
         query.find(&self.0.published().image, &self.0.tokens)
+    }
+
+    fn closed(&self, origin: &Origin) {
+        if let Some(faults) = &self.0.client_faults {
+            faults.on_close(origin.peer.address);
+        }
     }
 }
 
@@ -162,8 +195,7 @@ impl Service for BrokerService {
 mod tests {
     use super::versions::announced;
     use super::*;
-    use crate::rpc::Authorization;
-    use klamm_protocol::{ApiKey, Listener, VersionRange};
+    use klamm_protocol::{Listener, VersionRange};
 
     #[test]
     fn routes_are_sorted_and_belong_to_this_listener_type() {

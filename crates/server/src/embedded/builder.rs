@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use klamm_config::{ConfigError, Problem, Properties};
+use klamm_config::Properties;
 use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
@@ -12,6 +12,7 @@ use super::hosts::Hosts;
 use super::links::Links;
 use super::metadata::MetadataView;
 use super::security::Credentials;
+use super::warnings::Warnings;
 use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
 use crate::os::{Clock, random_uuid};
@@ -32,6 +33,7 @@ pub(super) const RESERVED_KEYS: [&str; 9] = [
     "node.id",
     "process.roles",
 ];
+pub(super) const RACK: &str = "broker.rack";
 /// Features that klamm's brokers do not support.
 const DISABLED_FEATURES: [&str; 2] = ["share.version=0", "streams.version=0"];
 
@@ -45,6 +47,8 @@ pub struct EmbeddedClusterBuilder {
     is_secure: bool,
     dir: Option<PathBuf>,
     skips_fsync: bool,
+    has_kafka_failover: bool,
+    racks: Vec<String>,
     properties: Vec<(String, String)>,
 }
 
@@ -58,6 +62,8 @@ impl Default for EmbeddedClusterBuilder {
             is_secure: false,
             dir: None,
             skips_fsync: false,
+            has_kafka_failover: false,
+            racks: Vec::new(),
             properties: Vec::new(),
         }
     }
@@ -127,6 +133,22 @@ impl EmbeddedClusterBuilder {
         self
     }
 
+    /// Gives the controllers Apache Kafka's rules and timing: a broker is fenced only when its
+    /// session expires, and a killed one restarts only then. A hung broker is not fenced, and
+    /// unclean elections compare no logs. A [`property`](Self::property) overrides this for its key.
+    #[must_use]
+    pub fn kafka_failover(mut self) -> Self {
+        self.has_kafka_failover = true;
+        self
+    }
+
+    /// Sets `broker.rack` of each broker, in the order of their IDs.
+    #[must_use]
+    pub fn racks(mut self, racks: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.racks = racks.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Sets a Kafka configuration property on all nodes. Starting fails if the key configures node
     /// IDs, roles, listeners, quorum addresses or log directories, which the cluster sets itself.
     #[must_use]
@@ -148,15 +170,19 @@ impl EmbeddedClusterBuilder {
             });
         }
         self.hosts.validate()?;
+        self.check_racks()?;
+        let mut racks = self.racks.iter().cloned();
         let ids = || (1..=self.brokers).map(|id| BrokerId(id.into()));
         let brokers: BTreeMap<BrokerId, Broker> = ids()
             .zip(self.ports())
-            .map(|(id, port)| (id, Broker::new(port)))
+            .map(|(id, port)| (id, Broker::new(port, racks.next())))
             .collect();
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
             data_dir: DataDir::new(self.dir.as_deref(), self.skips_fsync)?,
             properties: lines(&self.properties_with_defaults())?,
+            warnings: Warnings::default(),
+            has_kafka_failover: self.has_kafka_failover,
             controllers: BTreeMap::new(),
             brokers,
             hosts: self.hosts.clone(),
@@ -193,6 +219,10 @@ impl EmbeddedClusterBuilder {
             format(id, &broker, &cluster_id, InitialQuorum::Unsaid)?;
             cluster.spawn_broker(id).await?;
         }
+        for warning in cluster.property_warnings() {
+            // There is no file or line to report.
+            tracing::warn!("{} {}", warning.key, warning.what);
+        }
         for id in ids() {
             cluster.ready(id).await?;
         }
@@ -201,7 +231,7 @@ impl EmbeddedClusterBuilder {
             cluster.wait_for_brokers(id, &all).await?;
         }
         if let Some(credentials) = &cluster.credentials {
-            credentials.write_client_file(&cluster.bootstrap_servers())?;
+            credentials.write_client_files(&cluster.bootstrap_servers())?;
         }
         Ok(cluster)
     }
@@ -223,17 +253,35 @@ impl EmbeddedClusterBuilder {
             ),
             _ => return Ok((1..=count).map(id).collect()),
         };
-        let problem = Problem {
-            file: "embedded cluster".to_owned(),
-            line: None,
-            key: "controllers".to_owned(),
-            value: Some(count.to_string()),
+        Err(EmbeddedError::invalid_option(
+            CONTROLLER,
+            "controllers",
+            count.to_string(),
             what,
+        ))
+    }
+
+    fn check_racks(&self) -> Result<(), EmbeddedError> {
+        let what = if self.racks.is_empty() {
+            return Ok(());
+        } else if self.racks.len() != usize::from(self.brokers) {
+            format!(
+                "must name one rack for each broker, {} in all",
+                self.brokers
+            )
+        } else if self.racks.iter().any(|rack| rack.trim().is_empty()) {
+            "a rack must not be empty".to_owned()
+        } else if self.properties.iter().any(|(key, _)| key == RACK) {
+            format!("cannot be combined with the property {RACK}")
+        } else {
+            return Ok(());
         };
-        Err(EmbeddedError::Config {
-            id: CONTROLLER,
-            source: ConfigError::Problems(vec![problem]),
-        })
+        Err(EmbeddedError::invalid_option(
+            BrokerId(1),
+            "racks",
+            self.racks.join(","),
+            what,
+        ))
     }
 
     /// Returns the caller's properties, plus defaults for a small cluster. Internal topics get few
@@ -296,7 +344,7 @@ fn format(
     cluster_id: &str,
     quorum: InitialQuorum,
 ) -> Result<(), EmbeddedError> {
-    // The same warnings are logged when the node starts.
+    // The node reports the same warnings when it starts.
     let (node, _) =
         NodeSettings::read(properties).map_err(|source| EmbeddedError::Config { id, source })?;
     let features = DISABLED_FEATURES.iter().map(|level| {

@@ -12,7 +12,7 @@ use klamm_net::ServerAddress;
 use klamm_protocol::{BrokerId, Offset};
 use tokio::net::TcpSocket;
 
-use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, failover, log_warnings};
+use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, failover};
 use crate::node::{ControllerNode, Network};
 use crate::settings::ControllerSettings;
 
@@ -103,11 +103,13 @@ impl EmbeddedCluster {
         let port = self.controller(id)?.port;
         self.links.register(id, port);
         let connector = self.links.connector(id, Network::TCP);
-        let controller = self.controller(id)?;
-        if controller.node.is_some() {
+        if self.controller(id)?.node.is_some() {
             return Err(EmbeddedError::Runs(id));
         }
-        let settings = log_warnings(id, ControllerSettings::read_secured(&properties))?;
+        let (settings, warnings) = ControllerSettings::read_secured(&properties)
+            .map_err(|source| EmbeddedError::Config { id, source })?;
+        self.warnings.of_controllers.get_or_insert(warnings);
+        let controller = self.controller(id)?;
         // Only Linux lets the listener bind a port that is still reserved.
         let reservation = controller.reservation.take();
         let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
@@ -159,7 +161,7 @@ impl EmbeddedCluster {
              listeners=CONTROLLER://127.0.0.1:{port}\n"
         );
         let mut properties = self.properties(id, &own)?;
-        failover::set_defaults(&mut properties);
+        failover::set_defaults(&mut properties, self.has_kafka_failover);
         Ok(properties)
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_metadata::{Image, Partition};
-use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+use klamm_metadata::{Image, Partition, Topic};
+use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::{ErrorCode, PartitionIndex};
 use thiserror::Error;
 use tokio::time::Instant;
@@ -34,27 +34,55 @@ impl EmbeddedCluster {
     /// Elects the preferred leader of every partition that has another leader. Returns the result
     /// for each such partition, once the brokers that reach the controllers know the new leaders.
     pub async fn elect_preferred_leaders(&self) -> Result<Results, ElectionError> {
-        self.elect_leaders(PREFERRED).await
+        self.elect_leaders(PREFERRED, None).await
     }
 
     /// Like [`elect_preferred_leaders`](Self::elect_preferred_leaders), but elects any live replica
     /// of every leaderless partition. Records that the new leader lacks are lost.
+    ///
+    /// If a leader was killed, this first waits until the controller has fenced it.
     pub async fn elect_unclean_leaders(&self) -> Result<Results, ElectionError> {
-        self.elect_leaders(UNCLEAN).await
+        self.elect_leaders(UNCLEAN, None).await
     }
 
-    async fn elect_leaders(&self, election_type: i8) -> Result<Results, ElectionError> {
+    /// Like [`elect_preferred_leaders`](Self::elect_preferred_leaders), for one topic.
+    pub async fn elect_preferred_leaders_of(&self, topic: &str) -> Result<Results, ElectionError> {
+        self.elect_leaders(PREFERRED, Some(topic)).await
+    }
+
+    /// Like [`elect_unclean_leaders`](Self::elect_unclean_leaders), for one topic.
+    pub async fn elect_unclean_leaders_of(&self, topic: &str) -> Result<Results, ElectionError> {
+        self.elect_leaders(UNCLEAN, Some(topic)).await
+    }
+
+    async fn elect_leaders(
+        &self,
+        election_type: i8,
+        topic: Option<&str>,
+    ) -> Result<Results, ElectionError> {
         use ElectionError::{Rejected, Unavailable};
 
         let deadline = Instant::now() + Duration::from_millis(REQUEST_TIMEOUT_MS.into());
+        let channel = self.controller_channel().map_err(Unavailable)?;
+        if election_type == UNCLEAN {
+            self.wait_for_fencing(topic, deadline).await?;
+        }
+        let before = self.metadata.latest();
+        let partitions_of = |name| {
+            let topic = before.topics().by_name(name);
+            let topic = topic.ok_or(Rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+            Ok(vec![TopicPartitions {
+                topic: name.into(),
+                partitions: topic.partitions().map(|(index, _)| index.0).collect(),
+                ..Default::default()
+            }])
+        };
         let request = ElectLeadersRequest {
             election_type,
-            topic_partitions: None,
+            topic_partitions: topic.map(partitions_of).transpose()?,
             timeout_ms: REQUEST_TIMEOUT_MS.into(),
             ..Default::default()
         };
-        let before = self.metadata.latest();
-        let channel = self.controller_channel().map_err(Unavailable)?;
         let response = channel.send(&request, deadline).await;
         let response = response.map_err(|error| Unavailable(error.to_string()))?;
         if response.error_code != ErrorCode::NONE.0 {
@@ -65,7 +93,9 @@ impl EmbeddedCluster {
             for partition in topic.partition_result {
                 let index = PartitionIndex(partition.partition_id);
                 let code = ErrorCode(partition.error_code);
-                results.insert((topic.topic.to_string(), index), code);
+                if code != ErrorCode::ELECTION_NOT_NEEDED {
+                    results.insert((topic.topic.to_string(), index), code);
+                }
             }
         }
         let epoch = |image: &Image, (topic, index): &(String, PartitionIndex)| {
@@ -79,5 +109,31 @@ impl EmbeddedCluster {
         let applied = self.wait_for_metadata(deadline, has_new_leaders).await;
         applied.map_err(Unavailable)?;
         Ok(results)
+    }
+
+    /// Waits until no stopped broker is a leader. Until then, the controller sees no need for an
+    /// unclean election of its partitions.
+    async fn wait_for_fencing(
+        &self,
+        topic: Option<&str>,
+        deadline: Instant,
+    ) -> Result<(), ElectionError> {
+        let stopped_leader = |image: &Image| {
+            let topics = image.topics().iter();
+            let topics = topics.filter(|it| topic.is_none_or(|name| it.name() == name));
+            topics
+                .flat_map(Topic::partitions)
+                .filter_map(|(_, partition)| partition.leader().known())
+                .find(|id| !self.is_running_broker(*id))
+        };
+        let Some(id) = stopped_leader(&self.metadata.latest()) else {
+            return Ok(());
+        };
+        let fenced = self.wait_for_metadata(deadline, |image| stopped_leader(image).is_none());
+        fenced.await.map_err(|_| {
+            ElectionError::Unavailable(format!(
+                "broker {id} is stopped, but remains a leader until its session expires; retry then"
+            ))
+        })
     }
 }

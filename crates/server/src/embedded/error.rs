@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::{fmt, io};
 
-use klamm_config::{ConfigError, PropertiesError};
+use klamm_config::{ConfigError, Problem, PropertiesError};
 use klamm_log::{LockError, LogError};
 use klamm_net::ServerAddress;
 use klamm_protocol::BrokerId;
@@ -157,6 +157,19 @@ impl From<FormatError> for EmbeddedError {
 }
 
 impl EmbeddedError {
+    /// The error for an invalid value of one of the builder's options.
+    pub(super) fn invalid_option(id: BrokerId, option: &str, value: String, what: String) -> Self {
+        let problem = Problem {
+            file: "embedded cluster".to_owned(),
+            line: None,
+            key: option.to_owned(),
+            value: Some(value),
+            what,
+        };
+        let source = ConfigError::Problems(vec![problem]);
+        Self::Config { id, source }
+    }
+
     /// Converts a node's startup error. Some startup messages tell the user to change a config key
     /// that the embedded cluster manages itself. Those messages are replaced.
     pub(super) fn start(id: BrokerId, error: StartError) -> Self {

@@ -1,14 +1,22 @@
 //! The failure detection settings of an embedded cluster's controllers.
 //!
 //! No data is at stake in a test, so an embedded cluster fences a silent or hung broker sooner than
-//! a production controller does by default.
+//! a production controller does by default. With Kafka's failover, only the session timeout remains.
+
+use std::time::Duration;
 
 use klamm_config::Properties;
+use klamm_metadata::Image;
+use klamm_protocol::BrokerId;
+use tokio::time::sleep_until;
+
+use super::{EmbeddedCluster, EmbeddedError};
 
 const SESSION_TIMEOUT: &str = "broker.session.timeout.ms";
 const GRACE: &str = "klamm.broker.connection.loss.grace.ms";
 const SILENCE_TIMEOUT: &str = "klamm.broker.silence.timeout.ms";
 const STALL_TIMEOUT: &str = "klamm.broker.stall.timeout.ms";
+const RECOVERY_TIMEOUT: &str = "klamm.unclean.recovery.timeout.ms";
 
 const DEFAULT_SESSION_MS: i32 = 9_000;
 /// Four times the interval between a broker's metadata fetches.
@@ -16,21 +24,81 @@ const MIN_SILENCE_MS: i32 = 2_000;
 /// Four times a follower's default fetch backoff.
 const MIN_STALL_MS: i32 = 4_000;
 
-/// Sets the timeouts for silent and hung brokers, unless the caller has.
-pub(super) fn set_defaults(properties: &mut Properties) {
-    // The controller rejects a value that is not a number.
-    let millis = |key| properties.get(key)?.value.trim().parse::<i32>().ok();
-    let session = millis(SESSION_TIMEOUT).unwrap_or(DEFAULT_SESSION_MS);
-    let (silence, stall) = match millis(GRACE) {
+impl EmbeddedCluster {
+    /// Delays the restart of a killed broker. Apache Kafka rejects its registration until the old
+    /// session expires, whereas klamm's controller would accept it at once.
+    pub(super) async fn wait_for_session_expiry(&self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let is_fenced = |image: &Image| image.cluster().broker(id).is_none_or(|it| it.fenced);
+        let killed_at = self.brokers.get(&id).and_then(|broker| broker.killed_at);
+        let Some(killed_at) = killed_at.filter(|_| !is_fenced(&self.metadata.latest())) else {
+            return Ok(());
+        };
+        let session = session_ms(&self.broker_properties(id)?);
+        let expiry = killed_at + Duration::from_millis(session.unsigned_abs().into());
+        match self.receives_metadata() {
+            // A timeout means that the session has expired too.
+            true => drop(self.wait_for_metadata(expiry, is_fenced).await),
+            false => sleep_until(expiry).await,
+        }
+        Ok(())
+    }
+}
+
+/// Sets the keys of failure detection that the caller has not set.
+pub(super) fn set_defaults(properties: &mut Properties, has_kafka_failover: bool) {
+    if has_kafka_failover {
+        for key in [GRACE, SILENCE_TIMEOUT, STALL_TIMEOUT, RECOVERY_TIMEOUT] {
+            set_default(properties, key, 0);
+        }
+        return;
+    }
+    let session = session_ms(properties);
+    let (silence, stall) = match millis(properties, GRACE) {
         Some(0) => (0, 0),
         _ => (
             MIN_SILENCE_MS.max(session / 4),
             MIN_STALL_MS.max(session / 2),
         ),
     };
-    for (key, millis) in [(SILENCE_TIMEOUT, silence), (STALL_TIMEOUT, stall)] {
-        if properties.get(key).is_none() {
-            properties.set(key, &millis.to_string());
+    set_default(properties, SILENCE_TIMEOUT, silence);
+    set_default(properties, STALL_TIMEOUT, stall);
+}
+
+fn session_ms(properties: &Properties) -> i32 {
+    millis(properties, SESSION_TIMEOUT).unwrap_or(DEFAULT_SESSION_MS)
+}
+
+/// The nodes reject a value that is not a number.
+fn millis(properties: &Properties, key: &str) -> Option<i32> {
+    properties.get(key)?.value.trim().parse().ok()
+}
+
+fn set_default(properties: &mut Properties, key: &str, millis: i32) {
+    if properties.get(key).is_none() {
+        properties.set(key, &millis.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_follow_the_session_timeout_and_yield_to_the_caller() {
+        for (given, has_kafka_failover, expected) in [
+            (String::new(), false, "- 2250 4500 -"),
+            (format!("{SESSION_TIMEOUT}=20000"), false, "- 5000 10000 -"),
+            (format!("{SESSION_TIMEOUT}=1000"), false, "- 2000 4000 -"),
+            (format!("{GRACE}=0"), false, "0 0 0 -"),
+            (format!("{SILENCE_TIMEOUT}=7"), false, "- 7 4500 -"),
+            (String::new(), true, "0 0 0 0"),
+            (format!("{STALL_TIMEOUT}=7"), true, "0 0 7 0"),
+        ] {
+            let mut properties = Properties::parse("test", &given).unwrap();
+            set_defaults(&mut properties, has_kafka_failover);
+            let values = [GRACE, SILENCE_TIMEOUT, STALL_TIMEOUT, RECOVERY_TIMEOUT]
+                .map(|key| properties.get(key).map_or("-", |entry| &entry.value));
+            assert_eq!(values.join(" "), expected, "{given}");
         }
     }
 }

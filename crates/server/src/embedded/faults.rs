@@ -1,9 +1,11 @@
-//! The faults that leave a node running: pauses, network partitions and stalled disks.
+//! The faults that leave a node running: pauses, network partitions, stalled disks, and faults
+//! between a broker and its clients.
 
 use klamm_protocol::BrokerId;
 
 use super::{EmbeddedCluster, EmbeddedError};
 use crate::broker::replicas::DiskStall;
+use crate::broker::{ClientFault, ClientFaultError, InjectedFault};
 use crate::node::BrokerNode;
 
 impl EmbeddedCluster {
@@ -76,7 +78,30 @@ impl EmbeddedCluster {
         self.links.is_isolated(id)
     }
 
-    /// Heals all network partitions. Paused brokers stay paused.
+    /// Injects a fault between a broker and its clients. Traffic between nodes is not affected. The
+    /// fault lasts until it reaches its count or until [`heal_clients`](Self::heal_clients), even
+    /// across restarts. A delay replaces the previous delay.
+    pub fn inject_client_fault(
+        &mut self,
+        id: BrokerId,
+        fault: ClientFault,
+    ) -> Result<InjectedFault, ClientFaultError> {
+        let broker = self
+            .brokers
+            .get(&id)
+            .ok_or(ClientFaultError::UnknownBroker(id))?;
+        broker.client_faults.inject(fault)
+    }
+
+    /// Ends all faults between a broker and its clients. Pending requests and responses are
+    /// delivered.
+    pub fn heal_clients(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
+        broker.client_faults.end_all();
+        Ok(())
+    }
+
+    /// Heals all network partitions between nodes. Paused brokers stay paused.
     pub fn heal_all(&mut self) {
         self.links.heal_all();
     }

@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use klamm_config::{ConfigError, Problem};
 use klamm_net::ServerAddress;
 use klamm_protocol::BrokerId;
 
@@ -34,17 +33,13 @@ impl Hosts {
         if is_valid {
             return Ok(());
         }
-        let problem = Problem {
-            file: "embedded cluster".to_owned(),
-            line: None,
-            key: "advertised host".to_owned(),
-            value: Some(host),
-            what: "must be a host name or a routable IP address, without a port".to_owned(),
-        };
-        Err(EmbeddedError::Config {
-            id: BrokerId(1),
-            source: ConfigError::Problems(vec![problem]),
-        })
+        let what = "must be a host name or a routable IP address, without a port".to_owned();
+        Err(EmbeddedError::invalid_option(
+            BrokerId(1),
+            "advertised host",
+            host,
+            what,
+        ))
     }
 
     /// The address at which this process reaches the brokers.

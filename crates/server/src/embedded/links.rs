@@ -3,18 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use klamm_net::{Cause, Connector, ServerAddress, TcpConnector, Transport};
 use klamm_protocol::BrokerId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::CONTROLLER;
+use crate::broker::ClientFaults;
 
 /// The simulated network between embedded nodes. A network partition is enforced at the node that
 /// opened the connection, and blocks traffic in both directions.
@@ -34,6 +37,8 @@ struct State {
     paused: BTreeSet<BrokerId>,
     /// The other nodes that are partitioned from all nodes.
     isolated: BTreeSet<BrokerId>,
+    /// Each broker's client faults, from which the other nodes' connections are exempt.
+    client_faults: BTreeMap<BrokerId, Arc<ClientFaults>>,
 }
 
 impl State {
@@ -55,6 +60,13 @@ impl Links {
     pub(super) fn register(&self, id: BrokerId, port: u16) {
         self.change(|state| {
             state.ports.insert(port, id);
+        });
+    }
+
+    /// Exempts the connections that nodes open to a broker from its client faults.
+    pub(super) fn exempt_nodes(&self, broker: BrokerId, faults: &Arc<ClientFaults>) {
+        self.change(|state| {
+            state.client_faults.insert(broker, Arc::clone(faults));
         });
     }
 
@@ -149,21 +161,41 @@ impl Connector for LinkConnector {
                 wait_until_connected(self.links.0.subscribe(), (self.from, to));
             let late = |_| Cause::ConnectTimeout { after };
             timeout(after, wait_until_connected).await.map_err(late)?;
-            let host = self
-                .links
-                .0
-                .borrow()
-                .broker_host
-                .filter(|_| to < CONTROLLER);
-            let local = host.map(|host| ServerAddress::new(host.to_string(), server.port()));
+            let host = self.links.0.borrow().broker_host;
+            let stream = match host.filter(|_| to < CONTROLLER) {
+                Some(host) => {
+                    let (stream, source) = connect((host, server.port()).into(), after).await?;
+                    if let Some(faults) = self.links.0.borrow().client_faults.get(&to) {
+                        faults.exempt(source);
+                    }
+                    Box::new(stream) as Box<dyn Transport>
+                }
+                None => self.tcp.connect(server).await?,
+            };
             let stream = LinkedStream {
-                stream: self.tcp.connect(local.as_ref().unwrap_or(server)).await?,
+                stream,
                 reading: barrier(),
                 writing: barrier(),
             };
             Ok(Box::new(stream) as Box<dyn Transport>)
         })
     }
+}
+
+/// Connects like [`TcpConnector`], but also returns the connection's source address.
+async fn connect(server: SocketAddr, after: Duration) -> Result<(TcpStream, SocketAddr), Cause> {
+    let connecting = async {
+        let stream = TcpStream::connect(server).await?;
+        stream.set_nodelay(true)?;
+        stream.local_addr().map(|source| (stream, source))
+    };
+    let connected = timeout(after, connecting)
+        .await
+        .map_err(|_| Cause::ConnectTimeout { after })?;
+    connected.map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => Cause::Refused,
+        _ => Cause::Connect(Arc::new(error)),
+    })
 }
 
 async fn wait_until_connected(mut state: watch::Receiver<State>, pair: (BrokerId, BrokerId)) {
@@ -248,8 +280,6 @@ impl AsyncWrite for LinkedStream {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

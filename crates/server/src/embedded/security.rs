@@ -17,6 +17,8 @@ const TRUST_STORE: &str = "ca.pem";
 const KEY_STORE: &str = "node.pem";
 /// The client file with which the controllers read replica positions from brokers.
 const CONTROLLER_CLIENT: &str = "controller-client.properties";
+/// The client file for librdkafka and the clients that are built on it.
+const LIBRDKAFKA_CLIENT: &str = "librdkafka.properties";
 const PASSWORD: &str = "password";
 /// The name of the file that records which non-loopback host the certificate covers. The file is
 /// empty if the certificate covers only loopback.
@@ -98,9 +100,23 @@ impl Credentials {
         self.dir.join("client.properties")
     }
 
-    pub(super) fn write_client_file(&self, bootstrap_servers: &str) -> Result<(), EmbeddedError> {
+    pub(super) fn write_client_files(&self, bootstrap_servers: &str) -> Result<(), EmbeddedError> {
         let bootstrap = format!("bootstrap.servers={bootstrap_servers}\n");
-        self.write_client_properties(&self.client_file(), &bootstrap)
+        self.write_client_properties(&self.client_file(), &bootstrap)?;
+        // librdkafka's tools read values literally, without escapes.
+        let text = format!(
+            "# Rewritten whenever the cluster starts.\n\
+             {bootstrap}\
+             security.protocol=SASL_SSL\n\
+             ssl.ca.location={}\n\
+             sasl.mechanism=PLAIN\n\
+             sasl.username=admin\n\
+             sasl.password={}\n",
+            self.dir.join(TRUST_STORE).display(),
+            self.password,
+        );
+        let path = self.dir.join(LIBRDKAFKA_CLIENT);
+        write_private(&path, text.as_bytes()).map_err(error_at(&path))
     }
 
     fn write_client_properties(&self, path: &Path, bootstrap: &str) -> Result<(), EmbeddedError> {

@@ -160,7 +160,7 @@ impl BoundListener {
                 origin: Origin {
                     listener: Arc::clone(&self.name),
                     client: Client::anonymous(address.ip()),
-                    peer: Peer::new(ConnectionId(NEXT.fetch_add(1, Ordering::Relaxed))),
+                    peer: Peer::new(ConnectionId(NEXT.fetch_add(1, Ordering::Relaxed)), address),
                 },
                 address,
                 service: service.clone(),

@@ -1,5 +1,6 @@
 //! The identity of an inbound connection.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,13 +10,18 @@ pub(crate) use klamm_controller::runtime::ConnectionId;
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) id: ConnectionId,
+    pub(crate) address: SocketAddr,
     is_closed: Arc<AtomicBool>,
 }
 
 impl Peer {
-    pub(crate) fn new(id: ConnectionId) -> Self {
+    pub(crate) fn new(id: ConnectionId, address: SocketAddr) -> Self {
         let is_closed = Arc::default();
-        Self { id, is_closed }
+        Self {
+            id,
+            address,
+            is_closed,
+        }
     }
 
     pub(crate) fn close(&self) {

@@ -53,7 +53,11 @@ fn distinct(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRe
     })
 }
 
-fn describe(request: &MetadataRequest, call: &Call, auto_creates: bool) -> MetadataResponse {
+pub(super) fn describe(
+    request: &MetadataRequest,
+    call: &Call,
+    auto_creates: bool,
+) -> MetadataResponse {
     let published = call.broker.published();
     let view = ClusterView {
         image: &published.image,

@@ -23,8 +23,8 @@ use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
 use crate::broker::status::Status;
 use crate::broker::{
-    ApiContext, AutoCreation, BrokerService, Controllers, Peers, Published, Transactions,
-    controller_requests, start_groups,
+    ApiContext, AutoCreation, BrokerService, ClientFaults, Controllers, Peers, Published,
+    Transactions, controller_requests, start_groups,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::endpoint::Endpoint as HttpEndpoint;
@@ -78,6 +78,7 @@ pub(crate) struct Network {
     pub(crate) connector: Arc<dyn Connector>,
     /// While true, the broker neither handles requests nor writes responses.
     pub(crate) is_paused: Option<watch::Receiver<bool>>,
+    pub(crate) client_faults: Option<Arc<ClientFaults>>,
 }
 
 impl Network {
@@ -92,6 +93,7 @@ impl Default for Network {
         Self {
             connector: Arc::new(Self::TCP),
             is_paused: None,
+            client_faults: None,
         }
     }
 }
@@ -213,6 +215,7 @@ pub(super) async fn start(
             groups,
             transactions,
             forwarding: controllers.channel(),
+            client_faults: network.client_faults,
         })),
         published,
         dynamic_configs,

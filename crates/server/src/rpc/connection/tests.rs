@@ -67,7 +67,7 @@ fn connect_with(
         origin: Origin {
             listener: "TEST".into(),
             client: Client::anonymous(address.ip()),
-            peer: Peer::new(ConnectionId(0)),
+            peer: Peer::new(ConnectionId(0), ([127, 0, 0, 1], 1).into()),
         },
         address,
         service: EchoLength,
