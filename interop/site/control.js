@@ -65,6 +65,43 @@ export async function control(harness, klamm) {
       await lane.inspect(page, "on a phone");
     });
 
+    const post = async (path, parameters) => {
+      const headers = { Authorization: `Bearer ${fragment.split("=")[1]}` };
+      const body = JSON.stringify(parameters);
+      assert.ok((await fetch(`${lane.root}api/${path}`, { method: "POST", headers, body })).ok);
+    };
+
+    await lane.check("control: client faults are shown until they are healed", async () => {
+      await post("nodes/3/drop-responses", { count: 2 });
+      const page = await lane.page(fragment);
+      await page.locator('#faults-3 :text-is("Drop 2 Produce responses (0 hits)")').waitFor();
+      await lane.inspect(page, "with a client fault");
+      await press(page, "Heal: broker 3");
+      await page.locator("#faults-3 li").waitFor({ state: "detached" });
+    });
+
+    await lane.check("control: coordinators and long names are readable", async () => {
+      await post("topics", { name: "x".repeat(249), partitions: 1 });
+      const page = await lane.page(fragment);
+      await page.fill("#key", "billing");
+      await press(page, "Find coordinator");
+      await page.locator('#coordinator:text-matches("^Broker [123] coordinates billing")').waitFor();
+      const [underscore, digit, overflow] = await page.evaluate(() => {
+        const names = [...document.querySelectorAll("#plot .name bdi")];
+        const text = names.find((it) => it.textContent.startsWith("__")).firstChild;
+        const xs = [0, text.length - 1].map((index) => {
+          const range = new Range();
+          range.setStart(text, index);
+          range.setEnd(text, index + 1);
+          return range.getBoundingClientRect().x;
+        });
+        const { scrollWidth, clientWidth } = document.querySelector(".scroll");
+        return [...xs, scrollWidth - clientWidth];
+      });
+      assert.ok(underscore < digit);
+      assert.equal(overflow, 0);
+    });
+
     await lane.check("control: markup from the cluster stays text", async () => {
       const markup = "<img src=absent.png>";
       const page = await lane.page("");

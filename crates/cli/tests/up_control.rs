@@ -183,6 +183,10 @@ async fn invalid_requests_name_the_cause_and_change_nothing() {
             "{line} {body}: {actual} {response}"
         );
         assert_eq!(up.statuses().await, before, "{line}");
+        assert_eq!(
+            up.ok("GET /api/state", "").await["client_faults"],
+            json!([])
+        );
     };
     for (line, body, status, cause) in [
         ("POST /api/nodes/7/kill", "", 404, "the nodes are 1, 2, 100"),
@@ -218,6 +222,33 @@ async fn invalid_requests_name_the_cause_and_change_nothing() {
     ] {
         rejects(line, body, status, cause).await;
     }
+    for (action, body, cause) in [
+        ("drop-responses", json!({ "api": "Publish" }), "unknown API"),
+        ("drop-responses", json!({ "api": "Vote" }), "does not serve"),
+        ("drop-responses", json!({ "count": 0 }), "at least 1"),
+        ("delay-responses", json!({ "seconds": -1 }), "above 0"),
+        ("delay-responses", json!({ "seconds": 1e300 }), "at most"),
+        ("cut-clients", json!({ "count": 1 }), "unknown field"),
+    ] {
+        rejects(
+            &format!("POST /api/nodes/1/{action}"),
+            &body.to_string(),
+            400,
+            cause,
+        )
+        .await;
+    }
+    for (api, error, cause) in [
+        ("Produce", "BROKEN", "unknown error"),
+        ("Produce", "NONE", "cannot carry"),
+        ("Produce", "REBALANCE_IN_PROGRESS", "cannot carry"),
+        ("JoinGroup", "NOT_COORDINATOR", "use one of Produce"),
+    ] {
+        let body = json!({ "api": api, "error": error }).to_string();
+        rejects("POST /api/nodes/1/fail-requests", &body, 400, cause).await;
+    }
+    rejects("POST /api/nodes/100/cut-clients", "", 409, "not a broker").await;
+    rejects("GET /api/faults/1", "", 404, "unknown fault").await;
     for (name, partitions, replicas, status, cause) in [
         ("orders", 1, 1, 409, "already exists"),
         ("<b>", 1, 1, 400, "invalid character"),
@@ -292,6 +323,37 @@ async fn closing_standard_input_stops_the_cluster_and_deletes_its_data() {
     let finished = finish(up.child).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     assert!(!dir.exists());
+}
+
+#[tokio::test]
+async fn shutdown_does_not_wait_for_a_killed_broker() {
+    let flags = "--failover kafka --topic orders:3 --property broker.session.timeout.ms=600000";
+    let up = Up::start(flags).await;
+    up.node(1, "kill").await;
+    let log = up.stop().await;
+    assert!(!log.contains("controlled shutdown timed out"), "{log}");
+}
+
+#[tokio::test]
+async fn topic_config_is_applied_or_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let topic = format!(
+        "--brokers 1 --dir {} --topic orders:1",
+        dir.path().display()
+    );
+    for _ in 0..2 {
+        let up = Up::start(&format!("{topic} --topic-config orders:retention.ms=5")).await;
+        up.stop().await;
+    }
+    for (config, cause) in [
+        ("orders:retention.ms=6", "another value of retention.ms"),
+        ("audit:retention.ms=5", "unknown topic audit"),
+        ("retention.ms=5", "expected NAME:KEY=VALUE"),
+    ] {
+        let finished = klamm(&format!("up --port 0 {topic} --topic-config {config}")).await;
+        assert_eq!(finished.code, Some(2), "{finished}");
+        assert!(finished.stderr.contains(cause), "{finished}");
+    }
 }
 
 #[tokio::test]

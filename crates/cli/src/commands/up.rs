@@ -2,6 +2,7 @@
 
 mod control;
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -34,7 +35,7 @@ Examples:
   klamm up
   klamm up --brokers 1 --port 0 --output json
   klamm up --topic orders:6 --bind 0.0.0.0 --advertised-host kafka
-  klamm up --topic orders:6 --control 127.0.0.1:8080
+  klamm up --failover kafka --topic orders:6 --control 127.0.0.1:8080
   klamm up --dir ./cluster --property min.insync.replicas=2
 
 Exit status: 0 stopped by a signal or --stop-on-eof, 1 fatal error, 2 invalid usage.")]
@@ -53,6 +54,18 @@ pub(crate) struct UpArgs {
     /// It gets one replica per broker, up to 3, unless default.replication.factor is set.
     #[arg(long = "topic", value_name = "NAME:PARTITIONS", value_parser = parse_topic)]
     topics: Vec<(String, u16)>,
+
+    /// Set a config of a --topic, such as orders:min.insync.replicas=2. May be repeated.
+    #[arg(long = "topic-config", value_name = "NAME:KEY=VALUE", value_parser = parse_topic_config)]
+    topic_configs: Vec<(String, (String, String))>,
+
+    /// Rules and timing by which the controller replaces a failed leader.
+    #[arg(long, value_name = "RULES", default_value = "klamm")]
+    failover: Failover,
+
+    /// Rack of a broker. Repeat it once for each broker, in the order of their ids.
+    #[arg(long = "rack", value_name = "NAME")]
+    racks: Vec<String>,
 
     /// IP address that the brokers listen on.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
@@ -105,6 +118,15 @@ pub(crate) struct UpArgs {
     log_level: LogLevel,
 }
 
+/// The rules of failure detection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Failover {
+    /// Within milliseconds of a kill, and about 3 s of a pause.
+    Klamm,
+    /// As Apache Kafka: when the broker's session expires, by default after 9 s.
+    Kafka,
+}
+
 /// Format of the ready line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Form {
@@ -115,9 +137,21 @@ enum Form {
 }
 
 pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
+    check_topic_configs(args)?;
     grow_descriptor_table();
     crate::ui::logging::init(args.log_level.into())?;
     node::run(serve(args, out))
+}
+
+fn check_topic_configs(args: &UpArgs) -> Result<(), Problem> {
+    let mut names = args.topic_configs.iter().map(|(name, _)| name);
+    match names.find(|&name| args.topics.iter().all(|(topic, _)| topic != name)) {
+        None => Ok(()),
+        Some(name) => Err(Problem::misuse(format!(
+            "--topic-config names the unknown topic {name}"
+        ))
+        .next(format!("add --topic {name}:PARTITIONS"))),
+    }
 }
 
 /// Linux blocks for about 10 ms each time that it doubles the file descriptor table of a process
@@ -139,6 +173,7 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     };
     let mut builder = EmbeddedCluster::builder()
         .brokers(args.brokers)
+        .racks(&args.racks)
         .bind(args.bind)
         .first_port(args.port);
     if let Some(host) = &args.advertised_host {
@@ -157,6 +192,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     };
     if args.secure {
         builder = builder.secure();
+    }
+    if args.failover == Failover::Kafka {
+        builder = builder.kafka_failover();
     }
     let began = Instant::now();
     let Ok(started) = interrupt.race(builder.start()).await else {
@@ -240,6 +278,14 @@ fn parse_topic(text: &str) -> Result<(String, u16), String> {
     }
 }
 
+fn parse_topic_config(text: &str) -> Result<(String, (String, String)), String> {
+    let expected = || "expected NAME:KEY=VALUE, such as orders:min.insync.replicas=2".to_owned();
+    let (name, entry) = text.split_once(':').ok_or_else(expected)?;
+    patterns::check_name(name).map_err(|_| expected())?;
+    let entry = properties::parse_entry(entry).map_err(|_| expected())?;
+    Ok((name.to_owned(), entry))
+}
+
 /// The replication factor of new topics; `None` selects `default.replication.factor`.
 fn replication_factor(args: &UpArgs) -> Option<i16> {
     let mut properties = args.properties.iter();
@@ -250,11 +296,17 @@ fn replication_factor(args: &UpArgs) -> Option<i16> {
 async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
     let replicas = replication_factor(args);
     for (name, partitions) in &args.topics {
-        if let Err(error) = cluster.create_topic(name, *partitions, replicas).await {
+        let configs = args.topic_configs.iter().filter(|(topic, _)| topic == name);
+        let configs: BTreeMap<_, _> = configs.map(|(_, entry)| entry.clone()).collect();
+        let created = cluster.create_topic_with_configs(name, *partitions, replicas, &configs);
+        if let Err(error) = created.await {
             let summary = format!("failed to create topic {name}");
             let problem = match error {
                 CreateTopicError::Unavailable(_) => Problem::failure(summary),
-                _ => Problem::misuse(summary).next("correct --topic or --property"),
+                _ if configs.is_empty() => {
+                    Problem::misuse(summary).next("correct --topic or --property")
+                }
+                _ => Problem::misuse(summary).next("correct --topic, --topic-config or --property"),
             };
             return Err(problem.because(error.to_string()));
         }
@@ -296,6 +348,9 @@ fn ready(
                 json!({ "id": id.0, "address": address })
             };
             let controller = cluster.controller_address();
+            let ignored = cluster.property_warnings().into_iter().map(|warning| {
+                json!({ "key": warning.key, "message": format!("{} {}", warning.key, warning.what) })
+            });
             let ready = json!({
                 "bootstrap_servers": servers,
                 "brokers": cluster.brokers().map(node).collect::<Vec<_>>(),
@@ -305,6 +360,7 @@ fn ready(
                 "controller": controller.map(|address| address.to_string()),
                 "controllers": cluster.controllers().map(node).collect::<Vec<_>>(),
                 "dir": cluster.dir().display().to_string(),
+                "ignored_properties": ignored.collect::<Vec<_>>(),
                 "is_temporary": cluster.is_temporary(),
                 "ready_ms": took.as_millis() as u64,
             });

@@ -4,6 +4,7 @@
 //! [`Monitor`], so they continue while a change is in progress.
 
 mod api;
+mod client_fault;
 mod error;
 mod fault;
 mod monitor;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use klamm_client::BrokerId;
 use klamm_protocol::{ErrorCode, PartitionIndex};
-use klamm_server::{EmbeddedCluster, EmbeddedError, http};
+use klamm_server::{ClientFault, EmbeddedCluster, EmbeddedError, http};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -56,8 +57,11 @@ pub(super) struct Options {
 /// A request that changes the cluster.
 enum Change {
     Node(BrokerId, Action),
+    Inject(BrokerId, ClientFault),
     CreateTopic(NewTopic),
     Elect(Election),
+    /// Creates the coordinator's internal topic if it is missing.
+    FindCoordinator(CoordinatorKey),
 }
 
 #[derive(Deserialize)]
@@ -66,11 +70,27 @@ struct NewTopic {
     name: String,
     partitions: u16,
     replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Election {
+    #[serde(default, rename = "type")]
+    kind: ElectionKind,
+    /// All topics by default.
+    topic: Option<String>,
+}
+
+enum CoordinatorKey {
+    Group(String),
+    TransactionalId(String),
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Election {
+enum ElectionKind {
     #[default]
     Preferred,
     Unclean,
@@ -171,30 +191,71 @@ async fn apply(
 ) -> Result<Value, ApiError> {
     match change {
         Change::Node(id, action) => {
-            let node = fault::Node::find(cluster, id)?;
+            let node = monitor.find_node(cluster, id)?;
             node.check(action).map_err(ApiError::conflict)?;
             monitor.announce(format!("{} {node}", action.describe()));
             node.apply(action, cluster).await?;
+            if action == Action::Heal {
+                monitor.client_faults().record_heal(id);
+            }
             Ok(json!({}))
+        }
+        Change::Inject(id, fault) => {
+            let node = monitor.find_node(cluster, id)?;
+            node.check_client_fault().map_err(ApiError::conflict)?;
+            let injected = cluster.inject_client_fault(id, fault)?;
+            let state = monitor.client_faults().record(id, injected);
+            monitor.announce(format!("{node}: {}", state.description));
+            Ok(json!(state))
         }
         Change::CreateTopic(topic) => {
             let name = &topic.name;
             if monitor.topic(name).is_some() {
                 return Err(ApiError::conflict(format!("topic {name} already exists")));
             }
-            let created = cluster.create_topic(name, topic.partitions, topic.replication_factor);
+            let created = cluster.create_topic_with_configs(
+                name,
+                topic.partitions,
+                topic.replication_factor,
+                &topic.configs,
+            );
             created.await?;
             Ok(json!(monitor.topic(name)))
         }
-        Change::Elect(Election::Preferred) => {
-            monitor.announce("elect preferred leaders".to_owned());
-            Ok(election_report(cluster.elect_preferred_leaders().await?))
-        }
-        Change::Elect(Election::Unclean) => {
-            monitor.announce("elect leaders uncleanly".to_owned());
-            Ok(election_report(cluster.elect_unclean_leaders().await?))
+        Change::Elect(election) => elect(&election, cluster, monitor).await,
+        Change::FindCoordinator(key) => {
+            let found = match key {
+                CoordinatorKey::Group(id) => cluster.group_coordinator(&id).await?,
+                CoordinatorKey::TransactionalId(id) => cluster.transaction_coordinator(&id).await?,
+            };
+            let node = found.broker.map(|id| id.0);
+            Ok(json!({ "node": node, "topic": found.topic, "partition": found.partition.0 }))
         }
     }
+}
+
+async fn elect(
+    election: &Election,
+    cluster: &EmbeddedCluster,
+    monitor: &Monitor,
+) -> Result<Value, ApiError> {
+    use ElectionKind::{Preferred, Unclean};
+
+    let topic = election.topic.as_deref();
+    if let Some(name) = topic.filter(|name| monitor.topic(name).is_none()) {
+        return Err(ApiError::not_found(format!("unknown topic {name}")));
+    }
+    let scope = topic.map(|name| format!(" of {name}")).unwrap_or_default();
+    monitor.announce(match election.kind {
+        Preferred => format!("elect preferred leaders{scope}"),
+        Unclean => format!("elect leaders{scope} uncleanly"),
+    });
+    Ok(election_report(match (election.kind, topic) {
+        (Preferred, None) => cluster.elect_preferred_leaders().await?,
+        (Preferred, Some(name)) => cluster.elect_preferred_leaders_of(name).await?,
+        (Unclean, None) => cluster.elect_unclean_leaders().await?,
+        (Unclean, Some(name)) => cluster.elect_unclean_leaders_of(name).await?,
+    }))
 }
 
 fn election_report(results: BTreeMap<(String, PartitionIndex), ErrorCode>) -> Value {

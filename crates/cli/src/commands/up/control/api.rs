@@ -17,10 +17,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
+use super::client_fault::{self, Parser};
 use super::error::ApiError;
 use super::fault::Action;
 use super::monitor::Monitor;
-use super::{Change, Election, Job, NewTopic, Options};
+use super::{Change, CoordinatorKey, Job, NewTopic, Options};
 use crate::ui::escape::json_line;
 use crate::ui::http::{self, Reply};
 use crate::ui::{html, patterns};
@@ -54,18 +55,21 @@ enum Route<'a> {
     Topic(&'a str),
     CreateTopic,
     Node(BrokerId, Action),
+    Inject(BrokerId, Parser),
+    Fault(&'a str),
     Elect,
+    Coordinator,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct NoParameters {}
+pub(super) struct NoParameters {}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ElectParameters {
-    #[serde(default, rename = "type")]
-    election: Election,
+struct CoordinatorParameters {
+    group: Option<String>,
+    transactional_id: Option<String>,
 }
 
 impl HttpServer for Api {
@@ -153,12 +157,22 @@ impl Api {
                 let topic = self.monitor.topic(name).as_ref().map(ok);
                 return topic.ok_or_else(|| ApiError::not_found(format!("unknown topic {name}")));
             }
+            Route::Fault(id) => {
+                let fault = id
+                    .parse()
+                    .ok()
+                    .and_then(|id| self.monitor.client_faults().find(id));
+                let unknown = || ApiError::not_found(format!("unknown fault {id}"));
+                return fault.as_ref().map(ok).ok_or_else(unknown);
+            }
             Route::CreateTopic => Change::CreateTopic(self.new_topic(body)?),
             Route::Node(id, action) => {
                 let NoParameters {} = parse(body)?;
                 Change::Node(id, action)
             }
-            Route::Elect => Change::Elect(parse::<ElectParameters>(body)?.election),
+            Route::Inject(id, parse_fault) => Change::Inject(id, parse_fault(body)?),
+            Route::Elect => Change::Elect(parse(body)?),
+            Route::Coordinator => Change::FindCoordinator(coordinator_key(body)?),
         };
         let (respond, response) = oneshot::channel();
         let queued = self.jobs.try_send((change, respond));
@@ -188,12 +202,17 @@ impl<'a> Route<'a> {
             ["", "api", "topics"] => Ok(Self::CreateTopic),
             ["", "api", "topics", name] => Ok(Self::Topic(name)),
             ["", "api", "elect"] => Ok(Self::Elect),
+            ["", "api", "coordinator"] => Ok(Self::Coordinator),
+            ["", "api", "faults", id] => Ok(Self::Fault(id)),
             ["", "api", "nodes", id, name] => {
                 let invalid = |_| ApiError::not_found(format!("the node id {id} is not a number"));
                 let id = BrokerId(id.parse().map_err(invalid)?);
-                let action = Action::ALL.into_iter().find(|action| action.name() == name);
-                action.map(|action| Self::Node(id, action)).ok_or_else(|| {
-                    let names = Action::ALL.map(Action::name).join(", ");
+                let actions = Action::ALL.map(|it| (it.name(), Self::Node(id, it)));
+                let faults = client_fault::ACTIONS.map(|(name, it)| (name, Self::Inject(id, it)));
+                let (names, routes): (Vec<_>, Vec<_>) = actions.into_iter().chain(faults).unzip();
+                let route = names.iter().zip(routes).find(|(it, _)| **it == name);
+                route.map(|(_, route)| route).ok_or_else(|| {
+                    let names = names.join(", ");
                     ApiError::not_found(format!("unknown action {name}; use one of {names}"))
                 })
             }
@@ -203,14 +222,29 @@ impl<'a> Route<'a> {
 
     fn method(&self) -> &'static str {
         match self {
-            Self::State | Self::Timeline | Self::Topic(_) => "GET",
-            Self::CreateTopic | Self::Node(..) | Self::Elect => "POST",
+            Self::State | Self::Timeline | Self::Topic(_) | Self::Fault(_) => "GET",
+            Self::CreateTopic
+            | Self::Node(..)
+            | Self::Inject(..)
+            | Self::Elect
+            | Self::Coordinator => "POST",
         }
     }
 }
 
+fn coordinator_key(body: &[u8]) -> Result<CoordinatorKey, ApiError> {
+    let parameters: CoordinatorParameters = parse(body)?;
+    match (parameters.group, parameters.transactional_id) {
+        (Some(id), None) if !id.is_empty() => Ok(CoordinatorKey::Group(id)),
+        (None, Some(id)) if !id.is_empty() => Ok(CoordinatorKey::TransactionalId(id)),
+        _ => Err(ApiError::bad_request(
+            "exactly one of group and transactional_id must be given, and it must not be empty",
+        )),
+    }
+}
+
 /// Parses a JSON body. An empty body is an empty object.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
     let parsed = serde_json::from_slice(body);
     parsed.map_err(|error| ApiError::bad_request(format!("invalid JSON body: {error}")))

@@ -1,7 +1,7 @@
 //! The error responses of the control API.
 
 use hyper::StatusCode;
-use klamm_server::{CreateTopicError, ElectionError, EmbeddedError};
+use klamm_server::{ClientFaultError, CreateTopicError, ElectionError, EmbeddedError};
 
 use crate::ui::http::BodyError;
 
@@ -71,5 +71,14 @@ impl From<CreateTopicError> for ApiError {
 impl From<ElectionError> for ApiError {
     fn from(error: ElectionError) -> Self {
         Self::unavailable(error)
+    }
+}
+
+impl From<ClientFaultError> for ApiError {
+    fn from(error: ClientFaultError) -> Self {
+        match error {
+            ClientFaultError::TooMany => Self::conflict(error),
+            _ => Self::bad_request(error),
+        }
     }
 }

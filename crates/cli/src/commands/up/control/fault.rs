@@ -7,7 +7,7 @@ use klamm_client::BrokerId;
 use klamm_server::{EmbeddedCluster, EmbeddedError};
 use serde::Serialize;
 
-use super::error::ApiError;
+use super::client_fault::History;
 
 /// Injects or ends a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,14 +80,17 @@ pub(super) struct Node {
     pub(super) is_disk_stalled: bool,
     #[serde(skip)]
     reaches_quorum: bool,
+    /// Whether a client fault was injected since the last heal.
+    #[serde(skip)]
+    is_unhealed: bool,
 }
 
 impl Node {
-    pub(super) fn all(cluster: &EmbeddedCluster) -> impl Iterator<Item = Self> {
+    pub(super) fn all(cluster: &EmbeddedCluster, client_faults: &History) -> Vec<Self> {
         let brokers = cluster.brokers().map(|node| (Role::Broker, node));
         let controllers = cluster.controllers().map(|node| (Role::Controller, node));
         let nodes = brokers.chain(controllers);
-        nodes.map(|(role, (id, address))| Self {
+        let nodes = nodes.map(|(role, (id, address))| Self {
             id: id.0,
             role,
             address,
@@ -96,18 +99,21 @@ impl Node {
             is_isolated: cluster.is_isolated(id),
             is_disk_stalled: cluster.is_disk_stalled(id),
             reaches_quorum: cluster.reaches_quorum(id),
-        })
+            is_unhealed: client_faults.is_unhealed(id),
+        });
+        nodes.collect()
     }
 
-    pub(super) fn find(cluster: &EmbeddedCluster, id: BrokerId) -> Result<Self, ApiError> {
-        let node = Self::all(cluster).find(|node| node.id == id.0);
-        node.ok_or_else(|| {
-            let ids: Vec<_> = Self::all(cluster).map(|node| node.id.to_string()).collect();
-            ApiError::not_found(format!(
-                "unknown node {id}; the nodes are {}",
-                ids.join(", ")
-            ))
-        })
+    /// Fails with the reason if the node cannot get a client fault.
+    pub(super) fn check_client_fault(&self) -> Result<(), String> {
+        let reason = match self.role {
+            Role::Controller => "it is not a broker",
+            Role::Broker if !self.is_running => "it is not running",
+            Role::Broker => return Ok(()),
+        };
+        Err(format!(
+            "cannot inject a client fault into {self}: {reason}"
+        ))
     }
 
     /// Fails with the reason if the action is impossible in the node's state.
@@ -117,8 +123,9 @@ impl Node {
         let is_broker = self.role == Role::Broker;
         let reason = match action {
             Pause | Resume | StallDisk | ResumeDisk if !is_broker => "it is not a broker",
-            // Isolation outlasts a process.
-            Heal if self.is_isolated => return Ok(()),
+            // Isolation and client faults outlast a process.
+            Heal if self.is_isolated || self.is_unhealed => return Ok(()),
+            Heal if is_broker => "it is not isolated, and has no client fault",
             Heal => "it is not isolated",
             Start if self.is_running => "it is already running",
             _ if action != Start && !self.is_running => "it is not running",
@@ -162,7 +169,8 @@ impl Node {
             (Action::Pause, _) => cluster.pause_broker(id),
             (Action::Resume, _) => cluster.resume_broker(id),
             (Action::Isolate, _) => cluster.isolate(id),
-            (Action::Heal, _) => cluster.reconnect(id),
+            (Action::Heal, Role::Broker) => cluster.reconnect(id).and(cluster.heal_clients(id)),
+            (Action::Heal, Role::Controller) => cluster.reconnect(id),
             (Action::StallDisk, _) => cluster.stall_disk(id),
             (Action::ResumeDisk, _) => cluster.resume_disk(id),
         }

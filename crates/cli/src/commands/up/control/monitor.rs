@@ -9,6 +9,8 @@ use klamm_metadata::{Image, Partition, Topic, is_internal_topic};
 use klamm_server::{EmbeddedCluster, MetadataView};
 use serde::Serialize;
 
+use super::client_fault::{FaultState, History};
+use super::error::ApiError;
 use super::fault::{Action, Node, Role};
 use super::timeline::{Lane, Timeline};
 use crate::ui::table::plural;
@@ -19,6 +21,7 @@ pub(super) struct Monitor {
     metadata: MetadataView,
     began: Instant,
     observed: Mutex<Observed>,
+    client_faults: Mutex<History>,
 }
 
 struct Observed {
@@ -36,6 +39,8 @@ pub(super) struct State {
     active_controller: Option<i32>,
     is_stale: bool,
     nodes: Vec<NodeState>,
+    /// The active faults between brokers and their clients.
+    client_faults: Vec<FaultState>,
     topics: Vec<TopicState>,
 }
 
@@ -45,6 +50,7 @@ struct NodeState {
     node: Node,
     status: &'static str,
     is_fenced: bool,
+    rack: Option<String>,
     /// The actions that are possible now.
     actions: Vec<&'static str>,
 }
@@ -81,6 +87,7 @@ impl Monitor {
             metadata,
             began: Instant::now(),
             observed: Mutex::new(observed),
+            client_faults: Mutex::default(),
         }
     }
 
@@ -89,10 +96,31 @@ impl Monitor {
         let was_stale = self.current().is_stale;
         let is_stale =
             !cluster.receives_metadata() || (was_stale && !cluster.is_metadata_current().await);
+        let nodes = Node::all(cluster, &self.client_faults());
         let mut observed = self.current();
         observed.set_stale(is_stale);
         observed.set_active_controller(active);
-        observed.set_nodes(Node::all(cluster).collect());
+        observed.set_nodes(nodes);
+    }
+
+    /// The current state of a node.
+    pub(super) fn find_node(
+        &self,
+        cluster: &EmbeddedCluster,
+        id: BrokerId,
+    ) -> Result<Node, ApiError> {
+        let nodes = Node::all(cluster, &self.client_faults());
+        let node = nodes.iter().find(|node| node.id == id.0);
+        node.cloned().ok_or_else(|| {
+            let ids = Vec::from_iter(nodes.iter().map(|node| node.id.to_string())).join(", ");
+            ApiError::not_found(format!("unknown node {id}; the nodes are {ids}"))
+        })
+    }
+
+    pub(super) fn client_faults(&self) -> MutexGuard<'_, History> {
+        self.client_faults
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn observe_metadata(&self) {
@@ -114,6 +142,7 @@ impl Monitor {
                 node: node.clone(),
                 status: node.status(),
                 is_fenced: node.role == Role::Broker && broker.is_none_or(|it| it.fenced),
+                rack: broker.and_then(|it| it.rack.as_deref().map(str::to_owned)),
                 actions: possible.map(Action::name).collect(),
             }
         });
@@ -123,6 +152,7 @@ impl Monitor {
             active_controller: observed.active_controller.map(|id| id.0),
             is_stale: observed.is_stale,
             nodes: nodes.collect(),
+            client_faults: self.client_faults().active(),
             topics: topics.map(|topic| observed.describe(topic)).collect(),
         }
     }

@@ -11,7 +11,7 @@ const COLOURS = 16;
 const BUTTONS = [
   { inject: "kill", repair: "start", flag: (node) => !node.is_running },
   { inject: "stop" },
-  { inject: "isolate", repair: "heal", flag: (node) => node.is_isolated },
+  { inject: "isolate", repair: "heal", flag: (it) => it.is_isolated || it.faults.length > 0 },
   { inject: "pause", repair: "resume", flag: (node) => node.is_paused, role: "broker" },
   { inject: "stall-disk", repair: "resume-disk", flag: (it) => it.is_disk_stalled, role: "broker" },
 ];
@@ -20,6 +20,8 @@ const $ = (id) => document.getElementById(id);
 const cards = new Map();
 const drawn = new Map();
 let latest;
+// The key that was last looked up, and its internal partition.
+let coordinator;
 let pageIndex = 0;
 let pollProblem = "";
 let requestProblem = "";
@@ -103,7 +105,11 @@ function draw() {
   $("cluster").hidden = false;
   setText($("servers"), state.bootstrap_servers);
   drawHealth(state, partitions);
-  for (const node of state.nodes) drawNode(node, state, partitions);
+  for (const node of state.nodes) {
+    const faults = state.client_faults.filter((it) => it.node === node.id);
+    drawNode({ ...node, faults }, state, partitions);
+  }
+  if (coordinator) drawCoordinator(partitions);
   const page = selectPage(partitions);
   setItems("partitions", page, partitionRow);
   setItems("events", timeline.events.toReversed(), eventItem);
@@ -124,6 +130,13 @@ function drawHealth(state, partitions) {
   $("health").className = problems.length ? "bad" : "good";
 }
 
+function drawCoordinator(partitions) {
+  const { key, name } = coordinator;
+  const leader = partitions.find((it) => it.name === name)?.leader;
+  const broker = leader ? `Broker ${leader}` : "No broker";
+  setText($("coordinator"), `${broker} coordinates ${key}, as the leader of ${name}.`);
+}
+
 // Cards are built once and then updated, so that a button keeps the focus.
 function createCard({ id, role }) {
   const status = element("span", "status");
@@ -141,7 +154,9 @@ function createCard({ id, role }) {
   });
   const heading = element("h3", "", swatch, `${capitalize(role)} ${id}`, status);
   const grid = element("div", "buttons", ...buttons.map(([, button]) => button));
-  const root = element("li", "node", heading, detail, grid);
+  const faults = element("ul", "faults");
+  faults.id = `faults-${id}`;
+  const root = element("li", "node", heading, detail, grid, faults);
   root.id = `node-${id}`;
   $("nodes").append(root);
   return { root, status, detail, buttons };
@@ -150,11 +165,15 @@ function createCard({ id, role }) {
 function drawNode(node, state, partitions) {
   if (!cards.has(node.id)) cards.set(node.id, createCard(node));
   const { root, status, detail, buttons } = cards.get(node.id);
-  root.classList.toggle("faulty", node.status !== "running" || node.is_fenced);
+  const isFaulty = node.status !== "running" || node.is_fenced || node.faults.length > 0;
+  root.classList.toggle("faulty", isFaulty);
+  setItems(`faults-${node.id}`, node.faults, ({ description, hits }) =>
+    element("li", "", `${capitalize(description)} (${plural(hits, "hit")})`),
+  );
   setText(status, node.is_fenced ? `${node.status}, fenced` : node.status);
   if (node.role === "broker") {
     const led = partitions.filter(({ leader }) => leader === node.id).length;
-    setText(detail, `Leads ${plural(led, "partition")}`);
+    setText(detail, `Leads ${plural(led, "partition")}${node.rack ? `, in rack ${node.rack}` : ""}`);
   } else {
     setText(detail, node.id === state.active_controller ? "Active" : "Not active");
   }
@@ -216,7 +235,8 @@ function drawTimeline(timeline, nodes, partitions) {
     node.style.left = percent(ms - start);
     return node;
   };
-  const row = (name, content) => element("div", "row", element("span", "name", name), content);
+  const label = (name) => element("span", "name", element("bdi", "", name));
+  const row = (name, content) => element("div", "row", label(name), content);
   const lane = (name, changes = [], look) => {
     const segments = changes.flatMap(([began, value], index) => {
       const [from, to] = [Math.max(began, start), changes[index + 1]?.[0] ?? timeline.now_ms];
@@ -261,6 +281,14 @@ for (const type of ["preferred", "unclean"]) {
     setText($("election"), `Elected ${plural(result.elected, "leader")}${rest}.`);
   });
 }
+
+$("lookup").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const key = $("key").value;
+  const found = await change("coordinator", { [$("key-type").value]: key });
+  if (found) coordinator = { key, name: `${found.topic}-${found.partition}` };
+  draw();
+});
 
 function turnTo(index) {
   pageIndex = index;
