@@ -5,5 +5,6 @@ Use `Cluster` as a context manager, or the `klamm_cluster` fixture in pytest.
 
 from klamm._cluster import Cluster, Node, Partition
 from klamm._errors import KlammError, RequestError
+from klamm._fault import Fault
 
-__all__ = ["Cluster", "KlammError", "Node", "Partition", "RequestError"]
+__all__ = ["Cluster", "Fault", "KlammError", "Node", "Partition", "RequestError"]

@@ -1,17 +1,17 @@
 import re
-import time
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
+from pathlib import Path
 from typing import Any, Literal, Self, TypeVar
 from urllib.parse import quote
 
 from klamm._errors import KlammError
-from klamm._process import Process
+from klamm._fault import Fault
+from klamm._process import Process, poll
 
 _T = TypeVar("_T")
-_POLL_SECONDS = 0.01
-_IGNORED_PROPERTY = re.compile(r" WARN klamm_server::embedded: (.+) node=\d+$", re.MULTILINE)
+_Configs = Mapping[str, str | int | bool]
 
 
 @dataclass(frozen=True)
@@ -29,6 +29,7 @@ class Node:
     is_disk_stalled: bool
     is_fenced: bool
     is_stale: bool
+    rack: str | None = None
 
 
 @dataclass(frozen=True)
@@ -53,22 +54,32 @@ class Cluster:
     at 100. `properties` are Kafka properties for all nodes; one that is unknown or has no effect
     causes a warning. A fault is in effect when its method returns; one that is impossible in the
     node's state raises `RequestError`.
+
+    `failover="kafka"` replaces a failed leader only when its session expires, as Apache Kafka does;
+    the default takes milliseconds. `secure` enables TLS, SASL and ACLs; see `client_config`.
+    `racks` names the rack of each broker.
     """
 
     def __init__(
         self,
         brokers: int = 3,
         controllers: int = 1,
-        properties: Mapping[str, str | int | bool] | None = None,
+        properties: _Configs | None = None,
+        *,
+        failover: Literal["klamm", "kafka"] = "klamm",
+        secure: bool = False,
+        racks: Sequence[str] | None = None,
     ) -> None:
+        if isinstance(racks, str):
+            raise TypeError(f"racks must be a list with one name for each broker, not {racks!r}")
         flags = [f"--brokers={brokers}", f"--controllers={controllers}", "--log-level=info"]
-        for key, value in (properties or {}).items():
-            text = str(value).lower() if isinstance(value, bool) else value
-            flags.append(f"--property={key}={text}")
+        flags += [f"--failover={failover}", *(["--secure"] if secure else [])]
+        flags += [f"--rack={rack}" for rack in racks or []]
+        flags += [f"--property={key}={value}" for key, value in _as_text(properties).items()]
         self._process = Process(flags)
         try:
-            for message in sorted(set(_IGNORED_PROPERTY.findall(self.log()))):
-                warnings.warn(message, stacklevel=2)
+            for ignored in self._process.ready["ignored_properties"]:
+                warnings.warn(ignored["message"], stacklevel=2)
         except Warning:
             # A filter has turned the warning into an error, so the caller gets no cluster to close.
             self._process.close()
@@ -96,6 +107,18 @@ class Cluster:
         """The URL of the control page, with the token."""
         return "{control_url}/#token={control_token}".format_map(self._process.ready)
 
+    def client_config(self, client: Literal["librdkafka", "java"] = "librdkafka") -> dict[str, Any]:
+        """The settings with which a client connects, with credentials if the cluster is secure."""
+        if client not in ("librdkafka", "java"):
+            raise KlammError(f'client must be "librdkafka" or "java", not {client!r}')
+        if not (java_file := self._process.ready["client_config"]):
+            return {"bootstrap.servers": self.bootstrap_servers}
+        if client == "java":
+            text = re.sub(r"\\(.)", r"\1", Path(java_file).read_text("utf-8"))
+        else:
+            text = Path(java_file).with_name("librdkafka.properties").read_text("utf-8")
+        return dict(re.findall(r"^([\w.]+)=(.*)", text, re.MULTILINE))
+
     def log(self) -> str:
         """The log of all nodes so far, including the faults."""
         return self._process.log()
@@ -106,19 +129,22 @@ class Cluster:
         return [_parse(Node, node | {"is_stale": state["is_stale"]}) for node in state["nodes"]]
 
     def create_topic(
-        self, name: str, partitions: int = 1, replication_factor: int | None = None
+        self,
+        name: str,
+        partitions: int = 1,
+        replication_factor: int | None = None,
+        *,
+        configs: _Configs | None = None,
     ) -> None:
         """Creates a topic, by default with one replica per broker, up to 3."""
         if partitions < 1 or (replication_factor is not None and replication_factor < 1):
             raise KlammError("partitions and replication_factor must be at least 1")
         topic = {"name": name, "partitions": partitions, "replication_factor": replication_factor}
-        self._process.request("POST", "topics", topic)
+        self._process.request("POST", "topics", {**topic, "configs": _as_text(configs)})
 
     def partitions(self, topic: str) -> list[Partition]:
         """The latest metadata of a topic's partitions."""
-        described = self._process.request("GET", f"topics/{quote(topic, safe='')}")
-        stale = {"is_stale": described["is_stale"]}
-        return [_parse(Partition, partition | stale) for partition in described["partitions"]]
+        return _partitions(self._process.request("GET", f"topics/{quote(topic, safe='')}"))
 
     def leader(
         self, topic: str, partition: int = 0, *, other_than: int | None = None, timeout: float = 60
@@ -141,6 +167,23 @@ class Cluster:
         other = "" if other_than is None else f" other than broker {other_than}"
         return self._wait(f"a leader of {topic}-{partition}{other}", find, timeout)
 
+    def coordinator(
+        self,
+        *,
+        group: str | None = None,
+        transactional_id: str | None = None,
+        other_than: int | None = None,
+        timeout: float = 60,
+    ) -> int:
+        """Like `leader`, for the coordinator of a group or a transactional id.
+
+        The group or id need not exist yet. Its internal topic is created if it is missing.
+        """
+        key = {"group": group, "transactional_id": transactional_id}
+        found = self._process.request("POST", "coordinator", key)
+        topic, partition = found["topic"], found["partition"]
+        return self.leader(topic, partition, other_than=other_than, timeout=timeout)
+
     def active_controller(self, *, timeout: float = 60) -> int:
         """Waits until a controller is active, and returns its id."""
 
@@ -150,8 +193,8 @@ class Cluster:
 
         return self._wait("an active controller", find, timeout)
 
-    def wait_until_in_sync(self, topic: str, *, timeout: float = 60) -> None:
-        """Waits until each of a topic's partitions has a leader and all replicas in its ISR.
+    def wait_until_in_sync(self, topic: str | None = None, *, timeout: float = 60) -> None:
+        """Waits until each partition of a topic, or of all topics, has a leader and a full ISR.
 
         A killed, paused or isolated broker does not count, even before it leaves the ISR.
         """
@@ -161,11 +204,12 @@ class Cluster:
             live = {it.id for it in nodes if it.is_running and not (it.is_paused or it.is_isolated)}
             is_in_sync = all(
                 it.leader and not it.is_stale and live.intersection(it.isr) == set(it.replicas)
-                for it in self.partitions(topic)
+                for it in (self._all_partitions() if topic is None else self.partitions(topic))
             )
             return is_in_sync or None
 
-        self._wait(f"full ISRs of {topic} with no killed, paused or isolated broker", find, timeout)
+        what = f"full ISRs of {topic or 'all topics'} with no killed, paused or isolated broker"
+        self._wait(what, find, timeout)
 
     def kill(self, node: int) -> None:
         """Stops a node as a crash would."""
@@ -192,7 +236,7 @@ class Cluster:
         self._act(node, "isolate")
 
     def heal(self, node: int) -> None:
-        """Ends `isolate`."""
+        """Ends `isolate`, and all faults between a broker and its clients."""
         self._act(node, "heal")
 
     def stall_disk(self, broker: int) -> None:
@@ -203,33 +247,73 @@ class Cluster:
         """Ends `stall_disk`."""
         self._act(broker, "resume-disk")
 
-    def elect(self, election_type: Literal["preferred", "unclean"] = "preferred") -> int:
-        """Runs an election on all partitions that need it, and returns how many got a leader.
+    def drop_responses(self, node: int, api: str = "Produce", count: int = 1) -> Fault:
+        """Closes a client's connection instead of responding. The request takes effect."""
+        return self._inject(node, "drop-responses", api=api, count=count)
 
-        Raises `KlammError` if any of them fails; the other elections stay in effect.
+    def fail_requests(self, node: int, api: str, error: str, count: int = 1) -> Fault:
+        """Responds to clients with an error such as "NOT_ENOUGH_REPLICAS", and to no other effect.
+
+        `api` is Produce, Fetch, Metadata, OffsetCommit or EndTxn.
         """
-        result = self._process.request("POST", "elect", {"type": election_type})
+        return self._inject(node, "fail-requests", api=api, error=error, count=count)
+
+    def delay_responses(self, node: int, seconds: float) -> Fault:
+        """Delays each response to a client until `heal`. The request takes effect at once."""
+        return self._inject(node, "delay-responses", seconds=seconds)
+
+    def cut_clients(self, node: int) -> Fault:
+        """Holds back the requests and responses of a broker's clients until `heal`."""
+        return self._inject(node, "cut-clients")
+
+    def elect(
+        self, election_type: Literal["preferred", "unclean"] = "preferred", topic: str | None = None
+    ) -> int:
+        """Runs an election where one is needed, and returns how many partitions got a leader.
+
+        Without `topic`, this covers all topics, also internal ones. An unclean election first waits
+        until killed leaders are fenced. Raises `KlammError` if any election fails; the others stay
+        in effect.
+        """
+        result = self._process.request("POST", "elect", {"type": election_type, "topic": topic})
         if failed := result["failed"]:
             first = "{topic}-{partition}: {error}".format_map(failed[0])
-            hint = "; call wait_until_in_sync first" if election_type == "preferred" else ""
+            wait = f"wait_until_in_sync({'' if topic is None else repr(topic)})"
+            hint = f"; call {wait} first" if election_type == "preferred" else ""
             total = len(failed) + result["elected"]
             raise KlammError(f"{len(failed)} of {total} elections failed ({first}){hint}")
         return int(result["elected"])
 
-    def _act(self, node: int, action: str) -> None:
+    def _act(self, node: int, action: str, **parameters: object) -> Any:
         if not isinstance(node, int):
             raise TypeError(f"a node id must be an int, not {node!r}")
-        self._process.request("POST", f"nodes/{node:d}/{action}")
+        return self._process.request("POST", f"nodes/{node:d}/{action}", parameters)
+
+    def _inject(self, node: int, action: str, **parameters: object) -> Fault:
+        return Fault(self._process, self._act(node, action, **parameters))
+
+    def _all_partitions(self) -> list[Partition]:
+        topics = self._process.request("GET", "state")["topics"]
+        return [partition for topic in topics for partition in _partitions(topic)]
 
     def _wait(self, what: str, find: Callable[[], _T | None], timeout: float) -> _T:
-        deadline = time.monotonic() + timeout
-        while (found := find()) is None:
-            if time.monotonic() >= deadline:
-                is_stale = self._process.request("GET", "state")["is_stale"]
-                cause = "; no broker reaches an active controller" if is_stale else ""
-                raise KlammError(f"timed out after {timeout} s waiting for {what}{cause}")
-            time.sleep(_POLL_SECONDS)
+        if (found := poll(find, timeout)) is None:
+            is_stale = self._process.request("GET", "state")["is_stale"]
+            cause = "; no broker reaches an active controller" if is_stale else ""
+            raise KlammError(f"timed out after {timeout} s waiting for {what}{cause}")
         return found
+
+
+def _as_text(configs: _Configs | None) -> dict[str, str]:
+    return {
+        key: str(value).lower() if isinstance(value, bool) else str(value)
+        for key, value in (configs or {}).items()
+    }
+
+
+def _partitions(topic: Mapping[str, Any]) -> list[Partition]:
+    stale = {"is_stale": topic["is_stale"]}
+    return [_parse(Partition, partition | stale) for partition in topic["partitions"]]
 
 
 _Record = TypeVar("_Record", Node, Partition)

@@ -8,15 +8,26 @@ import selectors
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from klamm._errors import KlammError, RequestError
 
 # Longer than any timeout of the cluster, whose errors name the cause.
 TIMEOUT_SECONDS = 120.0
+_POLL_SECONDS = 0.01
+_T = TypeVar("_T")
+
+
+def poll(find: Callable[[], _T | None], timeout: float) -> _T | None:
+    """Returns the first result of `find` that is not None, or None after the timeout."""
+    deadline = time.monotonic() + timeout
+    while (found := find()) is None and time.monotonic() < deadline:
+        time.sleep(_POLL_SECONDS)
+    return found
 
 
 def find_binary() -> str:

@@ -12,7 +12,7 @@ _PROCESSES = pytest.StashKey[list[Process]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    marker = "klamm(brokers=3, controllers=1, properties=None): configure the klamm_cluster fixture"
+    marker = "klamm(**arguments): configure the klamm_cluster fixture, as with klamm.Cluster"
     config.addinivalue_line("markers", marker)
 
 

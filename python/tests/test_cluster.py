@@ -2,19 +2,34 @@
 
 import os
 import signal
+import socket
+import struct
 import sys
+import time
 import warnings
+from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE, Popen
 from textwrap import dedent
 
 import pytest
 from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 
 from klamm import Cluster, KlammError, RequestError
-from support import processes_using, wait_until
+from support import IS_FULL, exchange, processes_using, send, wait_until
 
 SHORT_SESSIONS = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
+SASL = {
+    "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "inter.broker.listener.name": "PLAINTEXT",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "listener.name.plaintext.plain.sasl.jaas.config": (
+        "org.apache.kafka.common.security.plain.PlainLoginModule required "
+        'username="a" password="b" user_a="b";'
+    ),
+}
 
 
 @pytest.mark.parametrize(
@@ -61,6 +76,82 @@ def test_unclean_election_restores_an_offline_partition(klamm_cluster: Cluster) 
     assert klamm_cluster.leader("orders") == follower
 
 
+@pytest.mark.klamm(brokers=2, failover="kafka", properties=SHORT_SESSIONS)
+def test_unclean_election_waits_for_a_killed_leader_to_be_fenced(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders")
+    leader, follower = klamm_cluster.partitions("orders")[0].replicas
+    klamm_cluster.stop(follower)
+    klamm_cluster.kill(leader)
+    klamm_cluster.start(follower)
+    assert klamm_cluster.elect("unclean") == 1
+    assert klamm_cluster.leader("orders", timeout=0) == follower
+
+
+@pytest.mark.klamm(failover="kafka", properties={"broker.session.timeout.ms": 600_000})
+def test_kafka_failover_keeps_a_killed_leader_for_its_session(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders")
+    klamm_cluster.kill(klamm_cluster.leader("orders"))
+    with pytest.raises(KlammError, match="timed out"):
+        klamm_cluster.leader("orders", timeout=1)
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_kafka_failover_restarts_a_killed_broker_after_its_session(brokers: int) -> None:
+    with Cluster(brokers, properties=SHORT_SESSIONS, failover="kafka") as cluster:
+        began = time.monotonic()
+        cluster.kill(1)
+        cluster.start(1)
+        assert time.monotonic() - began > 2
+
+
+def test_election_and_wait_cover_one_topic_or_all(klamm_cluster: Cluster) -> None:
+    klamm_cluster.create_topic("orders", 3)
+    klamm_cluster.create_topic("audit", 3)
+    klamm_cluster.stop(1)
+    with pytest.raises(KlammError, match="full ISRs of all topics"):
+        klamm_cluster.wait_until_in_sync(timeout=0)
+    klamm_cluster.start(1)
+    klamm_cluster.wait_until_in_sync()
+    assert klamm_cluster.elect(topic="orders") == 1
+    assert 1 not in [it.leader for it in klamm_cluster.partitions("audit")]
+    assert klamm_cluster.elect() == 1
+    with pytest.raises(RequestError, match="unknown topic absent"):
+        klamm_cluster.elect(topic="absent")
+
+
+def test_new_coordinator_serves_its_first_request() -> None:
+    find_coordinator, offset_fetch, group = 10, 9, b"\0\1g"
+    for _ in range(200 if IS_FULL else 10):
+        with Cluster() as cluster, ExitStack() as stack:
+            addresses = [it.split(":") for it in cluster.bootstrap_servers.split(",")]
+            links = [
+                stack.enter_context(socket.create_connection((host, int(port))))
+                for host, port in addresses
+            ]
+            found = exchange(links[0], find_coordinator, 0, group)
+            error, node = struct.unpack_from(">hi", found)
+            assert error == 0
+            assert exchange(links[node - 1], offset_fetch, 2, group + b"\xff" * 4)[-2:] == b"\0\0"
+            assert cluster.coordinator(group="g") == node
+
+
+@pytest.mark.klamm(secure=True, racks=["a", "a", "b"])
+@pytest.mark.filterwarnings("error")
+def test_production_like_cluster(klamm_cluster: Cluster) -> None:
+    assert [node.rack for node in klamm_cluster.nodes()] == ["a", "a", "b", None]
+    klamm_cluster.create_topic("orders", configs={"min.insync.replicas": 2, "preallocate": False})
+    config = klamm_cluster.client_config()
+    admin, resource = AdminClient(config), ConfigResource(ConfigResource.Type.TOPIC, "orders")
+    assert admin.describe_configs([resource])[resource].result()["min.insync.replicas"].value == "2"
+    fault = klamm_cluster.drop_responses(klamm_cluster.leader("orders"))
+    assert send(Producer(config), b"a") is None
+    assert fault.hits == 1
+    java = klamm_cluster.client_config("java")
+    assert java["security.protocol"] == config["security.protocol"] == "SASL_SSL"
+    assert java["ssl.truststore.location"] == config["ssl.ca.location"]
+    assert java["sasl.jaas.config"].endswith(f' password="{config["sasl.password"]}";')
+
+
 def test_failed_election_raises(klamm_cluster: Cluster) -> None:
     klamm_cluster.create_topic("orders")
     leader = klamm_cluster.leader("orders")
@@ -73,6 +164,9 @@ def test_ignored_property_warns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with warnings.catch_warnings(action="error"):
         Cluster(brokers=1, properties={"min.insync.replicas": 1}).close()
+        Cluster(brokers=1, properties=SASL).close()
+        with pytest.raises(UserWarning, match=r"sasl\.enabled\.mechanisms has no effect"):
+            Cluster(brokers=1, properties={"sasl.enabled.mechanisms": "PLAIN"})
         with pytest.raises(UserWarning, match=r"did you mean min\.insync\.replicas"):
             Cluster(brokers=1, properties={"min.insync.replica": 1})
     assert not os.listdir(tmp_path)
@@ -117,6 +211,12 @@ def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
             cluster.leader("orders", other_than=99)
         with pytest.raises(KlammError, match="must be at least 1"):
             cluster.create_topic("payments", -1)
+        with pytest.raises(RequestError, match=r"retention\.ms"):
+            cluster.create_topic("payments", configs={"retention.ms": "long"})
+        with pytest.raises(RequestError, match="exactly one of group and transactional_id"):
+            cluster.coordinator()
+    with pytest.raises(KlammError, match="one rack for each broker"):
+        Cluster(racks=["a"])
     with pytest.raises(KlammError, match="has exited"):
         cluster.nodes()
     with pytest.raises(KlammError, match=r"min\.insync\.replicas=many"):
@@ -164,7 +264,7 @@ def test_consecutive_clusters_leave_nothing(
 ) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     descriptors = len(os.listdir("/proc/self/fd"))
-    for _ in range(10 if os.environ.get("KLAMM_FULL", "0") == "0" else 200):
+    for _ in range(200 if IS_FULL else 10):
         with Cluster() as cluster:
             cluster.create_topic("orders")
             assert len(processes_using(tmp_path)) == len(os.listdir(tmp_path)) == 1

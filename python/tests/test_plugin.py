@@ -16,7 +16,10 @@ from support import ROOT, processes_using, wait_until
 def test_documented_examples_pass(pytester: pytest.Pytester, page: str) -> None:
     examples = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
     pytester.makepyfile("\n".join(examples))
-    pytester.runpytest_subprocess().assert_outcomes(passed=len(examples))
+    # The examples mostly wait for a session to expire, so they run side by side.
+    outcomes = pytester.runpytest_subprocess(f"--numprocesses={len(examples)}").parseoutcomes()
+    assert list(outcomes) == ["passed"]
+    assert outcomes["passed"] >= len(examples)
 
 
 def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:

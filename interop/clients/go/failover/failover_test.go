@@ -56,7 +56,7 @@ type cluster struct {
 
 func startCluster(t *testing.T) (c cluster) {
 	klamm := exec.Command("klamm", "up", "--port=0", "--control=127.0.0.1:0", "--output=json",
-		"--stop-on-eof", "--topic=orders:1")
+		"--failover=kafka", "--stop-on-eof", "--topic=orders:1")
 	klamm.Stderr = os.Stderr
 	stdin, err := klamm.StdinPipe()
 	check(t, err)

@@ -58,7 +58,7 @@ class FailoverTest {
     @BeforeEach
     void startCluster() throws Exception {
         var command = new ProcessBuilder("klamm", "up", "--port=0", "--control=127.0.0.1:0",
-                "--output=json", "--stop-on-eof", "--topic=orders:1");
+                "--output=json", "--failover=kafka", "--stop-on-eof", "--topic=orders:1");
         klamm = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
         ready = json.readTree(klamm.inputReader().readLine());
     }

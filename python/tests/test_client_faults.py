@@ -1,0 +1,142 @@
+"""The faults between a broker and its clients."""
+
+import socket
+import struct
+import time
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+from klamm import Cluster, KlammError, RequestError
+from support import exchange, send
+
+ORDERS = TopicPartition("orders", 0, 0)
+
+
+@pytest.fixture
+def cluster(klamm_cluster: Cluster) -> Cluster:
+    klamm_cluster.create_topic("orders")
+    return klamm_cluster
+
+
+@pytest.fixture
+def consumer(cluster: Cluster) -> Iterator[Consumer]:
+    config = {**cluster.client_config(), "group.id": "g", "enable.auto.commit": "false"}
+    with closing(Consumer(config)) as consumer:
+        yield consumer
+
+
+def end_offset(consumer: Consumer) -> int:
+    return consumer.get_watermark_offsets(ORDERS, 60)[1]
+
+
+def test_dropped_requests_take_effect(cluster: Cluster, consumer: Consumer) -> None:
+    fault = cluster.drop_responses(cluster.leader("orders"), count=2)
+    assert send(Producer(cluster.client_config()), b"a") is None
+    assert (fault.hits, fault.is_active, end_offset(consumer)) == (2, False, 3)
+    cluster.heal(cluster.leader("orders"))
+
+
+def test_failed_produce_has_no_effect(cluster: Cluster, consumer: Consumer) -> None:
+    leader, producer = cluster.leader("orders"), Producer(cluster.client_config())
+    fatal = cluster.fail_requests(leader, "Produce", "INVALID_RECORD")
+    retriable = cluster.fail_requests(leader, "Produce", "NOT_ENOUGH_REPLICAS", 2)
+    assert [send(producer, b"a"), send(producer, b"b")] == ["INVALID_RECORD", None]
+    assert (fatal.hits, retriable.hits, end_offset(consumer)) == (1, 2, 1)
+
+
+def test_failed_fetch_reaches_the_consumer(cluster: Cluster, consumer: Consumer) -> None:
+    assert send(Producer(cluster.client_config()), b"a") is None
+    fault = cluster.fail_requests(cluster.leader("orders"), "Fetch", "TOPIC_AUTHORIZATION_FAILED")
+    consumer.assign([ORDERS])
+    failed, record = consumer.poll(60), consumer.poll(60)
+    assert failed is not None
+    assert "TOPIC_AUTHORIZATION_FAILED" in str(failed.error())
+    assert record is not None
+    assert (record.value(), fault.hits) == (b"a", 1)
+
+
+@pytest.mark.klamm(brokers=1)
+def test_failed_fetch_first_resets_a_fetch_session(cluster: Cluster) -> None:
+    fault = cluster.fail_requests(1, "Fetch", "NOT_LEADER_OR_FOLLOWER")
+    host, port = cluster.bootstrap_servers.split(":")
+    fetch, session, epoch, session_not_found = 1, 5, 1, 70
+    incremental = struct.pack(">iiiibiiii", -1, 0, 1, 1000, 0, session, epoch, 0, 0)
+    with socket.create_connection((host, int(port))) as link:
+        response = exchange(link, fetch, 7, incremental)
+    assert struct.unpack_from(">ih", response) == (0, session_not_found)
+    assert (fault.hits, fault.is_active) == (0, True)
+
+
+@pytest.mark.klamm(brokers=1)
+def test_failed_metadata_request_creates_no_topic(cluster: Cluster) -> None:
+    cluster.fail_requests(1, "Metadata", "TOPIC_AUTHORIZATION_FAILED", 100)
+    described = Producer(cluster.client_config()).list_topics("new", 60)
+    assert "TOPIC_AUTHORIZATION_FAILED" in str(described.topics["new"].error)
+    assert list(described.brokers) == [1]
+    with pytest.raises(RequestError, match="unknown topic"):
+        cluster.partitions("new")
+
+
+def test_failed_commit_stores_no_offset(cluster: Cluster, consumer: Consumer) -> None:
+    cluster.fail_requests(cluster.coordinator(group="g"), "OffsetCommit", "ILLEGAL_GENERATION")
+    with pytest.raises(KafkaException, match="ILLEGAL_GENERATION"):
+        consumer.commit(offsets=[TopicPartition("orders", 0, 7)], asynchronous=False)
+    assert consumer.committed([ORDERS], 60)[0].offset < 0
+
+
+def test_failed_end_txn_fences_the_producer(cluster: Cluster) -> None:
+    cluster.fail_requests(cluster.coordinator(transactional_id="t"), "EndTxn", "PRODUCER_FENCED")
+    producer = Producer({**cluster.client_config(), "transactional.id": "t"})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    assert send(producer, b"a") is None
+    with pytest.raises(KafkaException, match="FENCED"):
+        producer.commit_transaction(60)
+
+
+def test_delay_lasts_until_it_is_replaced_or_healed(cluster: Cluster) -> None:
+    leader, producer = cluster.leader("orders"), Producer(cluster.client_config())
+    assert send(producer, b"a") is None
+    short = cluster.delay_responses(leader, 0.3)
+    began = time.monotonic()
+    assert send(producer, b"b") is None
+    assert time.monotonic() - began >= 0.3
+    long = cluster.delay_responses(leader, 3600)
+    producer.produce("orders", b"c")
+    long.wait()
+    assert (short.is_active, producer.flush(0.2)) == (False, 1)
+    cluster.heal(leader)
+    assert (long.is_active, producer.flush(60)) == (False, 0)
+
+
+def test_cut_holds_requests_until_it_is_healed(cluster: Cluster, consumer: Consumer) -> None:
+    leader, producer = cluster.leader("orders"), Producer(cluster.client_config())
+    assert send(producer, b"a") is None
+    fault = cluster.cut_clients(leader)
+    producer.produce("orders", b"b")
+    fault.wait()
+    assert producer.flush(0.2) == 1
+    cluster.heal(leader)
+    assert (producer.flush(60), end_offset(consumer)) == (0, 2)
+
+
+def test_traffic_between_nodes_is_spared(cluster: Cluster) -> None:
+    leader, follower, _ = cluster.partitions("orders")[0].replicas
+    cluster.stop(follower)
+    faults = [
+        cluster.drop_responses(leader, "Fetch"),
+        cluster.fail_requests(leader, "Fetch", "NOT_LEADER_OR_FOLLOWER"),
+        cluster.delay_responses(leader, 3600),
+        cluster.cut_clients(leader),
+    ]
+    cluster.start(follower)
+    # For new partitions, a follower opens a second connection and closes it during a request.
+    for topic in range(10):
+        cluster.create_topic(f"new-{topic}", 3)
+    cluster.wait_until_in_sync()
+    assert [fault.hits for fault in faults] == [0, 0, 0, 0]
+    with pytest.raises(KlammError, match="drop 1 Fetch response> has 0 of 1 hits"):
+        faults[0].wait(timeout=0)
