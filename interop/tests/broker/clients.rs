@@ -180,7 +180,7 @@ impl Client {
 }
 
 /// The location of the clients other than the Java and Python ones.
-fn installed() -> &'static Path {
+pub(crate) fn installed() -> &'static Path {
     static INSTALLED: OnceLock<PathBuf> = OnceLock::new();
     INSTALLED.get_or_init(|| prepared(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/prepare")))
 }

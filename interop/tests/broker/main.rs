@@ -10,12 +10,13 @@ mod java;
 mod page;
 mod records;
 mod streams;
+mod timing;
 mod tools;
 
 use std::process::ExitCode;
 
 use klamm_harness::java::Peer;
-use klamm_harness::{Test, Up, binary};
+use klamm_harness::{Test, Up, binary, is_full};
 use tokio::runtime::Runtime;
 
 struct Context {
@@ -35,7 +36,7 @@ impl Context {
 }
 
 fn main() -> ExitCode {
-    let tests = [
+    let mut tests = vec![
         Test("clients::each", each::client as fn(&mut Context)),
         Test("clients::page", page::lists_the_tested_clients),
         Test("groups::quickstart", groups::quickstart),
@@ -55,5 +56,8 @@ fn main() -> ExitCode {
             streams::word_count_with_killed_broker,
         ),
     ];
+    if is_full() {
+        tests.push(Test("timing::default_producers", timing::default_producers));
+    }
     klamm_harness::run("broker", &tests, Context::start)
 }
