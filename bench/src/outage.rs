@@ -9,12 +9,18 @@ mod ledger;
 mod scenario;
 mod testbed;
 
+use std::fs::File;
+use std::io::Write;
 use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::{Comparison, Report, Result, Samples, Target, Unit, selected};
+use clients::Load;
 use scenario::Scenario;
 use testbed::{Settings, Testbed};
+
+const SIDES: [&str; 2] = ["klamm", "Apache"];
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -24,9 +30,15 @@ pub(crate) struct Options {
     /// The server settings to measure [default: all]
     #[arg(long, value_delimiter = ',')]
     settings: Vec<Settings>,
-    /// Samples of the elections, and of the scenarios that have a target
+    /// Samples of the planned leader changes, and of the scenarios that have a target
     #[arg(long, default_value = "5")]
     samples: NonZeroUsize,
+    /// Add librdkafka and franz-go producers, and consumers. This needs two idle cores
+    #[arg(long)]
+    all_clients: bool,
+    /// The file that receives every figure of every sample, as tab-separated values
+    #[arg(long, value_name = "FILE", default_value = "target/outage.tsv")]
+    raw: PathBuf,
     #[command(flatten)]
     comparison: Comparison,
 }
@@ -51,10 +63,23 @@ impl Figure {
             is_summed: false,
         }
     }
+
+    fn total(name: &str, count: usize) -> Self {
+        Self {
+            is_summed: true,
+            ..Self::new(name, Unit::Count, count as f64)
+        }
+    }
+
+    fn with_target(self, target: Target) -> Self {
+        Self { target, ..self }
+    }
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     let (start, programs) = (Instant::now(), options.comparison.programs());
+    let mut raw = create_raw_file(&options.raw)
+        .map_err(|error| format!("failed to write {}: {error}", options.raw.display()))?;
     for settings in selected(&options.settings) {
         // The clusters run side by side, and serve all scenarios with these settings.
         let mut testbeds = Vec::new();
@@ -68,14 +93,24 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 true => options.samples.get(),
                 false => 1,
             };
+            let load = scenario.own_load().unwrap_or(match options.all_clients {
+                true => Load::All,
+                false => Load::Java,
+            });
             let mut samples = Vec::new();
-            for _ in 0..count {
-                let sides = sample(&mut testbeds, scenario)?;
-                for (side, figures) in ["klamm", "Apache"].iter().zip(&sides) {
-                    let values: Vec<_> = figures.iter().map(|it| it.value.round()).collect();
-                    let seconds = start.elapsed().as_secs();
-                    eprintln!("[{seconds:4} s] {title}, {side}: {values:?}");
+            for number in 1..=count {
+                on_each(&mut testbeds, async |it| it.run_load(load).await)?;
+                let sides = sample(&mut testbeds, scenario, number as f64 / count as f64)?;
+                for (side, figures) in SIDES.iter().zip(&sides) {
+                    for Figure {
+                        name, unit, value, ..
+                    } in figures
+                    {
+                        writeln!(raw, "{title}\t{number}\t{side}\t{name}\t{value}\t{unit:?}")?;
+                    }
                 }
+                let seconds = start.elapsed().as_secs();
+                eprintln!("[{seconds:4} s] {title}: sample {number} of {count}");
                 samples.push(sides);
             }
             add_rows(&title, scenario, &samples, report);
@@ -84,16 +119,23 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
+fn create_raw_file(path: &Path) -> std::io::Result<File> {
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    let mut file = File::create(path)?;
+    writeln!(file, "scenario\tsample\tcontroller\tfigure\tvalue\tunit")?;
+    Ok(file)
+}
+
 /// Returns the figures of each testbed. No node starts on one while another is measured.
-fn sample(testbeds: &mut [Testbed], scenario: Scenario) -> Result<Vec<Vec<Figure>>> {
-    on_each(testbeds, async |it| it.run_load(scenario.load()).await)?;
+fn sample(testbeds: &mut [Testbed], scenario: Scenario, phase: f64) -> Result<Vec<Vec<Figure>>> {
     let at_once = match scenario.is_cpu_bound() {
         true => 1,
         false => testbeds.len(),
     };
     let mut sides = Vec::new();
     for testbeds in testbeds.chunks_mut(at_once) {
-        sides.extend(on_each(testbeds, async |it| scenario.measure(it).await)?);
+        let measure = async |it: &mut Testbed| scenario.measure(it, phase).await;
+        sides.extend(on_each(testbeds, measure)?);
     }
     let audits = on_each(testbeds, async |it| scenario.conclude(it).await)?;
     for (figures, audit) in sides.iter_mut().zip(audits) {
@@ -123,7 +165,7 @@ fn on_each<T: Send>(
 fn add_rows(title: &str, scenario: Scenario, samples: &[Vec<Vec<Figure>>], report: &mut Report) {
     for (index, figure) in samples[0][0].iter().enumerate() {
         let (mut all, mut notes) = (Samples::default(), Vec::new());
-        for (side, name) in ["klamm", "Apache"][..samples[0].len()].iter().enumerate() {
+        for (side, name) in SIDES[..samples[0].len()].iter().enumerate() {
             let mut values: Vec<f64> = samples.iter().map(|it| it[side][index].value).collect();
             let endless = values.iter().filter(|it| it.is_infinite()).count();
             if endless > 0 {

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use crate::{Report, Result, Samples, Target, Unit, selected};
 use scenario::Scenario;
-pub(crate) use testbed::SHORT_SESSION;
 use testbed::{Side, Testbed};
 
 /// The limit for one sample, including the cluster's startup or recovery.
@@ -108,7 +107,7 @@ fn add_rows(scenario: Scenario, results: &Results, report: &mut Report) {
                 }
             }
             let target = match (index, peer) {
-                (0, Side::Apache) => Target::ratio(scenario.target()),
+                (0, Side::Apache) => scenario.target().map_or(Target::NONE, Target::ratio),
                 _ => Target::NONE,
             };
             let mut row = samples.row(format!("{title}{suffix}"), Unit::Milliseconds, target);

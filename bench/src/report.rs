@@ -212,7 +212,7 @@ impl Target {
         ratio: None,
     };
 
-    pub(crate) fn most(most: f64) -> Self {
+    pub(crate) const fn most(most: f64) -> Self {
         let most = Some(most);
         Self { most, ratio: None }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use klamm_client::{Consumer, ConsumerOptions, Offset, SeekTo, TopicPartition};
 
+use super::clients::Application;
 use super::ledger::{Event, Kind};
 use super::testbed::Testbed;
 use crate::Result;
@@ -12,8 +13,14 @@ use crate::Result;
 /// The outcome of the sends since the previous audit.
 #[derive(Default)]
 pub(super) struct Audit {
-    pub(super) acknowledged: usize,
     pub(super) failed: usize,
+    pub(super) acks_all: Records,
+    pub(super) acks_one: Records,
+}
+
+#[derive(Default)]
+pub(super) struct Records {
+    pub(super) acknowledged: usize,
     /// The acknowledged records that are not in the log.
     pub(super) lost: usize,
 }
@@ -37,12 +44,14 @@ pub(super) async fn run(testbed: &Testbed) -> Result<Audit> {
         let (first, last) = (offsets.clone().min(), offsets.max());
         let values = read(testbed, &partition, first.unwrap_or(0), last.unwrap_or(0));
         let values = tokio::time::timeout(klamm_testkit::TIMEOUT, values).await??;
-        let value = |send: &Event| format!("{} {}", send.client, send.sent).into_bytes();
-        audit.acknowledged += sends.len();
-        audit.lost += sends
-            .iter()
-            .filter(|it| !values.contains(&value(it)))
-            .count();
+        for Event { client, sent, .. } in sends {
+            let records = match testbed.clients.by_id[&client] {
+                Application::ACKS_ONE_JAVA_PRODUCER => &mut audit.acks_one,
+                _ => &mut audit.acks_all,
+            };
+            records.acknowledged += 1;
+            records.lost += usize::from(!values.contains(format!("{client} {sent}").as_bytes()));
+        }
     }
     Ok(audit)
 }

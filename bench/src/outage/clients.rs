@@ -37,10 +37,10 @@ const LIBRARIES: [Library; 3] = [Library::Java, Library::Librdkafka, Library::Fr
 /// The clients that run concurrently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Load {
-    /// A producer and a consumer of each library, with default and with tuned settings.
+    /// Three Java producers: with default settings, with tuned settings, and with `acks=1`.
+    Java,
+    /// The same, and a default and a tuned client of every other role and library.
     All,
-    /// A tuned producer and a tuned consumer of each library.
-    Tuned,
     /// This many tuned Java producers.
     Producers(usize),
 }
@@ -71,15 +71,15 @@ pub(super) struct Clients {
 
 impl Load {
     fn applications(self) -> Vec<Application> {
-        let settings: &[&str] = match self {
-            Self::All => &["default", "tuned"],
-            Self::Tuned => &["tuned"],
+        let (roles, libraries): (&[&str], &[Library]) = match self {
+            Self::Java => (&["producer"], &[Library::Java]),
+            Self::All => (&["producer", "consumer"], &LIBRARIES),
             Self::Producers(count) => return vec![Application::TUNED_JAVA_PRODUCER; count],
         };
-        let mut all = Vec::new();
-        for role in ["producer", "consumer"] {
-            for library in LIBRARIES {
-                all.extend(settings.iter().map(|settings| Application {
+        let mut all = vec![Application::ACKS_ONE_JAVA_PRODUCER];
+        for role in roles {
+            for &library in libraries {
+                all.extend(["default", "tuned"].map(|settings| Application {
                     role,
                     library,
                     settings,
@@ -98,6 +98,10 @@ impl Application {
     };
     pub(super) const TUNED_JAVA_PRODUCER: Self = Self {
         settings: "tuned",
+        ..Self::DEFAULT_JAVA_PRODUCER
+    };
+    pub(super) const ACKS_ONE_JAVA_PRODUCER: Self = Self {
+        settings: "acks=1",
         ..Self::DEFAULT_JAVA_PRODUCER
     };
 

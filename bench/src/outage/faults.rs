@@ -14,14 +14,16 @@ use super::testbed::{
 };
 use crate::{Client, Result, connect};
 
-/// A fault is injected this long before the producers send, so that a send spans the whole outage.
+/// A failure is injected this long before the producers send, so that a send spans the whole outage.
 const BEFORE_SEND_MS: i64 = 30;
+/// Shorter than a session, even if the last heartbeat was a whole interval earlier.
+const PAUSE: Duration = Duration::from_secs(5);
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// The observation lasts until all clients have completed the records that were sent this long
-/// after the leader change.
-const AFTER_NEW_LEADERS_MS: i64 = 3_000;
-/// The same, counted from the fault, as long as the leaders have not changed.
-const WITHOUT_NEW_LEADERS_MS: i64 = 20_000;
+/// after the leader change, or after the end of a pause.
+const AFTER_RECOVERY_MS: i64 = 3_000;
+/// The same, counted from the fault, as long as neither has happened.
+const WITHOUT_RECOVERY_MS: i64 = 20_000;
 /// In a power failure, the last leader loses the writes of this period.
 const UNFLUSHED: Duration = Duration::from_secs(5);
 
@@ -30,7 +32,12 @@ const UNFLUSHED: Duration = Duration::from_secs(5);
 pub(super) enum Fault {
     /// A preferred election moves its leaderships to the other brokers.
     Election,
-    Signal(&'static str),
+    Term,
+    Kill,
+    /// It is frozen for [`PAUSE`].
+    Pause,
+    /// It is frozen until the observation ends.
+    Freeze,
     SlowDisk,
     HungDisk,
 }
@@ -44,7 +51,16 @@ pub(super) struct Outage {
 
 impl Fault {
     /// Injects the fault, and observes it until all clients have resumed or the window ends.
-    pub(super) async fn observe(self, testbed: &mut Testbed, window: Duration) -> Result<Outage> {
+    ///
+    /// `phase`, from 0 to 1, spreads planned leader changes over the producers' period. They stall
+    /// only the sends that coincide with them, so a fixed phase would favour the controller whose
+    /// latency happens to miss a send.
+    pub(super) async fn observe(
+        self,
+        testbed: &mut Testbed,
+        window: Duration,
+        phase: f64,
+    ) -> Result<Outage> {
         if self == Self::Election {
             testbed.reorder(demote_victim).await?;
         }
@@ -52,26 +68,35 @@ impl Fault {
         for id in SURVIVORS {
             survivors.push(connect(&testbed.nodes.broker(id)).await?);
         }
-        let delay = PERIOD_MS - (now_ms() + BEFORE_SEND_MS) % PERIOD_MS;
+        let before_send = match self {
+            Self::Election | Self::Term => (phase * PERIOD_MS as f64) as i64,
+            _ => BEFORE_SEND_MS,
+        };
+        let delay = PERIOD_MS - (now_ms() + before_send) % PERIOD_MS;
         sleep(Duration::from_millis(delay.try_into()?)).await;
         testbed.clients.ledger().reset_gaps();
         let start = now_ms();
         match self {
             Self::Election => testbed.elect_preferred_leaders().await?,
-            Self::Signal(signal) => testbed.nodes.signal(VICTIM, signal),
+            Self::Term => testbed.nodes.signal(VICTIM, "TERM"),
+            Self::Kill => testbed.nodes.signal(VICTIM, "KILL"),
+            Self::Pause | Self::Freeze => testbed.nodes.pause(VICTIM),
             Self::SlowDisk => testbed.nodes.slow_disk(VICTIM, SLOW_WRITE),
             Self::HungDisk => testbed.nodes.stall_disk(VICTIM),
         }
-        let mut moved = None;
+        let (mut moved, mut resumed) = (None, None);
         loop {
             if moved.is_none() && have_new_leaders(&survivors).await? {
                 moved = Some(now_ms());
             }
             let now = now_ms();
-            let mark = moved.map_or(start + WITHOUT_NEW_LEADERS_MS, |it| {
-                it + AFTER_NEW_LEADERS_MS
-            });
             let elapsed = Duration::from_millis((now - start).try_into()?);
+            if self == Self::Pause && resumed.is_none() && elapsed >= PAUSE {
+                testbed.nodes.resume(VICTIM);
+                resumed = Some(now);
+            }
+            let mark = resumed.or(moved);
+            let mark = mark.map_or(start + WITHOUT_RECOVERY_MS, |it| it + AFTER_RECOVERY_MS);
             if elapsed >= window || testbed.clients.lagging(mark, now).is_empty() {
                 testbed.clients.require_running()?;
                 return Ok(Outage {
@@ -88,14 +113,10 @@ impl Fault {
         let nodes = &testbed.nodes;
         match self {
             Self::Election => return testbed.reorder(|replicas| replicas).await,
-            Self::Signal("STOP") => nodes.resume(VICTIM),
-            Self::SlowDisk => nodes.resume_disk(VICTIM),
-            // Without a restart, klamm would hold a broker out twice as long after each hang.
-            Self::Signal(_) | Self::HungDisk => {
+            Self::Pause | Self::Freeze => nodes.resume(VICTIM),
+            Self::SlowDisk | Self::HungDisk => nodes.resume_disk(VICTIM),
+            Self::Term | Self::Kill => {
                 nodes.kill(VICTIM);
-                if self == Self::HungDisk {
-                    nodes.resume_disk(VICTIM);
-                }
                 nodes.restart(VICTIM);
             }
         }

@@ -9,20 +9,22 @@ use super::testbed::{Settings, Testbed};
 use super::{Figure, audit, costs};
 use crate::{Result, Target, Unit};
 
-const SESSION_TIMEOUT_MS: f64 = 9_000.0;
+/// The default of `klamm.broker.stall.timeout.ms`, which is the session timeout.
+const STALL_TIMEOUT_MS: f64 = 9_000.0;
 /// That of the tuned Java producer.
 const REQUEST_TIMEOUT_MS: f64 = 5_000.0;
+const NEVER: Target = Target::most(0.0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Scenario {
     Election,
     Term,
     Kill,
+    Pause,
     SlowDisk,
     Freeze,
     HungDisk,
     Idle,
-    FreezeTuned,
     HungDiskOne,
     HungDiskTwelve,
     PowerFailure,
@@ -34,11 +36,11 @@ impl fmt::Display for Scenario {
             Self::Election => "preferred election",
             Self::Term => "SIGTERM",
             Self::Kill => "kill -9",
+            Self::Pause => "5 s pause",
             Self::SlowDisk => "slow disk",
             Self::Freeze => "frozen",
             Self::HungDisk => "hung disk",
             Self::Idle => "idle",
-            Self::FreezeTuned => "frozen, tuned clients only",
             Self::HungDiskOne => "hung disk, 1 producer",
             Self::HungDiskTwelve => "hung disk, 12 producers",
             Self::PowerFailure => "power failure",
@@ -50,14 +52,17 @@ impl Scenario {
     pub(super) fn applies_to(self, settings: Settings) -> bool {
         match settings {
             Settings::Tuned => true,
-            Settings::Default => self.load() == Load::All || self == Self::Idle,
-            Settings::ShortSession => matches!(self, Self::Kill | Self::FreezeTuned),
+            Settings::Default => self.own_load().is_none() || self == Self::Idle,
         }
     }
 
-    /// An election's stall depends on a race between the brokers, so one sample says little.
+    /// Targets need several samples. So does a planned leader change, whose stall depends on a race
+    /// between the brokers.
     pub(super) fn is_repeated(self, settings: Settings) -> bool {
-        self == Self::Election || self.has_targets(settings)
+        match self {
+            Self::Election | Self::Term | Self::Pause | Self::PowerFailure => true,
+            _ => self.time_targets(settings).is_some(),
+        }
     }
 
     /// Whether the result depends on the available CPU time more than on timeouts.
@@ -65,22 +70,22 @@ impl Scenario {
         matches!(self, Self::Election | Self::Term | Self::Kill)
     }
 
-    pub(super) fn load(self) -> Load {
+    /// Returns the load of a scenario that does not run the usual clients.
+    pub(super) fn own_load(self) -> Option<Load> {
         match self {
-            Self::Idle => Load::Producers(0),
-            Self::FreezeTuned => Load::Tuned,
-            Self::HungDiskOne | Self::PowerFailure => Load::Producers(1),
-            Self::HungDiskTwelve => Load::Producers(12),
-            _ => Load::All,
+            Self::Idle => Some(Load::Producers(0)),
+            Self::HungDiskOne | Self::PowerFailure => Some(Load::Producers(1)),
+            Self::HungDiskTwelve => Some(Load::Producers(12)),
+            _ => None,
         }
     }
 
     /// How long an outage is observed. Only default clients have timeouts of up to a minute.
     pub(super) fn window(self) -> Duration {
-        Duration::from_secs(if self.load() == Load::All { 75 } else { 30 })
+        Duration::from_secs(if self.own_load().is_none() { 75 } else { 30 })
     }
 
-    pub(super) async fn measure(self, testbed: &mut Testbed) -> Result<Vec<Figure>> {
+    pub(super) async fn measure(self, testbed: &mut Testbed, phase: f64) -> Result<Vec<Figure>> {
         if self == Self::Idle {
             return costs::idle(&testbed.nodes).await;
         }
@@ -89,7 +94,7 @@ impl Scenario {
             return Ok(Vec::new());
         };
         let logs = costs::Logs::from_now(&testbed.nodes)?;
-        let outage = fault.observe(testbed, self.window()).await?;
+        let outage = fault.observe(testbed, self.window(), phase).await?;
         let mut figures = self.figures(&outage, testbed.settings);
         if self == Self::Kill {
             figures.extend(logs.retries(&testbed.nodes)?);
@@ -107,56 +112,68 @@ impl Scenario {
         }
         testbed.wait_for_steady_state().await?;
         let audit = audit::run(testbed).await?;
-        let total = |name, count, target| Figure {
-            is_summed: true,
-            target,
-            ..Figure::new(name, Unit::Count, count as f64)
-        };
-        Ok(vec![
-            total("acknowledged records", audit.acknowledged, Target::NONE),
-            total("failed sends", audit.failed, Target::NONE),
-            total("lost records", audit.lost, Target::most(0.0)),
-        ])
+        let mut figures = vec![
+            Figure::total("failed sends", audit.failed),
+            Figure::total("acknowledged acks=all records", audit.acks_all.acknowledged),
+            Figure::total("lost acks=all records", audit.acks_all.lost).with_target(NEVER),
+        ];
+        if self.own_load().is_none() {
+            // Any leader change can lose some, but a pause must not cause one.
+            let target = match self {
+                Self::Pause => NEVER,
+                _ => Target::NONE,
+            };
+            figures.extend([
+                Figure::total("acknowledged acks=1 records", audit.acks_one.acknowledged),
+                Figure::total("lost acks=1 records", audit.acks_one.lost).with_target(target),
+            ]);
+        }
+        Ok(figures)
     }
 
     fn fault(self) -> Option<Fault> {
         Some(match self {
             Self::Election => Fault::Election,
-            Self::Term => Fault::Signal("TERM"),
-            Self::Kill => Fault::Signal("KILL"),
-            Self::Freeze | Self::FreezeTuned => Fault::Signal("STOP"),
+            Self::Term => Fault::Term,
+            Self::Kill => Fault::Kill,
+            Self::Pause => Fault::Pause,
+            Self::Freeze => Fault::Freeze,
             Self::SlowDisk => Fault::SlowDisk,
             Self::HungDisk | Self::HungDiskOne | Self::HungDiskTwelve => Fault::HungDisk,
             Self::Idle | Self::PowerFailure => return None,
         })
     }
 
-    fn has_targets(self, settings: Settings) -> bool {
-        settings == Settings::Tuned && (self == Self::PowerFailure || self.target().is_some())
-    }
-
-    /// Returns the producer whose longest send on any partition has a target, and that target.
-    fn target(self) -> Option<(Application, Target)> {
-        let tuned = |most| Some((Application::TUNED_JAVA_PRODUCER, Target::most(most)));
-        match self {
-            Self::Kill => Some((Application::DEFAULT_JAVA_PRODUCER, Target::ratio(20.0))),
-            Self::FreezeTuned => tuned(REQUEST_TIMEOUT_MS + 1_000.0),
-            Self::HungDiskOne | Self::HungDiskTwelve => tuned(2.0 * SESSION_TIMEOUT_MS),
+    /// Returns the targets of the time to new leaders, and of the Java producer's longest send.
+    fn time_targets(self, settings: Settings) -> Option<[Target; 2]> {
+        match (self, settings) {
+            // The producer's metadata backoff bounds its longest send.
+            (Self::Kill, Settings::Tuned) => Some([40.0, 8.0].map(Target::ratio)),
+            (Self::HungDiskOne | Self::HungDiskTwelve, Settings::Tuned) => {
+                let new_leaders = STALL_TIMEOUT_MS + 4_000.0;
+                Some([new_leaders, new_leaders + REQUEST_TIMEOUT_MS].map(Target::most))
+            }
             _ => None,
         }
     }
 
     fn figures(self, outage: &Outage, settings: Settings) -> Vec<Figure> {
         let time = |name: String, value| Figure::new(name, Unit::Milliseconds, value);
-        let mut figures = vec![time("new leaders".into(), outage.new_leaders)];
-        if matches!(self, Self::HungDiskOne | Self::HungDiskTwelve) {
-            figures[0].target = Target::most(SESSION_TIMEOUT_MS);
-        }
-        if let Some((producer, target)) = self.target().filter(|_| self.has_targets(settings)) {
-            let [led, followed] = outage.gaps[&producer];
-            let longest = time(format!("{producer}, all partitions"), led.max(followed));
-            figures.push(Figure { target, ..longest });
-        }
+        let [leaders_target, send_target] =
+            self.time_targets(settings).unwrap_or([Target::NONE; 2]);
+        let leaders = match self {
+            Self::Pause => {
+                Figure::total("failovers", outage.new_leaders.is_finite().into()).with_target(NEVER)
+            }
+            _ => time("new leaders".into(), outage.new_leaders).with_target(leaders_target),
+        };
+        let producer = match self.own_load() {
+            None => Application::DEFAULT_JAVA_PRODUCER,
+            Some(_) => Application::TUNED_JAVA_PRODUCER,
+        };
+        let [led, followed] = outage.gaps[&producer];
+        let longest = time(format!("{producer}, all partitions"), led.max(followed));
+        let mut figures = vec![leaders, longest.with_target(send_target)];
         for (application, [led, followed]) in &outage.gaps {
             figures.push(time(format!("{application}, led"), *led));
             figures.push(time(format!("{application}, followed"), *followed));

@@ -58,8 +58,6 @@ pub(super) enum Settings {
     Tuned,
     /// Apache Kafka's defaults
     Default,
-    /// The documented settings, and the 2.75 s session of the quorum benchmark
-    ShortSession,
 }
 
 pub(super) struct Testbed {
@@ -73,7 +71,6 @@ impl fmt::Display for Settings {
         f.write_str(match self {
             Self::Tuned => "tuned brokers",
             Self::Default => "default brokers",
-            Self::ShortSession => "short session",
         })
     }
 }
@@ -84,7 +81,6 @@ impl Testbed {
         let properties = match settings {
             Settings::Default => COMMON.to_vec(),
             Settings::Tuned => [&COMMON[..], &TUNED].concat(),
-            Settings::ShortSession => [&COMMON[..], &TUNED, &crate::quorum::SHORT_SESSION].concat(),
         };
         let mut spec = Spec::separate(1, 3).controllers(controller.clone());
         for (key, value) in properties {

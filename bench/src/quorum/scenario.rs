@@ -51,15 +51,16 @@ impl Scenario {
     }
 
     /// How many times faster than Apache Kafka klamm should be in the first row.
-    pub(crate) fn target(self) -> f64 {
-        match self {
+    pub(crate) fn target(self) -> Option<f64> {
+        Some(match self {
+            // Both controllers wait for the session timeout.
+            Self::BrokerFreeze => return None,
             Self::ControllerFreeze => 1.0,
-            Self::BrokerFreeze => 3.0,
             Self::ControllerTerm => 4.0,
             Self::Elections => 5.0,
             Self::ControllerKill | Self::ControllerKillLarge | Self::BothKill => 10.0,
             Self::BrokerKill => 40.0,
-        }
+        })
     }
 
     pub(crate) fn brokers(self) -> Brokers {

@@ -17,8 +17,8 @@ pub(crate) const PARTITIONS: usize = 300;
 
 const POLL: Poll = Poll::within(Duration::from_secs(300)).every(Duration::from_millis(100));
 
-/// The session matches the time in which klamm detects a frozen broker.
-pub(crate) const SHORT_SESSION: [(&str, &str); 2] = [
+/// A session that outlasts five missed heartbeats.
+const SHORT_SESSION: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "2750"),
     ("broker.heartbeat.interval.ms", "500"),
 ];

@@ -24,14 +24,17 @@ public final class OutageClients {
     private static final int PARTITIONS = 6;
     private static final long PERIOD_MS = 250;
     private static final Duration POLL = Duration.ofMillis(100);
-    private static final Map<String, Object> TUNED = Map.of("request.timeout.ms", 5000);
+    private static final Map<String, Map<String, Object>> SETTINGS = Map.of(
+        "default", Map.of(),
+        "tuned", Map.of("request.timeout.ms", 5000),
+        "acks=1", Map.of("acks", "1"));
 
     private OutageClients() {}
 
     public static void main(String[] args) throws IOException {
         for (String client : List.of(args).subList(1, args.length)) {
             String[] words = client.split(",");
-            Map<String, Object> config = new HashMap<>(words[2].equals("tuned") ? TUNED : Map.of());
+            Map<String, Object> config = new HashMap<>(SETTINGS.get(words[2]));
             config.put("bootstrap.servers", args[0]);
             Runnable run = words[1].equals("producer")
                 ? () -> produce(words[0], words[3], config)
