@@ -19,6 +19,7 @@ pub(crate) struct Args {
 pub(crate) enum Scenario {
     Faults,
     Lifecycle,
+    Compare,
     Stop,
     Recover,
 }
@@ -36,10 +37,13 @@ impl Args {
             match (flag.as_str(), value.as_str()) {
                 ("--scenario", "faults") => scenario = Scenario::Faults,
                 ("--scenario", "lifecycle") => scenario = Scenario::Lifecycle,
+                ("--scenario", "compare") => scenario = Scenario::Compare,
                 ("--scenario", "stop") => scenario = Scenario::Stop,
                 ("--scenario", "recover") => scenario = Scenario::Recover,
                 ("--scenario", _) => {
-                    return Err(format!("{flag} must be faults, lifecycle, stop or recover"));
+                    return Err(format!(
+                        "{flag} must be faults, lifecycle, compare, stop or recover"
+                    ));
                 }
                 ("--nodes", "klamm") => toolkit.nodes = Implementation::Klamm,
                 ("--nodes", "apache") => toolkit.nodes = Implementation::Apache,
@@ -67,10 +71,15 @@ impl Args {
             return Err("--seeds, --times, --jobs and --cases must be at least 1".to_owned());
         }
         match scenario {
-            Scenario::Faults | Scenario::Lifecycle if toolkit != Options::default() => {
-                return Err("--nodes, --cases and --tool need --scenario stop or recover".into());
+            Scenario::Faults | Scenario::Lifecycle | Scenario::Compare
+                if toolkit.tool.is_some() =>
+            {
+                return Err("--tool needs --scenario stop or recover".into());
             }
-            Scenario::Stop if toolkit.nodes == Implementation::ZooKeeper => {
+            Scenario::Faults | Scenario::Lifecycle if toolkit != Options::default() => {
+                return Err("--nodes and --cases need --scenario compare, stop or recover".into());
+            }
+            Scenario::Stop | Scenario::Compare if toolkit.nodes == Implementation::ZooKeeper => {
                 return Err("--nodes zookeeper needs --scenario recover".into());
             }
             _ => {}
@@ -121,6 +130,7 @@ mod tests {
             "--seeds 0",
             "--jobs 0",
             "--nodes apache",
+            "--scenario compare --tool klamm",
             "--scenario stop --cases 0",
             "--scenario stop --nodes zookeeper",
         ] {

@@ -1,5 +1,5 @@
-//! Runs klamm clusters under load and random faults, and checks that nothing is lost and that
-//! the toolkit's answers are right.
+//! Runs klamm clusters under load and random faults, and checks that nothing is lost, that
+//! klamm's controller does no worse than Apache Kafka's, and that the toolkit's answers are right.
 //!
 //! Controllers and brokers run as separate processes.
 //! docs/development/fault-injection.md describes the options, faults and invariants.
@@ -9,6 +9,7 @@
 mod args;
 mod changes;
 mod check;
+mod compare;
 mod disk;
 mod lifecycle;
 mod load;
@@ -95,6 +96,7 @@ fn run_seed(args: &Args, seed: u64) -> Report {
     let run = || match args.scenario {
         Scenario::Faults => run::run(seed, args.is_verbose),
         Scenario::Lifecycle => lifecycle::run(seed, args.is_verbose),
+        Scenario::Compare => compare::run(seed, &args.toolkit, args.is_verbose),
         Scenario::Stop => toolkit::stop::run(seed, &args.toolkit, args.is_verbose),
         Scenario::Recover => toolkit::recover::run(seed, &args.toolkit, args.is_verbose),
     };

@@ -73,15 +73,7 @@ impl Testbed {
 
     async fn create_topics(&self, plan: &Plan) {
         let mut topic = NewTopic::new(TOPIC, 1, 3);
-        // Every broker is a preferred leader, and either of the others may succeed it.
-        let replicas = (0..plan.load.partitions).map(|partition| {
-            let mut replicas = rotated_replicas(partition % BROKERS.len());
-            if partition >= BROKERS.len() {
-                replicas.swap(1, 2);
-            }
-            replicas
-        });
-        topic.placement = Placement::Assigned(replicas.collect());
+        topic.placement = Placement::Assigned(assignment(plan.load.partitions));
         let topics = Vec::from_iter(transactions::topics().into_iter().chain([topic]));
         POLL.eventually("creating a topic", async || {
             try_create_topics(&self.admin, &topics).await
@@ -232,6 +224,19 @@ pub(crate) fn rotated_replicas(first: usize) -> Vec<BrokerId> {
     let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
     replicas.rotate_left(first);
     replicas
+}
+
+/// Returns replica lists in which every broker is a preferred leader, and either of the others may
+/// succeed it.
+pub(crate) fn assignment(partitions: usize) -> Vec<Vec<BrokerId>> {
+    let replicas = (0..partitions).map(|partition| {
+        let mut replicas = rotated_replicas(partition % BROKERS.len());
+        if partition >= BROKERS.len() {
+            replicas.swap(1, 2);
+        }
+        replicas
+    });
+    replicas.collect()
 }
 
 /// Creates topics. An existing one is no error, as an earlier response may have been lost.

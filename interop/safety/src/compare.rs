@@ -1,0 +1,108 @@
+//! The compare scenario: the same faults under klamm's controller and under Apache Kafka's.
+//!
+//! Two clusters with default timeouts run side by side, so that the machine's load affects both.
+//! Timing still differs between them, so a schedule in which klamm does worse is repeated, and the
+//! majority of three runs decides.
+
+mod cluster;
+mod producers;
+mod schedule;
+mod verdict;
+
+use std::time::Duration;
+
+use klamm_harness::Program;
+use tokio::runtime::Runtime;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::report::{Report, catch};
+use crate::testbed::crash;
+use crate::toolkit::Options;
+use cluster::Cluster;
+use producers::PERIOD;
+use schedule::Schedule;
+use verdict::{Run, Verdict};
+
+/// The time after the last fault in which its late effects appear: a heartbeat interval and more.
+const SETTLE: Duration = Duration::from_secs(3);
+/// This many runs of a schedule must agree on a failure, or on its absence after a failure.
+const MAJORITY: usize = 2;
+
+/// Runs the schedules of a seed on one pair of clusters.
+pub(crate) fn run(seed: u64, options: &Options, is_verbose: bool) -> Report {
+    let began = Instant::now();
+    let runtime = Runtime::new().expect("threads can be started");
+    let klamm = Program::Klamm(klamm_harness::binary().to_owned());
+    // Nodes exit with the thread that starts them, so the schedules run on this one.
+    let mut clusters =
+        [klamm, Program::Apache].map(|controller| Cluster::start(controller, options, &runtime));
+
+    let (mut report, mut log) = (Report::new(seed), String::new());
+    let executed = catch(|| {
+        for schedule in Schedule::of_seed(seed, options.cases) {
+            let runs = runtime.block_on(repeat(&schedule, &clusters, is_verbose));
+            let lines = runs.iter().map(|run| format!("  {run}\n"));
+            let text = format!("{schedule}\n{}", String::from_iter(lines));
+            print!("{text}");
+            log += &text;
+            report.add_case(schedule.shape.to_string(), &verdict::counts(&runs));
+            if failures(&runs) >= MAJORITY {
+                report
+                    .violations
+                    .push(format!("klamm is worse in {schedule}"));
+            }
+        }
+    });
+    report.violations.extend(executed.err());
+    let crashes = clusters.iter().filter_map(|cluster| crash(&cluster.nodes));
+    report.violations.extend(crashes);
+    report.took = began.elapsed();
+    let [klamm, apache] = &mut clusters;
+    report.conclude(&mut apache.nodes, &log);
+    if let Some(dir) = &report.dir {
+        println!(
+            "seed {seed}: the files of Apache Kafka's side are kept in {}",
+            dir.display()
+        );
+    }
+    report.conclude(&mut klamm.nodes, &log);
+    report
+}
+
+/// Runs a schedule once, or until a majority of the runs agree if klamm is worse in the first.
+async fn repeat(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool) -> Vec<Run> {
+    let mut runs = Vec::new();
+    loop {
+        runs.push(execute(schedule, clusters, is_verbose).await);
+        let failures = failures(&runs);
+        if failures == 0 || failures.max(runs.len() - failures) >= MAJORITY {
+            return runs;
+        }
+    }
+}
+
+fn failures(runs: &[Run]) -> usize {
+    let verdicts = runs.iter().map(Run::verdict);
+    verdicts.filter(|it| *it == Verdict::Worse).count()
+}
+
+async fn execute(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool) -> Run {
+    let [klamm, apache] = clusters;
+    tokio::join!(klamm.until_calm(), apache.until_calm());
+    let (began, log_start) = (Instant::now(), klamm.controller_log().len());
+    for (at, action) in schedule.steps() {
+        sleep_until(began + at).await;
+        if is_verbose {
+            println!("{:7.3} s: {action:?}", began.elapsed().as_secs_f64());
+        }
+        clusters.iter().for_each(|cluster| cluster.act(action));
+    }
+    sleep(SETTLE).await;
+    tokio::join!(klamm.until_recovered(), apache.until_recovered());
+    // The elections that follow can lose `acks=1` records too, but none that is this old.
+    let period = began..Instant::now();
+    sleep(PERIOD).await;
+    let outcomes = tokio::join!(klamm.audit(&period), apache.audit(&period));
+    let log = &klamm.controller_log()[log_start..];
+    Run::new(outcomes.into(), schedule.hangs_disk(), log)
+}

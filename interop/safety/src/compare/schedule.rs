@@ -1,0 +1,237 @@
+//! The fault schedules. A schedule's number determines it.
+
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::plan::{BROKERS, CONTROLLERS};
+
+pub(super) const CONTROLLER: u32 = CONTROLLERS[0];
+
+/// Durations in milliseconds on either side of the session timeout. In between, the phase of a
+/// broker's heartbeats decides whether it is fenced, under both controllers.
+const SHORT: Range<u64> = 3_000..6_000;
+const LONG: Range<u64> = 12_000..17_000;
+
+/// The two lengths are coprime, so any 30 consecutive schedules begin each shape with each kind.
+const SHAPES: [Shape; 5] = [
+    Shape::Consecutive,
+    Shape::Short,
+    Shape::Repeated,
+    Shape::Overlapping,
+    Shape::Long,
+];
+const KINDS: [Kind; 6] = [
+    Kind::ControllerRestart,
+    Kind::Pause,
+    Kind::Cut,
+    Kind::Kill,
+    Kind::DiskStall,
+    Kind::Stop,
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Schedule {
+    number: u64,
+    pub(super) shape: Shape,
+    faults: Vec<Fault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shape {
+    /// One fault that is shorter than a session.
+    Short,
+    /// One fault that is longer than a session.
+    Long,
+    /// Three faults of one kind.
+    Repeated,
+    /// A second node fails while the first is down.
+    Overlapping,
+    /// A second node fails about when the first recovers from a long fault.
+    Consecutive,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Kill,
+    /// SIGTERM. A broker that has not exited by the end of the fault is killed.
+    Stop,
+    Pause,
+    /// The broker's connections to the controller stall. Clients and brokers still reach it.
+    Cut,
+    DiskStall,
+    ControllerRestart,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Fault {
+    kind: Kind,
+    node: u32,
+    /// In milliseconds from the start of the schedule.
+    period: Range<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Inject(Kind, u32),
+    Heal(Kind, u32),
+}
+
+impl Schedule {
+    /// Returns the seed's block of consecutive schedules. With one case, that is the schedule whose
+    /// number is the seed.
+    pub(super) fn of_seed(seed: u64, cases: u64) -> impl Iterator<Item = Self> {
+        let last = seed.wrapping_mul(cases);
+        (0..cases)
+            .rev()
+            .map(move |it| Self::new(last.wrapping_sub(it)))
+    }
+
+    fn new(number: u64) -> Self {
+        let rng = &mut Rng::with_seed(number);
+        let shape = SHAPES[(number % SHAPES.len() as u64) as usize];
+        let kind = KINDS[(number % KINDS.len() as u64) as usize];
+        let lengths = match shape {
+            Shape::Short => SHORT,
+            Shape::Long | Shape::Consecutive => LONG,
+            Shape::Repeated | Shape::Overlapping => any_lengths(rng),
+        };
+        let first = Fault::draw(rng, kind, 0, lengths);
+        let Range { start, end } = first.period;
+        let mut faults = vec![first];
+        match shape {
+            Shape::Short | Shape::Long => {}
+            Shape::Repeated => {
+                for previous in 0..2 {
+                    let start = faults[previous].period.end + rng.u64(2_000..6_000);
+                    let lengths = any_lengths(rng);
+                    faults.push(Fault::draw(rng, kind, start, lengths));
+                }
+            }
+            Shape::Overlapping => faults.push(faults[0].draw_another(rng, start..end - 1_000)),
+            Shape::Consecutive => {
+                faults.push(faults[0].draw_another(rng, end - 1_000..end + 3_000))
+            }
+        }
+        Self {
+            number,
+            shape,
+            faults,
+        }
+    }
+
+    /// Whether a disk stalls for longer than a session.
+    pub(super) fn hangs_disk(&self) -> bool {
+        let mut stalls = self.faults.iter().filter(|it| it.kind == Kind::DiskStall);
+        stalls.any(|it| LONG.contains(&(it.period.end - it.period.start)))
+    }
+
+    /// Returns the actions in the order of their times.
+    pub(super) fn steps(&self) -> Vec<(Duration, Action)> {
+        let mut steps = Vec::new();
+        for Fault { kind, node, period } in &self.faults {
+            steps.push((
+                Duration::from_millis(period.start),
+                Action::Inject(*kind, *node),
+            ));
+            steps.push((
+                Duration::from_millis(period.end),
+                Action::Heal(*kind, *node),
+            ));
+        }
+        steps.sort_by_key(|(at, _)| *at);
+        steps
+    }
+}
+
+impl Fault {
+    fn draw(rng: &mut Rng, kind: Kind, start: u64, lengths: Range<u64>) -> Self {
+        let node = match kind {
+            Kind::ControllerRestart => CONTROLLER,
+            _ => BROKERS[rng.usize(..BROKERS.len())],
+        };
+        let period = start..start + rng.u64(lengths);
+        Self { kind, node, period }
+    }
+
+    /// Draws a fault of another node.
+    fn draw_another(&self, rng: &mut Rng, starts: Range<u64>) -> Self {
+        loop {
+            let kind = KINDS[rng.usize(..KINDS.len())];
+            let (start, lengths) = (rng.u64(starts.clone()), any_lengths(rng));
+            let other = Self::draw(rng, kind, start, lengths);
+            if other.node != self.node {
+                return other;
+            }
+        }
+    }
+}
+
+fn any_lengths(rng: &mut Rng) -> Range<u64> {
+    if rng.bool() { SHORT } else { LONG }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let faults = self.faults.iter().map(|Fault { kind, node, period }| {
+            let [start, end] = [period.start, period.end].map(|it| it as f64 / 1e3);
+            format!("{kind:?} of node {node} from {start:.1} to {end:.1} s")
+        });
+        write!(
+            f,
+            "schedule {}: {}",
+            self.number,
+            Vec::from_iter(faults).join(", ")
+        )
+    }
+}
+
+impl fmt::Display for Shape {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn thirty_schedules_begin_each_shape_with_each_kind() {
+        let schedules = (1..=3).flat_map(|seed| Schedule::of_seed(seed, 10));
+        let pairs = BTreeSet::from_iter(schedules.map(|it| (it.shape, it.faults[0].kind)));
+        assert_eq!(pairs.len(), SHAPES.len() * KINDS.len());
+    }
+
+    #[test]
+    fn schedule_can_be_run_alone_by_its_number() {
+        assert_eq!(
+            Schedule::of_seed(2, 10).nth(6),
+            Schedule::of_seed(17, 1).next()
+        );
+    }
+
+    #[test]
+    fn node_has_one_fault_at_a_time_and_all_are_healed() {
+        for schedule in Schedule::of_seed(1, 1_000) {
+            let (mut faulty, mut most) = (BTreeSet::new(), 0);
+            for (_, action) in schedule.steps() {
+                let is_valid = match action {
+                    Action::Inject(_, node) => faulty.insert(node),
+                    Action::Heal(_, node) => faulty.remove(&node),
+                };
+                assert!(is_valid, "{schedule}");
+                most = most.max(faulty.len());
+            }
+            assert!(faulty.is_empty(), "{schedule}");
+            assert!(
+                most == 2 || schedule.shape != Shape::Overlapping,
+                "{schedule}"
+            );
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! What the producers experienced on each side, and whether klamm's side was worse.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::time::Duration;
+
+use super::producers::{ACKS, Record};
+
+/// A cluster is unwritable while any record has been pending for longer than this.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+/// klamm's side may be unwritable for this much longer, which is one heartbeat interval.
+const TOLERANCE: Duration = Duration::from_secs(2);
+/// The default of `klamm.unclean.recovery.timeout.ms`.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(9);
+
+/// What klamm's controller logs when it makes one of its documented trades.
+const FENCED_AS_HUNG: &str = "why=\"broker-hung\"";
+const COMPARED_LOGS: &str = "compared logs for an unclean election";
+
+/// The outcome of a schedule for one producer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Outcome {
+    acknowledged: usize,
+    /// The acknowledged records that are not in the log.
+    lost: usize,
+    failed: usize,
+    unwritable: Duration,
+}
+
+/// One run of a schedule. Each side has the outcomes in the order of [`ACKS`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Run {
+    klamm: [Outcome; 2],
+    apache: [Outcome; 2],
+    fenced_hung_broker: bool,
+    compared_logs: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    NoWorse,
+    /// klamm is worse only in a way that docs/reference/failure-detection.md states.
+    Trade,
+    Worse,
+}
+
+impl Outcome {
+    /// Evaluates completed records, in the order of their sending, against the values in the log.
+    pub(super) fn new<'a>(records: impl Iterator<Item = &'a Record>, log: &HashSet<usize>) -> Self {
+        let (mut outcome, mut counted_until) = (Self::default(), None);
+        for record in records {
+            outcome.acknowledged += usize::from(record.is_acknowledged);
+            outcome.lost += usize::from(record.is_acknowledged && !log.contains(&record.value));
+            outcome.failed += usize::from(!record.is_acknowledged);
+            let overdue = Some(record.sent + PATIENCE).max(counted_until);
+            if let Some((overdue, completed)) = overdue.zip(record.completed) {
+                outcome.unwritable += completed.saturating_duration_since(overdue);
+            }
+            counted_until = counted_until.max(record.completed);
+        }
+        outcome
+    }
+
+    fn is_worse(&self, other: &Self, tolerance: Duration, may_lose: bool) -> bool {
+        (self.lost > other.lost && !may_lose)
+            || self.failed > other.failed
+            || self.unwritable > other.unwritable + tolerance
+    }
+}
+
+impl Run {
+    /// `log` is what klamm's controller logged during the run.
+    pub(super) fn new([klamm, apache]: [[Outcome; 2]; 2], disk_hung: bool, log: &str) -> Self {
+        Self {
+            klamm,
+            apache,
+            fenced_hung_broker: disk_hung && log.contains(FENCED_AS_HUNG),
+            compared_logs: log.contains(COMPARED_LOGS),
+        }
+    }
+
+    pub(super) fn verdict(&self) -> Verdict {
+        let is_worse = |tolerance, may_lose_acks_one| {
+            let ([one, all], [apache_one, apache_all]) = (&self.klamm, &self.apache);
+            one.is_worse(apache_one, tolerance, may_lose_acks_one)
+                || all.is_worse(apache_all, tolerance, false)
+        };
+        let comparison = RECOVERY_TIMEOUT * u32::from(self.compared_logs);
+        if is_worse(TOLERANCE + comparison, self.fenced_hung_broker) {
+            Verdict::Worse
+        } else if is_worse(TOLERANCE, false) {
+            Verdict::Trade
+        } else {
+            Verdict::NoWorse
+        }
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}, klamm / Apache", self.verdict())?;
+        for ((acks, klamm), apache) in ACKS.iter().zip(&self.klamm).zip(&self.apache) {
+            let [ours, theirs] = [klamm, apache].map(|it| it.unwritable.as_secs_f64());
+            write!(f, "; acks={acks}: {} / {} lost", klamm.lost, apache.lost)?;
+            write!(f, ", {} / {} failed", klamm.failed, apache.failed)?;
+            write!(f, ", {ours:.1} / {theirs:.1} s unwritable")?;
+        }
+        if self.fenced_hung_broker {
+            f.write_str("; klamm fenced a hung broker")?;
+        }
+        if self.compared_logs {
+            f.write_str("; klamm compared logs")?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the counts of a schedule. They are those of its first run, as repetitions are biased.
+pub(super) fn counts(runs: &[Run]) -> [(&'static str, usize); 10] {
+    let Run { klamm, apache, .. } = runs[0];
+    let is = |verdict| usize::from(runs[0].verdict() == verdict);
+    let seconds = |it: Outcome| it.unwritable.as_secs_f64().round() as usize;
+    let both_sides = klamm.iter().chain(&apache);
+    [
+        ("schedules", 1),
+        ("trades", is(Verdict::Trade)),
+        ("repeated", is(Verdict::Worse)),
+        ("acknowledged", both_sides.map(|it| it.acknowledged).sum()),
+        ("acks=1 lost (klamm)", klamm[0].lost),
+        ("acks=1 lost (Apache)", apache[0].lost),
+        ("acks=all lost (klamm)", klamm[1].lost),
+        ("acks=all lost (Apache)", apache[1].lost),
+        ("s unwritable for acks=all (klamm)", seconds(klamm[1])),
+        ("s unwritable for acks=all (Apache)", seconds(apache[1])),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn overlapping_waits_count_once_and_only_acknowledged_records_are_lost() {
+        let start = Instant::now();
+        let record = |value, sent, completed, is_acknowledged| Record {
+            value,
+            acks: "all",
+            sent: start + Duration::from_secs(sent),
+            completed: Some(start + Duration::from_secs(completed)),
+            is_acknowledged,
+        };
+        let records = [
+            record(0, 0, 5, true),
+            record(1, 1, 1, true),
+            record(2, 2, 6, true),
+            record(3, 10, 13, false),
+        ];
+        let expected = Outcome {
+            acknowledged: 3,
+            lost: 1,
+            failed: 1,
+            unwritable: Duration::from_secs(5 + 2),
+        };
+        assert_eq!(Outcome::new(records.iter(), &[0, 1].into()), expected);
+    }
+
+    #[test]
+    fn trade_excuses_only_its_own_cost() {
+        let outcome = |lost, failed, seconds| Outcome {
+            acknowledged: 10,
+            lost,
+            failed,
+            unwritable: Duration::from_secs(seconds),
+        };
+        let same = outcome(1, 0, 1);
+        for (klamm, log, expected) in [
+            ([outcome(0, 0, 3), same], "", Verdict::NoWorse),
+            ([outcome(2, 0, 1), same], "", Verdict::Worse),
+            ([same, outcome(1, 1, 1)], "", Verdict::Worse),
+            ([same, outcome(1, 0, 4)], "", Verdict::Worse),
+            ([outcome(2, 0, 1), same], FENCED_AS_HUNG, Verdict::Trade),
+            ([same, outcome(2, 0, 1)], FENCED_AS_HUNG, Verdict::Worse),
+            ([same, outcome(1, 0, 4)], FENCED_AS_HUNG, Verdict::Worse),
+            ([same, outcome(1, 0, 12)], COMPARED_LOGS, Verdict::Trade),
+            ([same, outcome(1, 0, 13)], COMPARED_LOGS, Verdict::Worse),
+            ([outcome(2, 0, 1), same], COMPARED_LOGS, Verdict::Worse),
+        ] {
+            let run = Run::new([klamm, [same; 2]], true, log);
+            assert_eq!(run.verdict(), expected, "{run}");
+        }
+        let outcomes = [[outcome(2, 0, 1), same], [same; 2]];
+        let wrongly_fenced = Run::new(outcomes, false, FENCED_AS_HUNG);
+        assert_eq!(wrongly_fenced.verdict(), Verdict::Worse);
+    }
+}
