@@ -27,14 +27,14 @@ impl Plan {
 
 fn properties(rng: &mut Rng) -> Vec<(&'static str, u64)> {
     let session = rng.u64(1_500..4_000);
+    let heartbeat = session / rng.u64(4..8);
+    // With no grace period, brokers are fenced by the session alone, as by Apache Kafka's controller.
+    let (grace, silence) = [(0, 0), (100, session / 2), (300, 0)][rng.usize(..3)];
     vec![
         ("broker.session.timeout.ms", session),
-        ("broker.heartbeat.interval.ms", session / rng.u64(4..8)),
-        // 0: brokers are fenced by the session alone, as with Apache Kafka's controller.
-        (
-            "klamm.broker.connection.loss.grace.ms",
-            [0, 100, 300][rng.usize(..3)],
-        ),
+        ("broker.heartbeat.interval.ms", heartbeat),
+        ("klamm.broker.connection.loss.grace.ms", grace),
+        ("klamm.broker.silence.timeout.ms", silence),
         ("replica.lag.time.max.ms", rng.u64(400..2_500)),
         ("replica.fetch.wait.max.ms", rng.u64(20..500)),
         ("replica.socket.timeout.ms", rng.u64(500..2_000)),
