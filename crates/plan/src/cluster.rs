@@ -27,7 +27,7 @@ pub struct Cluster {
     pub uncapped_min_isr: BTreeSet<BrokerId>,
     /// The brokers that [`View::usable_cluster`](crate::View::usable_cluster) made unelectable.
     pub(crate) faulty: BTreeMap<BrokerId, BrokerStatus>,
-    /// The [lagging](crate::BrokerState::is_lagging) brokers, which planners avoid as new leaders.
+    /// The lagging and suspected brokers, which planners avoid as new leaders.
     pub(crate) lagging: BTreeSet<BrokerId>,
 }
 

@@ -173,7 +173,8 @@ impl View {
         }
         let is_current = self.has_current_metadata();
         for (&id, broker) in &self.brokers {
-            if needed.contains(&id) || !is_current {
+            let mut at_fault = [id].into_iter().chain(broker.suspect);
+            if at_fault.any(|id| needed.contains(&id)) || !is_current {
                 problems.extend(faulty(id, broker));
             }
             if nodes.contains(&id) {
@@ -244,7 +245,7 @@ impl View {
     }
 
     /// Describes a broker that the metadata does not list as live.
-    fn absence(&self, id: BrokerId) -> (Cause, Finding) {
+    pub(crate) fn absence(&self, id: BrokerId) -> (Cause, Finding) {
         if !self.starting.contains(&id) {
             return (Cause::BrokerDown(id), broker_down(id));
         }

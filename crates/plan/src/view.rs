@@ -234,6 +234,7 @@ impl Cluster {
         self.faulty = faulty.map(|(&id, broker)| (id, broker.status)).collect();
         let lagging = brokers.iter().filter(|(_, broker)| broker.is_lagging);
         self.lagging = lagging.map(|(&id, _)| id).collect();
+        (self.lagging).extend(brokers.values().filter_map(|broker| broker.suspect));
         let is_usable = |id: &BrokerId| brokers.get(id).is_some_and(|it| it.status.is_usable());
         for partition in self.topics.values_mut().flat_map(|it| &mut it.partitions) {
             partition.isr.retain(is_usable);

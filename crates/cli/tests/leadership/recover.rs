@@ -388,10 +388,15 @@ async fn unregistered_broker_is_removed_only_on_request() {
         .await;
 }
 
-#[tokio::test]
-async fn report_has_the_commands_that_make_a_partition_usable() {
+/// Recovers `t-0` and `__consumer_offsets` from their only surviving replicas, and returns the
+/// commands that the report has for `t-0`.
+async fn commands_after_recovery(min_isr: &str) -> String {
     let verification = ("transaction.partition.verification.enable", "false");
-    let mut f = Fixture::with(&[&[1, 2, 3]], &[verification]).await;
+    let mut f = Fixture::with(
+        &[&[1, 2, 3]],
+        &[verification, ("min.insync.replicas", min_isr)],
+    )
+    .await;
     f.create("__consumer_offsets", &[&[1, 2, 3]]).await;
     f.produce(0..1, 10, Acks::All).await;
     f.begin_transaction(1).await;
@@ -411,12 +416,25 @@ async fn report_has_the_commands_that_make_a_partition_usable() {
     let flags = format!(" --bootstrap-server {}", f.cluster.bootstrap_servers());
     let commands = partition["commands"].as_array().unwrap().iter();
     let commands = commands.map(|it| it.as_str().unwrap().replace(&flags, "") + "\n");
+    commands.collect()
+}
+
+#[tokio::test]
+async fn report_has_the_commands_that_make_a_partition_usable() {
+    let (one, two) = tokio::join!(commands_after_recovery("1"), commands_after_recovery("2"));
+    expect![[r#"
+        kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
+        kafka-transactions.sh abort --topic t --partition 0 --start-offset 10
+        kafka-consumer-groups.sh --group billing --topic t:0 --reset-offsets --to-offset 11 --execute
+    "#]].assert_eq(&one);
+    // Below its min ISR, `__consumer_offsets` hides the latest offsets.
     expect![[r#"
         kafka-configs.sh --alter --topic t --add-config min.insync.replicas=1
         kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
         kafka-transactions.sh abort --topic t --partition 0 --start-offset 10
+        kafka-consumer-groups.sh --describe --all-groups
     "#]]
-    .assert_eq(&String::from_iter(commands));
+    .assert_eq(&two);
 }
 
 #[tokio::test]

@@ -169,3 +169,13 @@ fn nodes_that_could_stop_alone_are_too_many_together() {
         assert_eq!(causes(assessment), [cause.clone(), cause]);
     }
 }
+
+#[test]
+fn stop_counts_on_neither_end_of_an_unexplained_stall() {
+    let mut view = with_status(4, Hung);
+    broker(&mut view, 4).suspect = Some(BrokerId(3));
+    assert_eq!(
+        [stop(&view, 1), stop(&view, 3)],
+        [Verdict::Unsafe, Verdict::Safe]
+    );
+}

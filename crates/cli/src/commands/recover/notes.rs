@@ -139,6 +139,15 @@ fn obstacles_to_clients(row: &Row, aftermath: &PartitionAftermath, flags: &str) 
         notes.push(note);
     }
     if let Some(end) = aftermath.end_offset {
+        if aftermath.has_unread_groups {
+            let text = "not all consumer groups could be read";
+            let advice = "once they can, reset those beyond these offsets with --to-offset:";
+            let mut note = Note::new(row, text, advice);
+            note.subject += &format!(" at {}", end.0);
+            let describe = format!("kafka-consumer-groups.sh {flags} --describe --all-groups");
+            note.commands.push(describe);
+            notes.push(note);
+        }
         for (group, committed) in &aftermath.groups {
             let text = format!("group {group} has committed an offset beyond the new log end");
             let advice = "stop the group's consumers and reset it, or it skips new records:";

@@ -41,6 +41,8 @@ pub struct PartitionAftermath {
     pub open_transactions: BTreeSet<Offset>,
     /// The committed offsets beyond [`Self::end_offset`], by group id.
     pub groups: BTreeMap<SmallString, Offset>,
+    /// Whether [`Self::groups`] may be incomplete, because a coordinator could not be read.
+    pub has_unread_groups: bool,
 }
 
 impl PartitionAftermath {
@@ -237,6 +239,10 @@ impl Aftermath {
             if let Some(partition) = self.partitions.get_mut(&id) {
                 partition.groups.extend(offsets);
             }
+        }
+        for partition in self.partitions.values_mut() {
+            partition.has_unread_groups =
+                partition.end_offset.is_some() && !groups.unverified.is_empty();
         }
         self.unverified.extend(groups.unverified);
     }
