@@ -19,6 +19,7 @@ use crate::commands::quorum::QuorumArgs;
 use crate::commands::reassignments::ReassignmentsArgs;
 use crate::commands::recover::RecoverArgs;
 use crate::commands::restore::RestoreArgs;
+use crate::commands::roll::RollArgs;
 use crate::commands::server::ServerArgs;
 use crate::commands::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
 use crate::commands::transfer::TransferArgs;
@@ -58,6 +59,7 @@ pub(crate) enum Command {
     Apply(ApplyArgs),
     Reassignments(ReassignmentsArgs),
     Check(CheckArgs),
+    Roll(RollArgs),
     Recover(RecoverArgs),
     Guard(GuardArgs),
     Explain(ExplainArgs),

@@ -18,6 +18,7 @@ pub(crate) mod quorum;
 pub(crate) mod reassignments;
 pub(crate) mod recover;
 pub(crate) mod restore;
+pub(crate) mod roll;
 pub(crate) mod server;
 pub(crate) mod storage;
 pub(crate) mod transfer;

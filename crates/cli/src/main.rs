@@ -43,6 +43,7 @@ fn main() -> ExitCode {
         Command::Apply(args) => commands::apply::run(args, &out),
         Command::Reassignments(args) => commands::reassignments::run(args, &out),
         Command::Check(args) => commands::check::run(args, &out),
+        Command::Roll(args) => commands::roll::run(args, &out),
         Command::Recover(args) => commands::recover::run(args, &out),
         Command::Guard(args) => commands::guard::run(args, &out),
         Command::Explain(args) => commands::explain::run(args, &out),

@@ -6,6 +6,7 @@ mod check;
 mod degraded;
 mod reassignments;
 mod recover;
+mod roll;
 
 use std::fs;
 use std::time::Duration;

@@ -34,6 +34,7 @@ mod file;
 mod observe;
 mod recovery;
 mod reorder;
+mod roll;
 mod view;
 mod waves;
 mod weights;
@@ -46,13 +47,14 @@ use thiserror::Error;
 pub use election::Election;
 pub use execute::{Outcome, WaveOptions};
 pub use executor::{ExecuteOptions, Execution, Executor};
-pub use file::{JournalFile, PlanFile, PlanFileError};
+pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
 pub use observe::{observe, observe_with_elr};
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,
 };
+pub use roll::{Roll, RollEvent, RollOptions};
 #[allow(deprecated, reason = "a released function")]
 pub use view::probe_brokers;
 pub use view::{
@@ -61,7 +63,7 @@ pub use view::{
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 
-use crate::{ClientError, ElectLeadersError};
+use crate::{BrokerId, ClientError, ElectLeadersError};
 
 /// Why reading a cluster or executing a plan failed.
 #[derive(Debug, Error)]
@@ -95,9 +97,17 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
-    /// The journal of a recovery could not be written.
+    /// The journal of a recovery, or the plan of a roll, could not be written.
     #[error("failed to save the journal: {0}")]
     Journal(#[source] PlanFileError),
+    /// A roll stopped at this node.
+    #[error("the roll stopped at node {node}: {cause}")]
+    Roll {
+        /// The node.
+        node: BrokerId,
+        /// What failed, or what the roll waited for in vain.
+        cause: String,
+    },
 }
 
 impl LeadershipError {

@@ -56,4 +56,12 @@ pub enum PlanError {
     /// The plan only runs elections, so it has no replica orders to restore.
     #[error("an election plan changes no replica order, so it cannot be restored")]
     NotRestorable,
+    /// A node of a rolling restart could not stop safely even in a healthy cluster.
+    #[error("node {id} cannot stop safely: {reason}")]
+    CannotStop {
+        /// The node.
+        id: BrokerId,
+        /// The first problem that its stop would cause.
+        reason: String,
+    },
 }

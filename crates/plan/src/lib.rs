@@ -35,6 +35,7 @@ mod plan;
 mod planners;
 mod recovery;
 mod risks;
+mod roll;
 mod verdict;
 mod view;
 
@@ -56,6 +57,7 @@ pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
+pub use roll::{RollNode, RollPlan, RollState};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,

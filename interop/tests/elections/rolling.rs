@@ -1,7 +1,6 @@
-//! The rolling restart script of `docs/guides/moving-leadership.md`, verified with Apache
-//! Kafka's tools.
+//! `klamm roll` under load, verified with Apache Kafka's tools.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use klamm_harness::Cluster;
@@ -9,11 +8,11 @@ use serde_json::json;
 
 use crate::Context;
 
-const MANUAL: &str = include_str!("../../../docs/guides/moving-leadership.md");
 const TOPIC: &str = "rolling";
 
 /// Stands in for the operator's restart command: hands the restart to the test and waits for it.
-const HOOK: &str = "hook() { echo \"restart $1\"; read -r; }";
+const HOOK: &str = r#"echo "restart $KLAMM_NODE_ID"
+until [ -e "restarted-$KLAMM_NODE_ID" ]; do sleep 0.1; done"#;
 
 /// Must run before any test that creates a partition with a single replica, which fails the check.
 pub(crate) fn restart(context: &mut Context) {
@@ -44,51 +43,29 @@ pub(crate) fn restart(context: &mut Context) {
     };
     wait_for_writes();
 
-    let script = MANUAL
-        .split("```")
-        .find_map(|block| block.strip_prefix("bash\n#!/usr/bin/env bash"))
-        .unwrap();
-    let mut shell = Command::new("bash")
-        .args([
-            "-c",
-            &format!("{HOOK}\nklamm() {{ \"$KLAMM\" \"$@\"; }}\n{script}"),
-        ])
-        .args([
-            "rolling-restart",
-            &cluster.bootstrap(),
-            "hook",
-            "1",
-            "2",
-            "3",
-        ])
-        .env("KLAMM", klamm_harness::binary())
+    let mut roll = Command::new(klamm_harness::binary().canonicalize().unwrap())
+        .args(["roll", "--restart", HOOK, "--plan", "roll.json"])
+        .args(["--settle", "1s", "--wait", "5m"])
+        .args(["--bootstrap-server", &cluster.broker(1)])
         .current_dir(cluster.dir())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let (mut restarted, mut output) = (Vec::new(), Vec::new());
-    for line in BufReader::new(shell.stdout.take().unwrap())
-        .lines()
-        .map(Result::unwrap)
-    {
+    for line in BufReader::new(roll.stderr.take().unwrap()).lines() {
+        let line = line.unwrap();
         if let Some(broker) = line.strip_prefix("restart ") {
-            for (leader, replicas) in describe(cluster) {
-                assert!(
-                    leader != broker && replicas.ends_with(broker),
-                    "leader {leader} of {replicas}"
-                );
-            }
             let id = broker.parse().unwrap();
             cluster.stop(id);
             wait_for_writes();
             cluster.restart(id);
             restarted.push(id);
-            writeln!(shell.stdin.as_ref().unwrap()).unwrap();
+            std::fs::write(cluster.dir().join(format!("restarted-{id}")), "").unwrap();
         }
         output.push(line);
     }
-    assert!(shell.wait().unwrap().success(), "{}", output.join("\n"));
+    assert!(roll.wait().unwrap().success(), "{}", output.join("\n"));
     assert_eq!(restarted, [1, 2, 3]);
     assert_eq!(describe(cluster), before);
     for weight in ["size", "rate --sample 1s"] {

@@ -12,8 +12,8 @@ use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
-pub(crate) use journal::Journal;
-pub(crate) use scope::Scope;
+pub(crate) use journal::{Journal, open_problem, save_problem};
+pub(crate) use scope::{Scope, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 
 use crate::ui::errors::Problem;

@@ -1,10 +1,10 @@
-//! Durable storage of a plan, and of the journal of a recovery.
+//! Durable storage of a plan, of the journal of a recovery, and of the plan of a roll.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use klamm_plan::{FormatError, Plan, RecoveryJournal};
+use klamm_plan::{FormatError, Plan, RecoveryJournal, RollPlan};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
@@ -23,6 +23,13 @@ pub struct PlanFile {
 pub struct JournalFile {
     file: LockedFile,
     journal: RecoveryJournal,
+}
+
+/// The plan of a [`Roll`](super::Roll), locked like a [`PlanFile`].
+#[derive(Debug)]
+pub struct RollFile {
+    file: LockedFile,
+    plan: Option<RollPlan>,
 }
 
 /// Why a plan file cannot be used. The messages omit the path, which the caller should add.
@@ -88,6 +95,25 @@ impl JournalFile {
             self.file.replace(&journal.to_json())?;
         }
         self.journal = journal;
+        Ok(self.file.sync_directory()?)
+    }
+}
+
+impl RollFile {
+    /// Locks and reads the file. If it does not exist, a roll will create it.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
+        let (file, plan) = LockedFile::open(path.as_ref(), RollPlan::from_json)?;
+        Ok(Self { file, plan })
+    }
+
+    /// Returns the stored plan, or `None` if the file does not exist.
+    pub fn plan(&self) -> Option<&RollPlan> {
+        self.plan.as_ref()
+    }
+
+    pub(super) fn save(&mut self, plan: &RollPlan) -> Result<(), PlanFileError> {
+        self.file.replace(&plan.to_json())?;
+        self.plan = Some(plan.clone());
         Ok(self.file.sync_directory()?)
     }
 }

@@ -21,10 +21,11 @@ use klamm_plan::{
     BrokerState, BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View,
 };
 
-pub(super) use brokers::evidence_timeout;
+pub(super) use brokers::{evidence_timeout, forwarder};
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::{confirm_quorum, read_quorum};
+pub(super) use quorum::{fetch_age, find_replica};
 pub(super) use starting::find_starting;
 
 use self::brokers::Brokers;

@@ -11,6 +11,7 @@ mod merge;
 mod recovery;
 mod released;
 mod risks;
+mod roll;
 mod verdict;
 
 use std::collections::BTreeSet;

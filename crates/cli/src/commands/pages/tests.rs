@@ -32,6 +32,7 @@ fn help_texts() {
     expect_file!["../../../tests/snapshots/help-reassignments.txt"]
         .assert_eq(&help(&["reassignments"]));
     expect_file!["../../../tests/snapshots/help-check.txt"].assert_eq(&help(&["check"]));
+    expect_file!["../../../tests/snapshots/help-roll.txt"].assert_eq(&help(&["roll"]));
     expect_file!["../../../tests/snapshots/help-recover.txt"].assert_eq(&help(&["recover"]));
     expect_file!["../../../tests/snapshots/help-guard.txt"].assert_eq(&help(&["guard"]));
     expect_file!["../../../tests/snapshots/help-explain.txt"].assert_eq(&help(&["explain"]));
@@ -66,6 +67,7 @@ fn man_pages() {
         "klamm-apply",
         "klamm-reassignments",
         "klamm-check",
+        "klamm-roll",
         "klamm-recover",
         "klamm-guard",
         "klamm-explain",

@@ -18,17 +18,7 @@ pub(crate) struct Journal<'a> {
 
 impl<'a> Journal<'a> {
     pub(crate) fn open(path: &'a Path) -> Result<Self, Problem> {
-        let file = PlanFile::open(path).map_err(|error| {
-            let what = format!("failed to open plan {}", path.display());
-            let problem = match error {
-                PlanFileError::Locked => {
-                    Problem::failure(what).next("wait for the other command to finish")
-                }
-                _ => Problem::misuse(what)
-                    .next("nothing was changed; check the path, or use an intact copy"),
-            };
-            problem.because(error.to_string())
-        })?;
+        let file = PlanFile::open(path).map_err(|error| open_problem(path, &error))?;
         Ok(Self { path, file })
     }
 
@@ -49,11 +39,7 @@ impl<'a> Journal<'a> {
     }
 
     pub(crate) fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
-        self.file.save(plan).map_err(|error| {
-            Problem::failure(format!("failed to save plan {}", self.path.display()))
-                .because(error.to_string())
-                .next("check that the directory exists, is writable and has free space")
-        })
+        (self.file.save(plan)).map_err(|error| save_problem(self.path, &error))
     }
 
     /// Saves the leadership plan that a dry run computed. The file may hold a plan that has already
@@ -72,4 +58,23 @@ impl<'a> Journal<'a> {
         }
         Ok(())
     }
+}
+
+pub(crate) fn open_problem(path: &Path, error: &PlanFileError) -> Problem {
+    let what = format!("failed to open plan {}", path.display());
+    let problem = match error {
+        PlanFileError::Locked => {
+            Problem::failure(what).next("wait for the other command to finish")
+        }
+        _ => {
+            Problem::misuse(what).next("nothing was changed; check the path, or use an intact copy")
+        }
+    };
+    problem.because(error.to_string())
+}
+
+pub(crate) fn save_problem(path: &Path, error: &PlanFileError) -> Problem {
+    Problem::failure(format!("failed to save plan {}", path.display()))
+        .because(error.to_string())
+        .next("check that the directory exists, is writable and has free space")
 }

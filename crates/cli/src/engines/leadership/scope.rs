@@ -33,17 +33,10 @@ impl Scope {
         excluded: &[TopicArg],
         out: &Output,
     ) -> Result<Self, Problem> {
-        let is_unmatched = |arg: &&TopicArg| {
-            let hidden = view.brokers.values().flat_map(|broker| &broker.hidden);
-            let mut names = view.cluster.topics.keys().chain(hidden.map(|id| &id.0));
-            !names.any(|name| arg.matches(name))
-        };
-        if let Some(arg) = topics.iter().find(is_unmatched) {
+        if let Some(arg) = topics.iter().find(|arg| is_unmatched(view, arg)) {
             return Err(no_topic_matches(arg));
         }
-        for arg in excluded.iter().filter(is_unmatched) {
-            out.warn(&format!("--exclude-topic {arg} matches no topic"));
-        }
+        warn_if_unmatched(view, excluded, out);
         Ok(Self {
             topics: topics.to_vec(),
             excluded: excluded.to_vec(),
@@ -111,6 +104,17 @@ impl Scope {
             && !self.excluded.iter().any(|arg| arg.matches(topic))
             && self.log_dirs.as_ref().is_none_or(is_in)
     }
+}
+
+/// Warns of each `--exclude-topic` argument that matches no topic.
+pub(crate) fn warn_if_unmatched(view: &View, excluded: &[TopicArg], out: &Output) {
+    for arg in excluded.iter().filter(|arg| is_unmatched(view, arg)) {
+        out.warn(&format!("--exclude-topic {arg} matches no topic"));
+    }
+}
+
+fn is_unmatched(view: &View, arg: &TopicArg) -> bool {
+    !view.topic_names().any(|name| arg.matches(name))
 }
 
 #[cfg(test)]

@@ -81,6 +81,11 @@ impl<'a> Brokers<'a> {
     }
 }
 
+/// Returns [`Brokers::forwarder`] for a caller that has no set of brokers.
+pub(crate) fn forwarder(admin: &Admin) -> Admin {
+    Brokers::new(admin, BTreeMap::new()).forwarder()
+}
+
 /// Iterates over the live brokers that have a valid address.
 pub(super) fn addresses(cluster: &Cluster) -> impl Iterator<Item = (BrokerId, ServerAddress)> {
     let addresses = cluster.addresses.iter();

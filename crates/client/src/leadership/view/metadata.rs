@@ -9,7 +9,7 @@ use klamm_protocol::BrokerId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
 
-use super::brokers::{Brokers, addresses, evidence_timeout};
+use super::brokers::{Brokers, addresses, evidence_timeout, forwarder};
 use super::liveness::{Failure, classify, list_brokers};
 use super::quorum::{describe, fetch_age, find_replica, is_lagging};
 use crate::client::Route;
@@ -93,7 +93,7 @@ impl<'a> MetadataReader<'a> {
 
     pub(super) async fn read(&mut self) -> Result<View, ClientError> {
         let (admin, timeout) = (self.admin, evidence_timeout(self.admin));
-        let forwarder = Brokers::new(admin, BTreeMap::new()).forwarder();
+        let forwarder = forwarder(admin);
         let mut round = self.read_round().await?;
         let (mut cluster, mut differences) = round.merge(admin, &BTreeSet::new());
         self.refresh_quorum(&forwarder).await;

@@ -90,13 +90,13 @@ pub(super) fn is_lagging(quorum: &QuorumDescription, id: BrokerId, committed: Op
 }
 
 /// Returns a node's latest replica. It has two after its metadata directory was replaced.
-pub(super) fn find_replica(quorum: &QuorumDescription, id: BrokerId) -> Option<&QuorumReplica> {
+pub(crate) fn find_replica(quorum: &QuorumDescription, id: BrokerId) -> Option<&QuorumReplica> {
     let replicas = quorum.replicas().filter(|replica| replica.id == id);
     replicas.max_by_key(|replica| replica.last_fetch_ms)
 }
 
 /// Returns the time since the replica last fetched from the current leader, if it ever did.
-pub(super) fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<Duration> {
+pub(crate) fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<Duration> {
     let age = quorum.time_ms()?.saturating_sub(replica.last_fetch_ms?);
     Some(Duration::from_millis(age.max(0).unsigned_abs()))
 }

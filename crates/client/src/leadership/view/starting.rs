@@ -1,11 +1,10 @@
 //! Tells a fenced broker that is running from one that is down.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_plan::{Unverified, View};
 
-use super::brokers::Brokers;
+use super::brokers::forwarder;
 use super::quorum::{describe, fetch_age, find_replica};
 use crate::Admin;
 use crate::leadership::Poller;
@@ -21,7 +20,7 @@ const FETCH_WAIT_MS: i64 = 600;
 pub(crate) async fn find_starting(admin: &Admin, view: &mut View) {
     let mut fenced = &view.cluster.broker_ids() - &view.cluster.unlisted_brokers();
     fenced.retain(|id| !view.brokers.contains_key(id));
-    let forwarder = Brokers::new(admin, BTreeMap::new()).forwarder();
+    let forwarder = forwarder(admin);
     let mut poller = Poller::new(2 * MAX_FETCH_AGE);
     // The leader's epoch and time when the watch began. Another leader has another clock.
     let mut start = None;

@@ -1,0 +1,238 @@
+//! Restarts the nodes of a cluster in steps, with a function that the caller supplies.
+//!
+//! Each step waits until its nodes can stop, saves the plan, restarts them, waits for proof that
+//! their old processes have ended and for the new ones to be in sync, and returns their leadership.
+
+mod step;
+mod watch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_plan::{Controllers, RollNode, RollPlan, RollState, Unverified, View};
+use klamm_protocol::BrokerId;
+
+use self::step::Run;
+use super::view::forwarder;
+use super::{Election, LeadershipError, RollFile, ViewOptions, read_view};
+use crate::{Admin, ClientError, ElectionType, ServerAddress};
+
+/// Options of [`Roll::plan`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct RollOptions {
+    /// The nodes to restart. If empty, all brokers are restarted.
+    pub nodes: BTreeSet<BrokerId>,
+    /// Whether to restart all voters of the controller quorum too.
+    pub controllers: bool,
+    /// The most brokers of one rack to restart together. The default is 1.
+    pub parallel: NonZeroUsize,
+    /// The limit of each wait: for a safe stop, for the restart, and for the node to be in sync.
+    /// The default is 30 minutes.
+    pub wait: Duration,
+    /// How long the cluster must be stable after a restart or a failed check. The default is 10
+    /// seconds.
+    pub settle: Duration,
+    /// Whether missing evidence keeps a node from being stopped.
+    pub strict: bool,
+}
+
+impl Default for RollOptions {
+    fn default() -> Self {
+        Self {
+            nodes: BTreeSet::new(),
+            controllers: false,
+            parallel: NonZeroUsize::MIN,
+            wait: Duration::from_secs(30 * 60),
+            settle: Duration::from_secs(10),
+            strict: false,
+        }
+    }
+}
+
+/// A progress notification of a [`Roll`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RollEvent {
+    /// A step begins to restart these nodes.
+    Restarting(BTreeSet<BrokerId>),
+    /// The node has reached [`RollState::Restarted`].
+    Restarted(BrokerId),
+    /// The node has reached [`RollState::Finished`].
+    Finished(BrokerId),
+    /// The roll cannot continue yet, for this reason. This is repeated while it waits.
+    Waiting(String),
+    /// A step proceeds without this evidence.
+    Unverified(Unverified),
+}
+
+/// A rolling restart.
+///
+/// ```no_run
+/// use klamm_client::Admin;
+/// use klamm_client::leadership::{Roll, RollFile};
+///
+/// # async fn restart(host: Option<String>) -> Result<(), String> { Ok(()) }
+/// # async fn roll(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut file = RollFile::open("roll.json")?;
+/// let mut roll = Roll::plan(admin, Default::default(), |_topic| true, file.plan()).await?;
+/// let notify = |event| println!("{event:?}");
+/// roll.run(&mut file, |node| restart(node.host.clone()), notify).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Roll<'a> {
+    admin: &'a Admin,
+    options: RollOptions,
+    is_checked: Box<dyn Fn(&str) -> bool + Send + Sync + 'a>,
+    plan: RollPlan,
+    /// The view that the plan was made with.
+    view: View,
+    active_controller: Option<BrokerId>,
+    /// The last known address of each node.
+    addresses: BTreeMap<BrokerId, ServerAddress>,
+}
+
+impl<'a> Roll<'a> {
+    /// Plans a roll, or the continuation of a `stored` one, without changing the cluster. The
+    /// topics for which `is_checked` returns false may become unavailable.
+    pub async fn plan(
+        admin: &'a Admin,
+        options: RollOptions,
+        is_checked: impl Fn(&str) -> bool + Send + Sync + 'a,
+        stored: Option<&RollPlan>,
+    ) -> Result<Self, LeadershipError> {
+        let view = read_health(admin).await?;
+        if let Controllers::Unavailable(error) = &view.controllers {
+            return Err(LeadershipError::unreadable("the controller quorum", error));
+        }
+        let plan = RollPlan::new(&view, &options.nodes, options.controllers, stored)?;
+        let mut checked = view.clone();
+        checked.retain_topics(&is_checked);
+        plan.verify_feasible(&checked)?;
+        let mut roll = Self {
+            admin,
+            options,
+            is_checked: Box::new(is_checked),
+            plan,
+            view,
+            active_controller: None,
+            addresses: BTreeMap::new(),
+        };
+        roll.locate_nodes(&checked).await?;
+        Ok(roll)
+    }
+
+    /// The nodes and their progress.
+    pub fn nodes(&self) -> &[RollNode] {
+        &self.plan.nodes
+    }
+
+    /// The view that the plan was made with, including the topics that are not checked.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Predicts the remaining steps. A run chooses each step from the cluster's state at that time.
+    pub fn forecast(&self) -> Vec<BTreeSet<BrokerId>> {
+        let (mut plan, mut view) = (self.plan.clone(), self.view.clone());
+        view.retain_topics(&self.is_checked);
+        let steps = std::iter::from_fn(|| {
+            let step = plan.next_step(&view, self.active_controller, self.options.parallel);
+            plan.nodes.retain(|node| !step.contains(&node.id));
+            (!step.is_empty()).then_some(step)
+        });
+        steps.collect()
+    }
+
+    /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its
+    /// error ends the roll. Dropping the future cancels the run; a later roll with the same `file`
+    /// then continues it.
+    pub async fn run<F>(
+        &mut self,
+        file: &mut RollFile,
+        mut restart: impl FnMut(&RollNode) -> F,
+        notify: impl FnMut(RollEvent),
+    ) -> Result<(), LeadershipError>
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        let is_open = |node: &RollNode| node.state != RollState::Finished;
+        if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
+            // A user that may not return leadership must not find that out after a restart.
+            let mut election = Election::new(self.admin, ElectionType::Preferred);
+            election.run(&[], Default::default(), |_| {}).await?;
+        }
+        let mut run = Run {
+            roll: self,
+            file,
+            notify,
+        };
+        run.save()?;
+        loop {
+            run.finish_restarted().await?;
+            if !run.roll.nodes().iter().any(is_open) {
+                return Ok(());
+            }
+            let watches = run.wait_for_safe_stop().await?;
+            run.restart(watches, &mut restart).await?;
+        }
+    }
+
+    /// Reads the view of the checked topics.
+    async fn read(&self) -> Result<View, LeadershipError> {
+        let mut view = read_health(self.admin).await?;
+        self.plan.verify_cluster(&view)?;
+        view.retain_topics(&self.is_checked);
+        Ok(view)
+    }
+
+    /// Updates the active controller, and the address and rack of each node that reports them.
+    async fn locate_nodes(&mut self, view: &View) -> Result<(), ClientError> {
+        let admin = forwarder(self.admin);
+        if view.controllers == Controllers::Unknown {
+            // In ZooKeeper mode, one of the brokers is the controller.
+            let cluster = admin.describe_cluster(Default::default()).await?;
+            self.active_controller = cluster.controller;
+        } else {
+            let quorum = admin.describe_quorum().await?;
+            self.active_controller = Some(quorum.leader);
+            let voters = quorum.voters.into_iter();
+            let voters = voters.filter_map(|it| Some((it.id, it.endpoints.into_values().next()?)));
+            self.addresses.extend(voters);
+        }
+        let brokers = view.cluster.addresses.iter();
+        let brokers = brokers.filter_map(|(&id, address)| Some((id, address.parse().ok()?)));
+        self.addresses.extend(brokers);
+        for node in &mut self.plan.nodes {
+            if let Some(address) = self.addresses.get(&node.id) {
+                node.host = Some(address.host().to_owned());
+            }
+            if let Some(rack) = view.cluster.brokers.get(&node.id) {
+                // A combined node may have been down and without replicas at first.
+                node.is_broker = true;
+                node.rack = rack.as_ref().map(ToString::to_string);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Roll<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Roll")
+            .field("options", &self.options)
+            .field("plan", &self.plan)
+            .finish_non_exhaustive()
+    }
+}
+
+async fn read_health(admin: &Admin) -> Result<View, LeadershipError> {
+    let options = ViewOptions {
+        health: true,
+        ..Default::default()
+    };
+    read_view(admin, options).await
+}

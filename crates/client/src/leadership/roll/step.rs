@@ -1,0 +1,292 @@
+//! The three phases of one step of a roll.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use klamm_plan::{Obstacle, RollNode, RollState, Unverified, View};
+use klamm_protocol::BrokerId;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::watch::{Watch, connect};
+use super::{Roll, RollEvent};
+use crate::ClientError;
+use crate::leadership::view::{forwarder, read_broker_view};
+use crate::leadership::{Executor, LeadershipError, Outcome, Poller, RollFile};
+
+/// The pause between the checks of a cluster that is settling.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a restart that takes its time is reported.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A node, and the reason why the roll cannot continue with it yet.
+type Obstruction = (BrokerId, String);
+
+/// A running [`Roll`].
+pub(super) struct Run<'a, 'b, N> {
+    pub(super) roll: &'a mut Roll<'b>,
+    pub(super) file: &'a mut RollFile,
+    pub(super) notify: N,
+}
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Waits until the nodes of the next step can stop, and begins to watch them.
+    pub(super) async fn wait_for_safe_stop(&mut self) -> Result<Vec<Watch>, LeadershipError> {
+        let mut poller = Poller::new(self.roll.options.wait);
+        loop {
+            let first = self
+                .roll
+                .forecast()
+                .first()
+                .and_then(|it| it.first().copied());
+            let first = first.expect("a node is pending or restarting");
+            let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
+            let view = self.wait_until(&mut poller, first, Duration::ZERO, check);
+            let view = view.await?;
+            match self.watch(first, &view).await {
+                Ok(watches) => return Ok(watches),
+                Err(obstruction) => self.retry(&mut poller, obstruction).await?,
+            }
+        }
+    }
+
+    async fn watch(&mut self, first: BrokerId, view: &View) -> Result<Vec<Watch>, Obstruction> {
+        let unreadable = |error: &dyn std::error::Error| (first, error.to_string());
+        let located = self.roll.locate_nodes(view).await;
+        located.map_err(|error| unreadable(&error))?;
+        let (step, mut unverified) = self.roll.safe_step(view)?;
+        let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
+        let watches = nodes.map(|node| Watch::start(node, self.roll.addresses.get(&node.id), view));
+        let watches = JoinSet::from_iter(watches).join_all().await;
+        for watch in watches.iter().filter(|watch| !watch.is_connected()) {
+            let subject = format!("that the process of node {} ends", watch.node);
+            let reason = "klamm cannot connect to it, and only sees it leave the cluster";
+            let item = Unverified::new(Some(watch.node), subject, reason);
+            if self.roll.options.strict {
+                return Err((watch.node, format!("not verified: {item}")));
+            }
+            unverified.push(item);
+        }
+        // The view and the connections took time, during which another broker may have failed.
+        let latest = read_broker_view(self.roll.admin, false, Some(view)).await;
+        let latest = latest.map_err(|error| unreadable(&error))?;
+        if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
+            return Err((first, finding.to_string()));
+        }
+        let warnings = unverified.into_iter().map(RollEvent::Unverified);
+        warnings.for_each(&mut self.notify);
+        Ok(watches)
+    }
+
+    /// Restarts the watched nodes together. A failure is returned once all commands have ended.
+    pub(super) async fn restart<F>(
+        &mut self,
+        watches: Vec<Watch>,
+        restart: &mut impl FnMut(&RollNode) -> F,
+    ) -> Result<(), LeadershipError>
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        let (wait, now) = (self.roll.options.wait, SystemTime::UNIX_EPOCH.elapsed());
+        let now = u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        for watch in &watches {
+            let node = self.node_mut(watch.node);
+            // An earlier command that has not stopped the node within the limit never will.
+            let is_outstanding = |at: &u64| Duration::from_millis(now.abs_diff(*at)) < wait;
+            let first = node.requested_at_ms.filter(is_outstanding).unwrap_or(now);
+            (node.requested_at_ms, node.repeated_after_ms) = (Some(first), now.abs_diff(first));
+            (node.state, node.is_reachable) = (RollState::Restarting, watch.is_connected());
+        }
+        self.save()?;
+        let step = watches.iter().map(|watch| watch.node);
+        (self.notify)(RollEvent::Restarting(step.collect()));
+        let mut restarts = JoinSet::new();
+        for watch in watches {
+            let (id, admin) = (watch.node, forwarder(self.roll.admin));
+            let command = restart(self.node_mut(id));
+            restarts.spawn(async move { (id, watch.supervise(command, admin, wait).await) });
+        }
+        let mut result = Ok(());
+        loop {
+            match timeout(REPORT_INTERVAL, restarts.join_next()).await {
+                Ok(None) => return result,
+                Ok(Some(Ok((id, Ok(stop))))) => {
+                    let node = self.node_mut(id);
+                    node.state = RollState::Restarted;
+                    if !stop.is_after_command {
+                        node.repeated_after_ms = 0;
+                    }
+                    result = result.and(self.save());
+                    (self.notify)(RollEvent::Restarted(id));
+                }
+                Ok(Some(Ok((node, Err(cause))))) => {
+                    result = result.and(Err(LeadershipError::Roll { node, cause }));
+                }
+                Ok(Some(Err(_))) => return Err(ClientError::Stopped.into()),
+                Err(_) => {
+                    let reason = "the restart command has not returned, or the node still runs";
+                    (self.notify)(RollEvent::Waiting(reason.to_owned()));
+                }
+            }
+        }
+    }
+
+    /// Waits until the restarted nodes are in sync and the cluster is stable, and returns their
+    /// leadership.
+    pub(super) async fn finish_restarted(&mut self) -> Result<(), LeadershipError> {
+        let nodes = Vec::from_iter(self.roll.plan.in_state(RollState::Restarted).cloned());
+        let Some(first) = nodes.first().map(|node| node.id) else {
+            return Ok(());
+        };
+        let mut poller = Poller::new(self.roll.options.wait);
+        // A controller that is shutting down closes its listener before it leaves the quorum.
+        for node in nodes.iter().filter(|it| it.is_reachable && !it.is_broker) {
+            while let Some(address) = self.roll.addresses.get(&node.id)
+                && let Err(error) = connect(address).await
+            {
+                let reason = format!("failed to connect to controller {}: {error}", node.id);
+                self.retry(&mut poller, (node.id, reason)).await?;
+            }
+        }
+        let repeated = nodes.iter().map(|node| node.repeated_after_ms).max();
+        let repeated = Duration::from_millis(repeated.unwrap_or_default());
+        let settle = self.roll.options.settle.saturating_add(repeated);
+        let are_in_sync = |_: &Roll<'_>, view: &View| {
+            let lag = nodes.iter().find_map(|it| Some((it.id, it.lag(view)?)));
+            lag.map_or(Ok(()), Err)
+        };
+        loop {
+            let view = self.wait_until(&mut poller, first, settle, are_in_sync);
+            let view = view.await?;
+            match self.return_leadership(view, &nodes).await {
+                Ok(()) => break,
+                Err(reason) => self.retry(&mut poller, (first, reason)).await?,
+            }
+        }
+        for node in &nodes {
+            self.node_mut(node.id).state = RollState::Finished;
+        }
+        self.save()?;
+        let finished = nodes.iter().map(|node| RollEvent::Finished(node.id));
+        finished.for_each(&mut self.notify);
+        Ok(())
+    }
+
+    /// Elects `nodes` where they are the preferred leaders.
+    async fn return_leadership(&self, view: View, nodes: &[RollNode]) -> Result<(), String> {
+        let failed =
+            |cause: &dyn ToString| format!("failed to return leadership: {}", cause.to_string());
+        let displaced = view.cluster.partitions().filter(|(_, _, partition)| {
+            let is_restarted = |id| nodes.iter().any(|node| node.id == id);
+            partition.preferred_leader().is_some_and(is_restarted)
+                && partition.leader.is_some()
+                && !partition.is_led_by_preferred()
+                && !partition.reassigning
+        });
+        let displaced = displaced.map(|(name, _, partition)| (name.as_str(), partition.index));
+        let mut plan = klamm_plan::elect(&view.cluster, displaced).map_err(|it| failed(&it))?;
+        if plan.moves().is_empty() {
+            return Ok(());
+        }
+        plan.begin_apply(&view.cluster).map_err(|it| failed(&it))?;
+        let read_at = std::time::Instant::now();
+        let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
+        let result = executor.run(Default::default(), |_| {}).await;
+        result.map_err(|error| failed(&error))?;
+        let mut outcomes = executor.finish().outcomes.into_iter();
+        outcomes.try_for_each(|outcome| match outcome {
+            Outcome::Changed | Outcome::NotNeeded => Ok(()),
+            Outcome::Skipped(Obstacle::TopicDeleted) => Ok(()),
+            Outcome::Skipped(obstacle) => Err(failed(&obstacle)),
+            Outcome::Failed(error) => Err(failed(&error)),
+            Outcome::Unknown | Outcome::Pending => Err(failed(&"an election was not observed")),
+        })
+    }
+
+    /// Returns the view once `check` has passed for `settle` without the cluster getting worse.
+    /// After a failure, it must pass for at least the roll's settling time.
+    async fn wait_until(
+        &mut self,
+        poller: &mut Poller,
+        node: BrokerId,
+        mut settle: Duration,
+        check: impl Fn(&Roll<'_>, &View) -> Result<(), Obstruction>,
+    ) -> Result<View, LeadershipError> {
+        let mut passing: Option<(Instant, View)> = None;
+        loop {
+            let earlier = passing.take();
+            let view = self.roll.read().await;
+            let checked = view.map_err(|it| (node, it.to_string())).and_then(|view| {
+                check(self.roll, &view)?;
+                let earlier = earlier.as_ref().map(|(_, view)| view);
+                match earlier.and_then(|earlier| view.regression(earlier, &BTreeSet::new())) {
+                    Some(finding) => Err((node, finding.to_string())),
+                    None => Ok(view),
+                }
+            });
+            match checked {
+                Ok(view) => {
+                    let since = earlier.map_or_else(Instant::now, |(since, _)| since);
+                    let left = settle.saturating_sub(since.elapsed());
+                    if left.is_zero() {
+                        return Ok(view);
+                    }
+                    passing = Some((since, view));
+                    let left_s = klamm_net::seconds(left);
+                    let reason = format!("the cluster must be stable for another {left_s}");
+                    (self.notify)(RollEvent::Waiting(reason));
+                    sleep(left.min(SETTLE_INTERVAL)).await;
+                }
+                Err(obstruction) => {
+                    settle = settle.max(self.roll.options.settle);
+                    self.retry(poller, obstruction).await?;
+                }
+            }
+        }
+    }
+
+    /// Reports an obstruction and pauses, or ends the roll if the wait has expired.
+    async fn retry(
+        &mut self,
+        poller: &mut Poller,
+        (node, reason): Obstruction,
+    ) -> Result<(), LeadershipError> {
+        (self.notify)(RollEvent::Waiting(reason.clone()));
+        if poller.tick().await {
+            return Ok(());
+        }
+        let waited = klamm_net::seconds(self.roll.options.wait);
+        let cause = format!("after {waited}, {reason}");
+        Err(LeadershipError::Roll { node, cause })
+    }
+
+    pub(super) fn save(&mut self) -> Result<(), LeadershipError> {
+        (self.file.save(&self.roll.plan)).map_err(LeadershipError::Journal)
+    }
+
+    fn node_mut(&mut self, id: BrokerId) -> &mut RollNode {
+        let node = self.roll.plan.nodes.iter_mut().find(|node| node.id == id);
+        node.expect("a step has only planned nodes")
+    }
+}
+
+impl Roll<'_> {
+    /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
+    fn safe_step(&self, view: &View) -> Result<(BTreeSet<BrokerId>, Vec<Unverified>), Obstruction> {
+        let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
+        let mut nodes = self.nodes().iter().filter(|node| step.contains(&node.id));
+        if let Some(absent) = nodes.find_map(|node| Some((node.id, node.absence(view)?))) {
+            return Err(absent);
+        }
+        let first = *step.first().expect("a node is pending or restarting");
+        let assessment = view.check_stop(&step);
+        if let Some((_, finding)) = assessment.problems.first() {
+            return Err((first, format!("node {first} cannot stop: {finding}")));
+        }
+        match assessment.unverified.first() {
+            Some(item) if self.options.strict => Err((first, format!("not verified: {item}"))),
+            _ => Ok((step, assessment.unverified)),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+use std::num::NonZeroUsize;
+
+use klamm_plan::{BrokerId, Controllers, PlanError, Quorum, RollPlan, RollState, View};
+
+use crate::{cluster, ids};
+
+/// Brokers 1 to 9 in three racks, with partitions that span the racks. Broker 2 and the dedicated
+/// controllers 10 and 11 are voters.
+fn view() -> View {
+    let mut cluster = cluster(9, &[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9], &[1, 5, 9]]);
+    for (id, rack) in &mut cluster.brokers {
+        *rack = Some(["c", "a", "b"][id.0 as usize % 3].into());
+    }
+    cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    let mut view = View::new(cluster);
+    let mut quorum = Quorum::default();
+    (quorum.voters, quorum.caught_up) = (ids(&[2, 10, 11]), ids(&[2, 10, 11]));
+    view.controllers = Controllers::Quorum(quorum);
+    view
+}
+
+fn steps(mut plan: RollPlan, view: &View, active: i32, parallel: usize) -> String {
+    let (active, parallel) = (Some(BrokerId(active)), NonZeroUsize::new(parallel).unwrap());
+    let steps = std::iter::from_fn(|| {
+        let step = plan.next_step(view, active, parallel);
+        assert_eq!(view.check_stop(&step).problems, []);
+        plan.nodes.retain(|node| !step.contains(&node.id));
+        let ids = Vec::from_iter(step.iter().map(ToString::to_string));
+        (!ids.is_empty()).then(|| ids.join(","))
+    });
+    Vec::from_iter(steps).join(" ")
+}
+
+fn plan(view: &View, named: &[i32], controllers: bool, stored: Option<&RollPlan>) -> RollPlan {
+    RollPlan::new(view, &ids(named), controllers, stored).unwrap()
+}
+
+#[test]
+fn steps_follow_the_racks_and_end_with_the_active_controller() {
+    let mut view = view();
+    let (brokers, all) = (plan(&view, &[], false, None), plan(&view, &[], true, None));
+    assert_eq!(steps(brokers.clone(), &view, 10, 3), "1,4,7 2,5,8 3,6,9");
+    assert_eq!(steps(all.clone(), &view, 10, 2), "1,4 7 2,5 8 3,6 9 11 10");
+    assert_eq!(steps(all, &view, 2, 9), "1,4,7 5,8 3,6,9 10 11 2");
+
+    view.cluster.topics.get_mut("t").unwrap().partitions[3] =
+        klamm_plan::Partition::new(3, ids(&[1, 4, 9]));
+    assert_eq!(steps(brokers, &view, 10, 3), "1,7 4 2,5,8 3,6,9");
+}
+
+#[test]
+fn stored_plan_keeps_its_progress() {
+    let view = view();
+    let mut stored = plan(&view, &[1, 2, 3, 10], false, None);
+    stored.nodes[0].state = RollState::Finished;
+    stored.nodes[2].state = RollState::Restarting;
+    let stored = RollPlan::from_json(&stored.to_json()).unwrap();
+    let resumed = |named| steps(plan(&view, named, false, Some(&stored)), &view, 10, 1);
+    assert_eq!(resumed(&[1, 4]), "3 4");
+    assert_eq!(resumed(&[]), "3 4 7 2 5 8 6 9 10");
+
+    let mut other = view.clone();
+    other.cluster.id = "other".to_owned();
+    let foreign = RollPlan::new(&other, &ids(&[]), false, Some(&stored));
+    assert!(matches!(foreign, Err(PlanError::ForeignCluster { .. })));
+    let unknown = RollPlan::new(&view, &ids(&[12]), false, None);
+    assert!(matches!(unknown, Err(PlanError::UnknownNode { .. })));
+    for (old, new) in [
+        ("\"id\": 2,", "\"id\": 1,"),
+        ("finished", "done"),
+        ("version\": 1", "version\": 2"),
+    ] {
+        assert!(RollPlan::from_json(&stored.to_json().replace(old, new)).is_err());
+    }
+}
+
+#[test]
+fn only_a_permanent_obstacle_makes_a_roll_infeasible() {
+    let mut view = view();
+    let plan = plan(&view, &[], true, None);
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
+    assert_eq!(plan.verify_feasible(&view), Ok(()));
+    let lag = plan.nodes[2].lag(&view);
+    assert_eq!(lag.as_deref(), Some("broker 3 is not in the ISR of t-0"));
+    view.cluster.topics.get_mut("t").unwrap().min_isr = 3;
+    let error = plan.verify_feasible(&view).unwrap_err().to_string();
+    assert!(error.starts_with("node 1 cannot stop safely"), "{error}");
+}
