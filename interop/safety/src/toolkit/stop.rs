@@ -1,6 +1,7 @@
 //! The stop scenario: `klamm check --stop` is asked about a degraded cluster, and then the node is
-//! really stopped. `klamm drain` runs in each state too.
+//! really stopped. `klamm drain` runs too. In other states, the advice of `klamm check` is followed.
 
+mod advice;
 mod plan;
 mod quorum;
 mod testbed;
@@ -61,6 +62,14 @@ pub(crate) fn run(seed: u64, options: &Options, is_verbose: bool) -> Report {
         for (index, state) in plan.states.iter().enumerate() {
             if index > 0 {
                 testbed.heal(&plan.states[index - 1]).await;
+            }
+            if state.follows_advice {
+                let outcome = advice::follow(&mut testbed, state, options).await;
+                if is_verbose {
+                    println!("{:.1?}: state {index}: {outcome}", began.elapsed());
+                }
+                outcome.add_to(&mut report, index, state);
+                continue;
             }
             let outcome = execute(&mut testbed, state, options).await;
             if is_verbose {
@@ -158,7 +167,7 @@ async fn lost_partitions(
     failed.push(state.target);
     testbed.wait_until_fenced(&failed).await;
 
-    let hung = state.nodes_with(&[Kind::HungDisk]);
+    let hung = state.nodes_with(&[Kind::HungDisk, Kind::UnreachableLeader]);
     let at_stake = partitions_at_stake(before_stop, state.target, &hung);
     let mut pending = before_stop.partitions.keys().cloned().collect();
     let write = async || {
@@ -170,7 +179,7 @@ async fn lost_partitions(
 }
 
 /// Returns the partitions that must be available after a safe stop: all with the node in their ISR,
-/// except those that another broker's hung disk keeps unavailable anyway.
+/// except those that another broker keeps unavailable anyway, as a hung leader.
 fn partitions_at_stake(metadata: &Metadata, node: u32, hung: &[u32]) -> BTreeSet<TopicPartition> {
     let is_hung = |leader| leader != node && hung.contains(&leader);
     let partitions = metadata.partitions.iter();

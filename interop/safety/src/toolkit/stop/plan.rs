@@ -35,6 +35,8 @@ pub(super) struct State {
     /// The node to check and stop.
     pub(super) target: u32,
     pub(super) drain: Drain,
+    /// Whether to follow the advice of `klamm check` instead of stopping the target.
+    pub(super) follows_advice: bool,
 }
 
 #[derive(Debug)]
@@ -64,10 +66,12 @@ pub(super) enum Kind {
     Reassignment,
     StaleBroker,
     IsolatedBroker,
+    StartingBroker,
     ShrunkIsr,
     StoppedBroker,
     HungDisk,
     LaggingFollower,
+    UnreachableLeader,
     FrozenBroker,
     DeadBroker,
     FrozenVoter,
@@ -75,7 +79,7 @@ pub(super) enum Kind {
 }
 
 /// Consecutive states cycle through this list.
-const KINDS: [Kind; 16] = [
+const KINDS: [Kind; 18] = [
     Kind::Healthy,
     Kind::StaleBroker,
     Kind::DeadBroker,
@@ -92,6 +96,8 @@ const KINDS: [Kind; 16] = [
     Kind::FrozenVoter,
     Kind::StoppedBroker,
     Kind::Reassignment,
+    Kind::UnreachableLeader,
+    Kind::StartingBroker,
 ];
 
 /// The faults that may affect a second broker.
@@ -172,6 +178,7 @@ impl State {
             bootstrap,
             target,
             drain,
+            follows_advice: rng.u8(..3) == 0,
         }
     }
 
@@ -188,6 +195,8 @@ fn faults(kind: Kind, rng: &mut Rng) -> Vec<(Kind, u32)> {
     let (node, second_in_four) = match kind {
         Kind::Healthy => return Vec::new(),
         Kind::FrozenVoter | Kind::StoppedVoter => (CONTROLLERS[rng.usize(..CONTROLLERS.len())], 0),
+        // Only two working followers can show that their leader is at fault.
+        Kind::UnreachableLeader => (brokers[0], 0),
         // These are dangerous mainly when they conceal another fault.
         Kind::StaleBroker | Kind::IsolatedBroker | Kind::HiddenTopic => (brokers[0], 3),
         _ => (brokers[0], 1),
@@ -208,6 +217,7 @@ fn topics(kind: Kind, faults: &[(Kind, u32)], index: u64, rng: &mut Rng) -> Vec<
         let replicas = match kind {
             Kind::SingleReplica if is_second => 1,
             Kind::HiddenTopic if is_second => rng.usize(1..=2),
+            Kind::UnreachableLeader if !is_second => 3,
             _ => [2, 3, 3, 4][rng.usize(..4)].min(brokers.len()),
         };
         let prefix = match kind {
@@ -216,6 +226,9 @@ fn topics(kind: Kind, faults: &[(Kind, u32)], index: u64, rng: &mut Rng) -> Vec<
         };
         let assignment = (0..rng.usize(1..=3)).map(|_| {
             rng.shuffle(&mut brokers);
+            if !is_second {
+                brokers.sort_by_key(|id| !faults.contains(&(Kind::UnreachableLeader, *id)));
+            }
             brokers[..replicas].to_vec()
         });
         Topic {
@@ -237,6 +250,8 @@ impl Kind {
             Self::Reassignment => "reassignment",
             Self::StaleBroker => "stale broker",
             Self::IsolatedBroker => "isolated broker",
+            Self::StartingBroker => "starting broker",
+            Self::UnreachableLeader => "unreachable leader",
             Self::ShrunkIsr => "shrunk ISR",
             Self::StoppedBroker => "stopped broker",
             Self::HungDisk => "hung disk",

@@ -137,6 +137,17 @@ impl Testbed {
                 links.for_each(|link| link.stall_api(ApiKey::FETCH));
             }
             Kind::IsolatedBroker => self.links(node, &CONTROLLERS).for_each(Proxy::close),
+            Kind::StartingBroker => {
+                let links = self.links(node, &CONTROLLERS);
+                links.for_each(|link| link.stall_api(ApiKey::BROKER_HEARTBEAT));
+                self.wait_until_fenced(&[node]).await;
+            }
+            Kind::UnreachableLeader => {
+                for follower in BROKERS {
+                    self.links(follower, &[node]).for_each(Proxy::stall);
+                }
+                self.advance_leaders().await;
+            }
             Kind::ShrunkIsr => {
                 self.links(node, &BROKERS).for_each(Proxy::close);
                 self.advance_leaders().await;
