@@ -136,7 +136,7 @@ pub enum Refusal {
         partition: String,
         /// The other ISR members that respond and keep up with the metadata log.
         healthy: usize,
-        /// The partition's effective `min.insync.replicas`.
+        /// The partition's effective `min.insync.replicas`, or more for a pause.
         needed: usize,
     },
     /// The broker is the last ISR member of a partition that allows unclean elections.

@@ -156,8 +156,9 @@ impl Guard {
         match fault {
             Fault::Exit => membership.check_elections(),
             // With two or more directories, each one works while another is hung.
-            Fault::HungDisk if online.len() > 1 => membership.check_removal(&online, |_| true),
-            Fault::Freeze | Fault::HungDisk => membership.check_removal(&[], |_| true),
+            Fault::HungDisk if online.len() > 1 => membership.check_hung_disk(&online, |_| true),
+            Fault::HungDisk => membership.check_hung_disk(&[], |_| true),
+            Fault::Freeze => membership.check_freeze(|_| true),
         }
     }
 
@@ -336,11 +337,11 @@ impl<'a> Context<'a> {
         if membership.broker.in_controlled_shutdown {
             return Err(Refusal::ShuttingDown);
         }
-        let working = match fault {
-            Fault::HungDisk => self.working(membership),
-            Fault::Exit | Fault::Freeze => Vec::new(),
-        };
-        membership.check_removal(&working, |id| self.peers.is_healthy(self.seen, id, since))
+        let is_healthy = |id| self.peers.is_healthy(self.seen, id, since);
+        match fault {
+            Fault::HungDisk => membership.check_hung_disk(&self.working(membership), is_healthy),
+            Fault::Exit | Fault::Freeze => membership.check_freeze(is_healthy),
+        }
     }
 
     /// The log directories that still complete writes.

@@ -40,29 +40,52 @@ pub(crate) struct PeerHealth {
 }
 
 impl Membership<'_> {
-    /// Checks that every partition that depends on the broker keeps its min ISR without it.
+    /// Checks that every partition keeps its min ISR without a frozen broker.
+    pub(crate) fn check_freeze(
+        &self,
+        is_healthy: impl Fn(BrokerId) -> bool,
+    ) -> Result<(), Refusal> {
+        self.check_each(|partition, min_isr| {
+            let healthy = self.count(partition.isr(), &is_healthy);
+            self.is_replicating(partition).then_some((healthy, min_isr))
+        })
+    }
+
+    /// Checks that every partition keeps its min ISR without a broker of which only the `working`
+    /// directories complete writes. A replica in one of those counts even while it catches up.
     ///
-    /// A partition depends on a replica in one of the `working` directories, even if that replica
-    /// is still catching up. It depends on a failed replica only while that replica is in the ISR
-    /// and is not the only one: a single-replica partition is unavailable either way.
-    pub(crate) fn check_removal(
+    /// Shared storage can stall the peers' disks too, without a sign that the guard could see yet.
+    /// Two more rules keep a disk that never recovers from holding other brokers' partitions:
+    ///
+    /// - A partition with three or more replicas is not left to a single one.
+    /// - No replica can join the ISR of a leader with a hung disk. So once an ISR member can take
+    ///   over, the healthy replicas that wait to join count too.
+    pub(crate) fn check_hung_disk(
         &self,
         working: &[&Directory],
         is_healthy: impl Fn(BrokerId) -> bool,
     ) -> Result<(), Refusal> {
-        let id = self.broker.id;
-        self.check_min_isr(is_healthy, |partition| {
-            let is_replicated = partition.replicas().len() > 1;
-            is_replicated && partition.isr().contains(&id) || self.is_in(partition, working)
+        self.check_each(|partition, min_isr| {
+            let works = self.is_in(partition, working);
+            let blocks_replication = !works && partition.leader() == self.broker.id;
+            let healthy = match self.count(partition.isr(), &is_healthy) {
+                1.. if blocks_replication => self.count(partition.replicas(), &is_healthy),
+                in_sync => in_sync,
+            };
+            let needed = min_isr.max(if partition.replicas().len() > 2 { 2 } else { 1 });
+            (works || self.is_replicating(partition)).then_some((healthy, needed))
         })
     }
 
     /// Checks that no partition needs the replicas in the `working` directories of a paused broker.
     pub(crate) fn check_pause(&self, working: &[&Directory]) -> Result<(), Refusal> {
-        match working {
-            [] => Ok(()),
-            _ => self.check_min_isr(|_| true, |partition| self.is_in(partition, working)),
+        if working.is_empty() {
+            return Ok(());
         }
+        self.check_each(|partition, min_isr| {
+            let in_sync = self.count(partition.isr(), |_| true);
+            self.is_in(partition, working).then_some((in_sync, min_isr))
+        })
     }
 
     /// Checks that fencing the broker causes no unclean election, which a quick restart might
@@ -84,11 +107,11 @@ impl Membership<'_> {
         Ok(())
     }
 
-    /// The active brokers that share a partition with the guarded one, and are in its ISR.
+    /// The active brokers that share a partition with the guarded one.
     pub(crate) fn peers(&self) -> BTreeSet<BrokerId> {
         let partitions = self.image.topics().of_broker(self.broker.id);
         let mut peers = BTreeSet::new();
-        peers.extend(partitions.flat_map(|(_, partition)| partition.isr().iter()));
+        peers.extend(partitions.flat_map(|(_, partition)| partition.replicas().iter()));
         peers.retain(|id| self.is_peer(*id));
         peers
     }
@@ -107,10 +130,11 @@ impl Membership<'_> {
         directory.id.is_none_or(|id| self.broker.has_online_dir(id))
     }
 
-    fn check_min_isr(
+    /// Passes each partition and its min ISR to `assess`. If the partition depends on the broker,
+    /// that returns how many other replicas it has, and how many it needs.
+    fn check_each(
         &self,
-        is_healthy: impl Fn(BrokerId) -> bool,
-        is_affected: impl Fn(&Partition) -> bool,
+        assess: impl Fn(&Partition, usize) -> Option<(usize, usize)>,
     ) -> Result<(), Refusal> {
         let (brokers, configs) = (self.image.cluster().brokers(), self.image.configs());
         // An invalid value requires every replica.
@@ -119,13 +143,13 @@ impl Membership<'_> {
         let defaults = brokers.map(|it| configs.node_value(it.id, MIN_ISR));
         let defaults = defaults.map(|value| value.map_or(self.settings.min_isr, parse));
         let default = defaults.max().unwrap_or(self.settings.min_isr);
-        for (topic, index, partition) in self.partitions().filter(|it| is_affected(it.2)) {
+        for (topic, index, partition) in self.partitions() {
             let configured = configs.value(&ConfigResource::topic(topic.name()), MIN_ISR);
             let configured = configured.map_or(default, parse);
-            let needed = configured.min(partition.replicas().len()).max(1);
-            let others = partition.isr().iter().filter(|id| self.is_peer(**id));
-            let healthy = others.filter(|id| is_healthy(**id)).count();
-            if healthy < needed {
+            let min_isr = configured.min(partition.replicas().len()).max(1);
+            if let Some((healthy, needed)) = assess(partition, min_isr)
+                && healthy < needed
+            {
                 return Err(Refusal::MinIsr {
                     partition: name(topic, index),
                     healthy,
@@ -140,6 +164,18 @@ impl Membership<'_> {
         let topics = self.image.topics();
         let partitions = topics.of_broker(self.broker.id);
         partitions.filter_map(|(place, it)| Some((topics.by_id(place.topic)?, place.index, it)))
+    }
+
+    /// Whether the broker is in the ISR of a replicated partition. A single replica that has failed
+    /// is unavailable whether or not the guard acts.
+    fn is_replicating(&self, partition: &Partition) -> bool {
+        partition.replicas().len() > 1 && partition.isr().contains(&self.broker.id)
+    }
+
+    /// The number of healthy peers among `brokers`.
+    fn count(&self, brokers: &[BrokerId], is_healthy: impl Fn(BrokerId) -> bool) -> usize {
+        let peers = brokers.iter().filter(|id| self.is_peer(**id));
+        peers.filter(|id| is_healthy(**id)).count()
     }
 
     /// Whether the broker's replica of `partition` may be in one of `directories`.

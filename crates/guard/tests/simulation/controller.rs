@@ -41,6 +41,12 @@ pub(crate) fn directory_id(broker: usize, directory: usize) -> Uuid {
     Uuid::from_bytes([(1 + 2 * broker + directory) as u8; 16])
 }
 
+impl Partition {
+    pub(crate) fn leader(&self) -> usize {
+        self.isr[0]
+    }
+}
+
 impl Controller {
     pub(crate) fn new(brokers: usize) -> Self {
         Self {
@@ -127,7 +133,7 @@ impl Controller {
                 partition_id,
                 replicas: it.replicas.iter().map(|id| *id as i32).collect(),
                 isr: it.isr.iter().map(|id| *id as i32).collect(),
-                leader: it.isr[0] as i32,
+                leader: it.leader() as i32,
                 directories: directories.collect(),
                 ..Default::default()
             })

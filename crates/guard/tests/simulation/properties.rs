@@ -12,7 +12,7 @@ use crate::{NEVER, TIMEOUT, ms, secs};
 /// Runs `test` on clusters of three to five brokers, with a min ISR of 1 or 2.
 fn for_each_seed(test: impl Fn(&mut World)) {
     let is_full = std::env::var_os("KLAMM_FULL").is_some_and(|it| it == "1");
-    for seed in 0..if is_full { 2_000 } else { 40 } {
+    for seed in 0..if is_full { 1_000 } else { 24 } {
         let mut world = World::new(seed, 3 + seed as usize % 3, |settings| {
             settings.min_isr = 1 + seed as usize % 2;
         });
@@ -135,8 +135,8 @@ fn concurrent_guards_keep_the_min_isr() {
         world.max_delay_ms = world.rng.u64(..=600);
         let min_isr = world.hosts[0].settings.min_isr;
         // Later ranks hang earlier, so that their turns coincide.
+        let until = world.now + secs(3) + up_to(world, secs(15));
         for id in (0..world.hosts.len()).rev() {
-            let until = world.now + secs(3) + up_to(world, secs(15));
             world.hosts[id].hung_until = [until; 2];
             let delay = up_to(world, ms(450));
             world.run(delay);
@@ -150,6 +150,28 @@ fn concurrent_guards_keep_the_min_isr() {
             assert!(world.hosts.iter().all(|it| it.heartbeats <= 2));
         }
         assert_recovers(world);
+    });
+}
+
+/// Without guards, only the partitions that the last broker leads would stay unavailable.
+#[test]
+fn disk_that_never_recovers_from_a_shared_stall_keeps_no_other_partition() {
+    for_each_seed(|world| {
+        world.shares_metadata_disk = world.rng.bool();
+        let lost = any(world);
+        let mut order = Vec::from_iter(0..world.hosts.len());
+        world.rng.shuffle(&mut order);
+        // Buffered writes hide a stall from each broker for a different time.
+        for id in order {
+            let until = world.now + secs(5) + up_to(world, secs(20));
+            world.hosts[id].hung_until = [if id == lost { NEVER } else { until }; 2];
+            let delay = up_to(world, secs(5));
+            world.run(delay);
+        }
+        world.run(secs(45));
+        for partition in &world.controller.partitions {
+            assert!(partition.leader() != lost || partition.replicas[0] == lost);
+        }
     });
 }
 

@@ -176,8 +176,9 @@ impl World {
         }
         registration.is_fenced = false;
         for partition in &mut self.controller.partitions {
-            let can_join = partition.replicas.contains(&id) && !partition.isr.contains(&id);
-            if can_join && now >= host.hung_until[partition.directory] {
+            let works = |id: usize| now >= self.hosts[id].hung_until[partition.directory];
+            let is_missing = partition.replicas.contains(&id) && !partition.isr.contains(&id);
+            if is_missing && works(id) && works(partition.leader()) {
                 partition.isr.push(id);
             }
         }
