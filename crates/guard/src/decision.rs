@@ -139,8 +139,8 @@ pub enum Refusal {
         /// The partition's effective `min.insync.replicas`, or more for a pause.
         needed: usize,
     },
-    /// The broker is the last ISR member of a partition that allows unclean elections.
-    #[error("fencing would cause an unclean election for {0}")]
+    /// The broker is the last ISR member of a partition that has a live replica.
+    #[error("fencing could cause an unclean election for {0}")]
     UncleanElection(String),
     /// A heartbeat renews the session, and a restarted broker must wait for that to expire.
     #[error("a heartbeat this long after the exit would delay a restart")]

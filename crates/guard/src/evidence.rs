@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{BlockedThread, Decision, Evidence, Observation, Responsiveness};
+use crate::{BlockedThread, Decision, Evidence, Observation, Responsiveness, Settings};
 
 /// How long a probe write is pending before the guard samples the broker's I/O.
 const SUSPICION: Duration = Duration::from_millis(100);
@@ -14,6 +14,9 @@ const SUSPICION: Duration = Duration::from_millis(100);
 const IO_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum interval between two samples of the sockets, which list every file descriptor.
 const SENDS_INTERVAL: Duration = Duration::from_millis(400);
+/// How late a heartbeat may be. A broker that is blocked on its disk sends nothing else, and must
+/// not seem frozen between two of them.
+const HEARTBEAT_SLACK: Duration = Duration::from_millis(500);
 /// The age at which a sample, a response or the metadata no longer justifies an action.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -21,6 +24,7 @@ pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Detector {
     timeout: Duration,
+    min_silence: Duration,
     /// Earlier time does not count against the broker.
     since: Duration,
     sampled_at: Duration,
@@ -42,9 +46,12 @@ struct Unchanged<T>(BTreeMap<T, Duration>);
 
 impl Detector {
     /// Creates a detector that knows nothing about the time before `now`.
-    pub(crate) fn new(timeout: Duration, now: Duration) -> Self {
+    pub(crate) fn new(settings: &Settings, now: Duration) -> Self {
         Self {
-            timeout,
+            timeout: settings.timeout,
+            min_silence: settings
+                .timeout
+                .max(settings.heartbeat_interval + HEARTBEAT_SLACK),
             since: now,
             sampled_at: now,
             threads: Unchanged(BTreeMap::new()),
@@ -78,17 +85,24 @@ impl Detector {
 
         // After a send, a new sample cannot show a freeze until the timeout has passed.
         let is_due = seen.process.sends.is_none_or(|sample| {
-            let wait = self.timeout.saturating_sub(sample.silence);
+            let wait = self.min_silence.saturating_sub(sample.silence);
             seen.age(sample.at) >= wait.max(SENDS_INTERVAL)
         });
         decision.sample_sends = is_due && self.unanswered(seen, seen.now).is_some();
+    }
+
+    /// Whether the latest sample shows that the process sends data.
+    pub(crate) fn has_sent(&self, seen: &Observation) -> bool {
+        seen.process
+            .sends
+            .is_some_and(|it| it.silence < self.min_silence)
     }
 
     /// The evidence of a freeze.
     pub(crate) fn freeze(&self, seen: &Observation) -> Option<Evidence> {
         let sample = seen.process.sends?;
         let unanswered = self.unanswered(seen, sample.at)?;
-        let is_proof = sample.silence >= self.timeout && seen.age(sample.at) <= MAX_AGE;
+        let is_proof = sample.silence >= self.min_silence && seen.age(sample.at) <= MAX_AGE;
         is_proof.then_some(Evidence::Freeze {
             unanswered,
             silence: sample.silence,

@@ -1,6 +1,7 @@
 //! Fences a broker whose process has exited.
 //!
 //! The controller would fence it anyway when its session expires, so the min ISR does not matter.
+//! One healthy ISR member for each partition is enough.
 
 use std::time::Duration;
 
@@ -36,8 +37,10 @@ impl Exit {
     pub(crate) fn step(&mut self, cx: &Context<'_>, elected_at: Duration, decision: &mut Decision) {
         let (seen, report) = (cx.seen, &mut self.report);
         decision.read_metadata = true;
-        // A fenced broker may have unfenced itself since, but not during a controlled shutdown.
         let known = cx.membership_since(Duration::ZERO);
+        let active = known.filter(|it| it.broker.is_active());
+        decision.peers = active.map(|it| it.peers()).unwrap_or_default();
+        // A fenced broker may have unfenced itself since, but not during a controlled shutdown.
         let stopped = known.filter(|it| it.broker.fenced && it.broker.in_controlled_shutdown);
         let Some(membership) = stopped.or(cx.membership_since(self.noticed_at)) else {
             if seen.age(self.noticed_at) > PATIENCE {
@@ -54,18 +57,20 @@ impl Exit {
             return report.refuse(Refusal::ShuttingDown, decision);
         }
         let is_late = seen.age(self.alive_at.max(elected_at)) > WINDOW;
-        if let Err(refusal) = membership.check_elections() {
-            return report.refuse(refusal, decision);
-        }
-        if is_late && report.last_heartbeat().is_none() {
+        let has_sent = report.last_heartbeat().is_some();
+        if is_late && !has_sent {
             return report.refuse(Refusal::TooLate, decision);
         }
-        if !is_late && cx.current_membership().is_some() {
-            report.fence(cx, decision);
+        match cx.check_removal(Fault::Exit, self.noticed_at) {
+            Ok(()) if !is_late => report.fence(cx, decision),
+            Err(refusal) if !has_sent && seen.age(self.noticed_at.max(elected_at)) > PATIENCE => {
+                report.refuse(refusal, decision);
+            }
+            _ => {}
         }
         // Without current metadata, a new controller may still open another window.
         let is_over = is_late && cx.current_membership().is_some();
-        decision.is_finished = is_over || cx.settings.dry_run && report.last_heartbeat().is_some();
+        decision.is_finished = is_over || cx.settings.dry_run && has_sent;
         decision.fault = Some(Fault::Exit);
     }
 }

@@ -7,11 +7,12 @@ use klamm_protocol::BrokerId;
 
 use crate::evidence::{Detector, MAX_AGE};
 use crate::exit::Exit;
-use crate::incident::{HEARTBEAT_TIMEOUT, Incident};
+use crate::incident::Incident;
+use crate::quarantine::Quarantine;
 use crate::safety::{Membership, PeerHealth};
 use crate::{
     Decision, Directory, Event, Fault, Observation, ProcessState, Refusal, Responsiveness,
-    Resumption, SendSample,
+    Resumption,
 };
 
 /// How long a pause lasts unless a step renews it. If two steps are further apart, the guard itself
@@ -30,8 +31,8 @@ pub struct Settings {
     pub is_controller: bool,
     /// The `min.insync.replicas` in the broker's file.
     pub min_isr: usize,
-    /// The `unclean.leader.election.enable` in the broker's file.
-    pub unclean_election: bool,
+    /// The `broker.heartbeat.interval.ms` in the broker's file.
+    pub heartbeat_interval: Duration,
     /// How long a freeze or a hung disk must last.
     pub timeout: Duration,
     /// Whether to report actions without taking them.
@@ -51,8 +52,7 @@ pub struct Guard {
     exit: Option<Exit>,
     freeze: Option<Incident>,
     hung_disk: Option<HungDisk>,
-    /// When the guard last sent a heartbeat.
-    fenced_at: Option<Duration>,
+    quarantine: Quarantine,
     is_resetting: bool,
 }
 
@@ -97,12 +97,12 @@ impl Guard {
                 was_replaced: false,
             },
             controller: None,
-            detector: Detector::new(settings.timeout, now),
+            detector: Detector::new(&settings, now),
             peers: PeerHealth::new(settings.timeout),
             exit: None,
             freeze: None,
             hung_disk: None,
-            fenced_at: None,
+            quarantine: Quarantine::default(),
             is_resetting: false,
             settings,
         }
@@ -154,10 +154,12 @@ impl Guard {
         let online = seen.directories.iter();
         let online: Vec<_> = online.filter(|it| membership.is_online(it)).collect();
         match fault {
-            Fault::Exit => membership.check_elections(),
+            Fault::Exit => membership.check_exit(|_| true),
             // With two or more directories, each one works while another is hung.
-            Fault::HungDisk if online.len() > 1 => membership.check_hung_disk(&online, |_| true),
-            Fault::HungDisk => membership.check_hung_disk(&[], |_| true),
+            Fault::HungDisk if online.len() > 1 => {
+                membership.check_hung_disk(&online, Duration::ZERO, |_| true)
+            }
+            Fault::HungDisk => membership.check_hung_disk(&[], Duration::ZERO, |_| true),
             Fault::Freeze => membership.check_freeze(|_| true),
         }
     }
@@ -182,7 +184,7 @@ impl Guard {
                     let reason = Resumption::Refused(Refusal::NotArmed);
                     hung.incident.resume(reason, decision);
                 }
-                self.freeze = None;
+                (self.freeze, self.quarantine) = (None, Quarantine::default());
                 decision
                     .events
                     .extend((!has_exited).then_some(Event::Disarmed));
@@ -207,7 +209,7 @@ impl Guard {
                 };
                 if let Some(broker) = registration.filter(|it| it.is_active() && is_own(it)) {
                     self.arming = Arming::Armed(broker.epoch);
-                    self.detector = Detector::new(self.settings.timeout, seen.now);
+                    self.detector = Detector::new(&self.settings, seen.now);
                     decision.events.push(Event::Armed(broker.epoch));
                 }
             }
@@ -237,21 +239,20 @@ impl Guard {
         let was_pausing = self.hung_disk.as_ref();
         // A paused broker is silent, and its threads make no progress.
         if was_stalled || was_pausing.is_some_and(|it| it.incident.is_pausing()) {
-            self.detector = Detector::new(self.settings.timeout, seen.now);
+            self.detector = Detector::new(&self.settings, seen.now);
         }
         self.detector.observe(seen, decision);
 
         // An overloaded broker may send a heartbeat long before it gets to the probe.
         let has_responded = |it: &mut Incident| {
             let is_pending = matches!(seen.process.probe, Responsiveness::PendingSince(_));
-            let has_sent = |sends: SendSample| sends.silence < cx.settings.timeout;
             !is_pending
                 || seen.process.responded_at >= Some(self.last_step)
                 || it.has_unfenced_itself(&cx)
-                || !it.is_resetting() && seen.process.sends.is_some_and(has_sent)
+                || !it.is_resetting() && self.detector.has_sent(seen)
         };
         if self.freeze.take_if(has_responded).is_some() {
-            self.detector = Detector::new(self.settings.timeout, seen.now);
+            self.detector = Detector::new(&self.settings, seen.now);
             decision.events.push(Event::Ended(Fault::Freeze));
         }
         let freeze = self.detector.freeze(seen);
@@ -293,10 +294,7 @@ impl Guard {
             decision.fault.get_or_insert(Fault::HungDisk);
         }
 
-        // A heartbeat may take effect after the broker has recovered.
-        self.fenced_at = decision.fence.map(|_| seen.now).or(self.fenced_at);
-        let is_in_flight = |at| seen.age(at) < HEARTBEAT_TIMEOUT;
-        decision.reset |= self.fenced_at.is_some_and(is_in_flight);
+        self.quarantine.step(&cx, decision);
     }
 }
 
@@ -329,7 +327,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Checks that the cluster can spare the live broker, on recent reads from `since` or later.
+    /// Checks that the cluster can spare the broker, on recent reads from `since` or later.
     pub(crate) fn check_removal(&self, fault: Fault, since: Duration) -> Result<(), Refusal> {
         let since = since.max(self.seen.ago(MAX_AGE));
         let membership = self.membership_since(since);
@@ -339,8 +337,17 @@ impl<'a> Context<'a> {
         }
         let is_healthy = |id| self.peers.is_healthy(self.seen, id, since);
         match fault {
-            Fault::HungDisk => membership.check_hung_disk(&self.working(membership), is_healthy),
-            Fault::Exit | Fault::Freeze => membership.check_freeze(is_healthy),
+            Fault::HungDisk => {
+                let pending = self
+                    .seen
+                    .directories
+                    .iter()
+                    .filter_map(|it| it.pending_since);
+                let stalled_for = self.seen.age(pending.min().unwrap_or(self.seen.now));
+                membership.check_hung_disk(&self.working(membership), stalled_for, is_healthy)
+            }
+            Fault::Freeze => membership.check_freeze(is_healthy),
+            Fault::Exit => membership.check_exit(is_healthy),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
 /// How long the guard waits for responses, or for a pause to take effect.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// How long a heartbeat may take to show in the metadata.
-pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most heartbeats for one fault.
 const MAX_HEARTBEATS: u8 = 2;
 /// How long a broker stays paused without metadata that shows it fenced. This outlasts a controller
@@ -252,7 +252,10 @@ impl Incident {
         let Phase::Resetting(since) = self.phase else {
             return None;
         };
-        let confirmed = cx.membership_since(seen.ago(MAX_UNCONFIRMED));
+        // Only the partitions in working directories can come to need a fenced broker.
+        let is_useless = membership.is_some_and(|it| cx.working(it).is_empty());
+        let recent = cx.membership_since(seen.ago(MAX_UNCONFIRMED));
+        let confirmed = if is_useless { membership } else { recent };
         let is_confirmed = confirmed.is_some_and(|it| it.broker.fenced);
         (!is_confirmed && seen.age(since) > MAX_UNCONFIRMED).then_some(Resumption::Unconfirmed)
     }

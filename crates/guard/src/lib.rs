@@ -26,6 +26,7 @@ mod exit;
 mod guard;
 mod incident;
 mod observation;
+mod quarantine;
 mod safety;
 
 #[doc(hidden)]

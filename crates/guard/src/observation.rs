@@ -31,6 +31,8 @@ pub struct Process {
     pub probe: Responsiveness,
     /// When the latest response to that probe arrived.
     pub responded_at: Option<Duration>,
+    /// The metadata offset in that response, if it has one.
+    pub metadata_offset: Option<Offset>,
     /// The latest inspection of the process's sockets.
     pub sends: Option<SendSample>,
     /// The latest inspection of the process's threads and block devices.

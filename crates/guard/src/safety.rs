@@ -9,12 +9,14 @@ use klamm_protocol::{BrokerId, Offset, PartitionIndex};
 use crate::{Directory, Observation, Refusal, Settings};
 
 const MIN_ISR: &str = "min.insync.replicas";
-const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// The longest delay between the guards of the first and the last broker.
 const MAX_STAGGER: Duration = Duration::from_secs(1);
 /// The delay between two guards in a small cluster.
-const STAGGER_STEP: Duration = Duration::from_millis(250);
+const STAGGER_STEP: Duration = Duration::from_millis(125);
+/// The default `replica.lag.time.max.ms`, after which the other partitions would resume without a
+/// guard.
+const LASTING_STALL: Duration = Duration::from_secs(30);
 /// How far a healthy broker may be behind the guard in the metadata log, unless the timeout is
 /// shorter than twice this.
 const MAX_METADATA_LAG: Duration = Duration::from_millis(1500);
@@ -31,7 +33,8 @@ pub(crate) struct Membership<'a> {
 ///
 /// A broker whose disk has stalled still responds to a probe, as long as one request handler is
 /// free. But it cannot append to its copy of the metadata log, to which an idle controller adds a
-/// record twice a second. So when shared storage stalls, no guard finds a healthy peer.
+/// record twice a second. This misses a peer whose appends still go to the page cache, or to
+/// another disk.
 #[derive(Debug)]
 pub(crate) struct PeerHealth {
     max_lag: Duration,
@@ -58,18 +61,23 @@ impl Membership<'_> {
     /// Two more rules keep a disk that never recovers from holding other brokers' partitions:
     ///
     /// - A partition with three or more replicas is not left to a single one.
-    /// - No replica can join the ISR of a leader with a hung disk. So once an ISR member can take
-    ///   over, the healthy replicas that wait to join count too.
+    /// - No replica can join the ISR of a leader with a hung disk. So if the disk has been stalled
+    ///   for [`LASTING_STALL`] and an ISR member can take over, the healthy replicas that wait to
+    ///   join count too.
     pub(crate) fn check_hung_disk(
         &self,
         working: &[&Directory],
+        stalled_for: Duration,
         is_healthy: impl Fn(BrokerId) -> bool,
     ) -> Result<(), Refusal> {
+        let is_lasting = stalled_for >= LASTING_STALL;
         self.check_each(|partition, min_isr| {
             let works = self.is_in(partition, working);
             let blocks_replication = !works && partition.leader() == self.broker.id;
             let healthy = match self.count(partition.isr(), &is_healthy) {
-                1.. if blocks_replication => self.count(partition.replicas(), &is_healthy),
+                1.. if blocks_replication && is_lasting => {
+                    self.count(partition.replicas(), &is_healthy)
+                }
                 in_sync => in_sync,
             };
             let needed = min_isr.max(if partition.replicas().len() > 2 { 2 } else { 1 });
@@ -88,23 +96,24 @@ impl Membership<'_> {
         })
     }
 
-    /// Checks that fencing the broker causes no unclean election, which a quick restart might
-    /// still prevent.
-    pub(crate) fn check_elections(&self) -> Result<(), Refusal> {
-        let id = self.broker.id;
+    /// Checks that fencing a broker that has exited is no worse than waiting for its session to
+    /// expire.
+    ///
+    /// If the other ISR members have failed too, the order of fencing decides which of them must
+    /// return. If there are none, the controller may elect an out-of-sync replica; whether it would
+    /// depends on the controller's own file.
+    pub(crate) fn check_exit(&self, is_healthy: impl Fn(BrokerId) -> bool) -> Result<(), Refusal> {
+        let has_peer = |brokers: &[BrokerId]| brokers.iter().any(|id| self.is_peer(*id));
         for (topic, index, partition) in self.partitions() {
-            if **partition.isr() != [id] || partition.elr().iter().any(|it| self.is_peer(*it)) {
-                continue;
-            }
-            let value = self.image.configs().topic_value(topic.name(), id, UNCLEAN);
-            let is_enabled = value.map_or(self.settings.unclean_election, |value| {
-                !value.trim().eq_ignore_ascii_case("false")
-            });
-            if is_enabled && partition.replicas().iter().any(|it| self.is_peer(*it)) {
+            let is_last = **partition.isr() == [self.broker.id];
+            if is_last && has_peer(partition.replicas()) && !has_peer(partition.elr()) {
                 return Err(Refusal::UncleanElection(name(topic, index)));
             }
         }
-        Ok(())
+        self.check_each(|partition, _| {
+            let is_shared = self.is_replicating(partition) && partition.isr().len() > 1;
+            is_shared.then(|| (self.count(partition.isr(), &is_healthy), 1))
+        })
     }
 
     /// The active brokers that share a partition with the guarded one.

@@ -30,6 +30,10 @@ Examples:
 
 Exit status: 0 stopped by a signal, or --check found every fault covered; 1 failure, or a fault is \
 not covered; 2 invalid usage.")]
+#[cfg_attr(
+    not(target_os = "linux"),
+    expect(dead_code, reason = "only Linux has a guard")
+)]
 pub(crate) struct GuardArgs {
     /// The broker's properties file.
     #[arg(long, short, value_name = "FILE", required = true)]

@@ -181,6 +181,14 @@ impl Driver {
         {
             self.controllers = Some(Controllers::start(&self.config.broker, cluster_id));
         }
+        // The reported holder may have exited, and left its id to another process.
+        let holder = self
+            .disks
+            .iter()
+            .find_map(|it| it.holder(self.detached_at)?.ok());
+        let is_other = |it: &Broker| holder.is_some_and(|pid| pid != it.process().pid);
+        self.broker
+            .take_if(|it| it.epoch().is_none() && is_other(it));
         if self.broker.is_none() {
             match self.attach() {
                 Ok(broker) => self.broker = Some(broker),

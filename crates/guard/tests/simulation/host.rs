@@ -6,8 +6,9 @@ use klamm_guard::{
     BlockedThread, Decision, Directory, Event, Guard, IoSample, LEASE, Observation, ProcessState,
     Responsiveness, SendSample, Settings,
 };
+use klamm_protocol::Offset;
 
-use crate::controller::directory_id;
+use crate::controller::{Controller, directory_id};
 use crate::ms;
 
 /// A broker and its guard. Each fault is in progress until the time in its field.
@@ -128,6 +129,9 @@ impl Host {
             _ => Responsiveness::PendingSince(now),
         };
         process.responded_at = responds.then_some(now).or(process.responded_at);
+        if responds {
+            process.metadata_offset = Some(Offset(Controller::offset(self.appended_at)));
+        }
         let resets = self.decision.reset && process.reset_error.is_none();
         process.reset_at = resets.then(|| now - ms(1));
         if self.decision.sample_sends {

@@ -89,7 +89,7 @@ fn single_fault_is_fenced_promptly_with_one_heartbeat() {
         let (limit, actions) = match world.rng.u8(..3) {
             0 => {
                 host.has_exited = true;
-                (ms(400), &[Action::Fence][..])
+                (ms(500), &[Action::Fence][..])
             }
             1 => {
                 host.frozen_until = until;

@@ -88,7 +88,7 @@ fn exit_that_is_noticed_late_does_not_renew_the_session() {
 
 #[test]
 fn exit_does_not_hasten_an_unclean_election() {
-    let mut world = cluster(|settings| settings.unclean_election = true);
+    let mut world = cluster(|_| {});
     world.hosts[1].hung_until[1] = NEVER;
     world.controller.add_partition(&[0, 1], 1);
     world.controller.partitions[3].isr = vec![0];
@@ -194,13 +194,52 @@ fn operator_overrides_a_pause_for_the_rest_of_the_fault() {
 }
 
 #[test]
-fn pause_outlasts_a_controller_failover_but_not_an_outage() {
-    for (outage, expected) in [(3, vec![]), (60, vec![Resumption::Unconfirmed])] {
-        let mut world = paused(|_| {});
+fn controller_outage_ends_a_pause_only_if_a_directory_works() {
+    for (outage, works, is_resumed) in [(3, true, false), (60, true, true), (60, false, false)] {
+        let mut world =
+            paused(|world| world.hosts[0].hung_until[1] = if works { secs(0) } else { NEVER });
         world.controller.fail(world.now, secs(outage));
         world.run(secs(6));
+        let expected = Vec::from_iter(is_resumed.then_some(Resumption::Unconfirmed));
         assert_eq!(world.resumptions(0), expected);
     }
+}
+
+#[test]
+fn resumed_broker_is_reset_until_it_has_read_that_it_was_fenced() {
+    let mut world = paused(|_| {});
+    world.hosts[0].paused_until = world.now;
+    world.run(secs(10));
+    assert!(world.hosts[0].decision.reset && !world.hosts[0].decision.pause);
+    world.hosts[0].hung_until[0] = world.now;
+    world.run(ms(100));
+    assert!(!world.hosts[0].decision.reset);
+}
+
+#[test]
+fn exit_does_not_leave_a_partition_to_a_lost_peer() {
+    let mut world = cluster(|_| {});
+    world.controller.add_partition(&[0, 1], 0);
+    (
+        world.hosts[1].frozen_until,
+        world.hosts[1].guard_stalled_until,
+    ) = (NEVER, NEVER);
+    world.run(secs(4));
+    world.hosts[0].has_exited = true;
+    world.run(secs(15));
+    assert_eq!(world.refusals(0)[0], min_isr("t-3", 0, 1));
+    assert_eq!(world.controller.partitions[3].isr, [0]);
+}
+
+#[test]
+fn silence_between_two_heartbeats_is_no_freeze() {
+    let mut world = cluster(|settings| settings.timeout = secs(1));
+    world.hosts[0].overloaded_until = NEVER;
+    for _ in 0..5 {
+        world.hosts[0].frozen_until = world.now + secs(2);
+        world.run(secs(2));
+    }
+    assert_eq!(world.actions(0), []);
 }
 
 #[test]

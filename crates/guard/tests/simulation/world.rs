@@ -43,7 +43,7 @@ impl World {
                 broker: BrokerId(id as i32),
                 is_controller: false,
                 min_isr: 2,
-                unclean_election: false,
+                heartbeat_interval: HEARTBEAT_INTERVAL,
                 timeout: TIMEOUT,
                 dry_run: false,
             };

@@ -3,6 +3,8 @@
 //! The file belongs to an Apache Kafka broker, and may name plugins and mechanisms that klamm's own
 //! nodes refuse. So only the keys that the guard uses are validated.
 
+use std::time::Duration;
+
 use klamm_config::{ConfigError, Properties};
 use klamm_security::ClientSecurity;
 use klamm_security::server::SecurityReader;
@@ -11,10 +13,11 @@ use super::broker::inter_broker_listener;
 use super::keys::BROKER_KEYS;
 use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::security::{CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
-use super::{Listener, NodeSettings, Role, flag, int};
+use super::{Listener, NodeSettings, Role, int, millis};
 
 const KEYS: [&str; 15] = [
     "advertised.listeners",
+    "broker.heartbeat.interval.ms",
     "broker.id",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
@@ -27,7 +30,6 @@ const KEYS: [&str; 15] = [
     "node.id",
     "process.roles",
     "security.inter.broker.protocol",
-    "unclean.leader.election.enable",
     PROTOCOL_MAP,
 ];
 
@@ -42,8 +44,8 @@ pub struct GuardedBroker {
     pub inter_broker_listener: Listener,
     /// `min.insync.replicas`.
     pub min_isr: usize,
-    /// `unclean.leader.election.enable`.
-    pub unclean_election: bool,
+    /// `broker.heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
     /// The TLS and SASL settings for connections to controllers.
     pub to_controllers: ClientSecurity,
     /// The TLS and SASL settings for connections to brokers.
@@ -78,7 +80,7 @@ impl GuardedBroker {
             )?,
             inter_broker_listener: listener.clone(),
             min_isr: int(&values, "min.insync.replicas").unsigned_abs() as usize,
-            unclean_election: flag(&values, "unclean.leader.election.enable"),
+            heartbeat_interval: millis(&values, "broker.heartbeat.interval.ms"),
             node,
         })
     }

@@ -62,7 +62,7 @@ impl Broker {
             broker: config.broker.node.id,
             is_controller: config.broker.node.is_controller(),
             min_isr: config.broker.min_isr,
-            unclean_election: config.broker.unclean_election,
+            heartbeat_interval: config.broker.heartbeat_interval,
             timeout: config.timeout,
             dry_run: config.dry_run,
         };
@@ -153,6 +153,7 @@ impl Broker {
             probe: probe
                 .as_ref()
                 .map_or(Responsiveness::Rejected, |it| it.responsiveness),
+            metadata_offset: probe.as_ref().and_then(|it| it.response?.1.metadata_offset),
             responded_at: probe.and_then(|it| Some(it.response?.0)),
             sends: self.sends.take().or(previous.sends),
             io: self.io.take().or(previous.io.take()),

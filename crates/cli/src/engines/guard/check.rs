@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::disk::Disk;
+use super::disk::{Disk, device_writes};
 use super::tasks::now;
 use super::{Config, Coverage, Driver};
 use crate::ui::table::plural;
@@ -36,7 +36,14 @@ pub(crate) async fn check(config: Config) -> Report {
     });
     let mut findings = vec![("controllers", metadata.into())];
     for disk in &driver.disks {
-        findings.push(("directory", check_disk(disk).into()));
+        let has_device = device_writes(&[disk.device()]).is_ok_and(|it| it != [None]);
+        let finding = match check_disk(disk) {
+            Ok(text) if !has_device => Finding::Warning(format!(
+                "{text}; it has no block device, so a write that outlasts --timeout counts as hung"
+            )),
+            result => result.into(),
+        };
+        findings.push(("directory", finding));
     }
     let process = match (driver.obstacle(), &driver.broker) {
         (None, Some(broker)) => Ok(format!(

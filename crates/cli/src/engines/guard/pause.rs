@@ -4,8 +4,8 @@
 //! stops renewing the lease. The lease is needed because a killed guard keeps its sockets while one
 //! of its threads is blocked, for example on its own log.
 //!
-//! The child can be killed too. Then the guard resumes the broker, or the next guard does: a file in
-//! `/dev/shm` tells a guard's pause from anyone else's.
+//! The child can be killed too. Then the guard resumes the broker, or the next guard does: a file
+//! in the broker's own `/dev/shm` tells a guard's pause from anyone else's.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -136,5 +136,5 @@ impl Drop for Pause<'_> {
 
 fn marker(process: &Process) -> io::Result<PathBuf> {
     let (pid, start_time) = (process.pid, process.start_time()?);
-    Ok(format!("/dev/shm/klamm-guard-{pid}-{start_time}").into())
+    Ok(format!("/proc/{pid}/root/dev/shm/klamm-guard-{pid}-{start_time}").into())
 }

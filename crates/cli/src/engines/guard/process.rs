@@ -88,6 +88,11 @@ impl Process {
         Ok(blocked.collect())
     }
 
+    /// Whether a request thread runs or waits for a CPU, which none does in a frozen process.
+    pub(super) fn has_runnable_thread(&self) -> io::Result<bool> {
+        Ok(self.request_threads()?.any(|(_, it)| it.state == 'R'))
+    }
+
     /// Checks that [`Process::blocked_threads`] would find a blocked thread.
     pub(super) fn check_threads(&self) -> io::Result<()> {
         let thread = self.request_threads()?.next();

@@ -67,8 +67,12 @@ pub(super) fn listeners(process: &Process, ports: &BTreeSet<u16>) -> io::Result<
     Ok(owned.collect())
 }
 
-/// The time since `process` last sent data on any connection, or `None` if it has none.
+/// The time since `process` last sent data on any connection. `None` if it has no connection, or is
+/// only starved of CPU.
 pub(super) fn silence(process: &Process) -> io::Result<Option<Duration>> {
+    if process.has_runnable_thread()? {
+        return Ok(None);
+    }
     let descriptors = process.sockets()?;
     let connections = SocketTable::open()?.connections()?.into_iter();
     let owned = connections.filter(|it| descriptors.contains_key(&it.inode));
