@@ -1,6 +1,7 @@
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
@@ -44,6 +45,10 @@ pub struct Launch {
     pub environment: Vec<(&'static str, OsString)>,
     /// The name of the network namespace to run in.
     pub namespace: Option<String>,
+    /// The user and group id of the process, which cannot enter a `namespace`.
+    pub user: Option<u32>,
+    /// The JVM's class path, in place of that of `release`.
+    pub classpath: Option<String>,
 }
 
 impl Default for Launch {
@@ -57,6 +62,8 @@ impl Default for Launch {
             clear_environment: false,
             environment: Vec::new(),
             namespace: None,
+            user: None,
+            classpath: None,
         }
     }
 }
@@ -194,7 +201,7 @@ impl Node {
     }
 
     /// Sends a signal, if the process is running.
-    pub(crate) fn signal(&self, signal: &str) {
+    pub fn signal(&self, signal: &str) {
         if let Some(process) = &self.process {
             process.signal(signal);
         }
@@ -230,6 +237,8 @@ impl Node {
         if launch.script_options {
             let [max, initial] = ["-Xmx", "-Xms"].map(|it| format!("{it}{}m", launch.heap_mib));
             java.command_with_script_options(CLASS, &[&[&*max, &*initial], &options[..]].concat())
+        } else if let Some(classpath) = &launch.classpath {
+            Java::command_on(classpath, CLASS, launch.heap_mib, &options)
         } else {
             java.command_of(launch.release, CLASS, launch.heap_mib, &options)
         }
@@ -243,6 +252,9 @@ impl Node {
             let inner = std::mem::replace(&mut command, Command::new("ip"));
             command.args(["netns", "exec", namespace]);
             command.arg(inner.get_program()).args(inner.get_args());
+        }
+        if let Some(user) = self.launch.user {
+            command.uid(user).gid(user);
         }
         if self.launch.clear_environment {
             command.env_clear();

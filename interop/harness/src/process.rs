@@ -28,7 +28,10 @@ impl Process {
     }
 
     /// Sends a signal, such as `TERM`, without waiting for its effect.
-    pub(crate) fn signal(&self, signal: &str) {
+    ///
+    /// # Panics
+    /// If the signal cannot be sent.
+    pub fn signal(&self, signal: &str) {
         let id = self.0.id().to_string();
         let sent = Command::new("kill").args(["-s", signal, &id]).status();
         let is_sent = sent.is_ok_and(|status| status.success());

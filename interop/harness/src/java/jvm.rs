@@ -98,6 +98,15 @@ impl Java {
             Release::Oldest => &self.oldest,
             Release::ZooKeeper => &self.zookeeper,
         };
+        Self::command_on(classpath, class, heap_mib, options)
+    }
+
+    pub(crate) fn command_on(
+        classpath: &str,
+        class: &str,
+        heap_mib: u32,
+        options: &[&str],
+    ) -> Command {
         let mut command = Command::new("java");
         command
             .arg(format!("-Xmx{heap_mib}m"))
