@@ -13,7 +13,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, Message, Producer
 
 PARTITIONS = 6
-PERIOD_MS = 250
+PERIOD_MS = int(os.environ.get("OUTAGE_PERIOD_MS", "250"))
 TUNED = {"socket.timeout.ms": 5000}
 
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -16,10 +17,7 @@ import (
 	"klamm/interop/clients/records"
 )
 
-const (
-	partitions = 6
-	period     = 250 * time.Millisecond
-)
+const partitions = 6
 
 var tuned = []kgo.Opt{
 	kgo.ProduceRequestTimeout(3 * time.Second),
@@ -49,6 +47,8 @@ func main() {
 
 func produce(id, topic string, options []kgo.Opt) {
 	producer, err := kgo.NewClient(append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+	records.Check(err)
+	period, err := time.ParseDuration(cmp.Or(os.Getenv("OUTAGE_PERIOD_MS"), "250") + "ms")
 	records.Check(err)
 	for ; ; time.Sleep(time.Until(time.Now().Truncate(period).Add(period))) {
 		sent := time.Now().UnixMilli()

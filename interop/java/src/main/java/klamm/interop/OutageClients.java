@@ -22,7 +22,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public final class OutageClients {
     private static final int PARTITIONS = 6;
-    private static final long PERIOD_MS = 250;
+    private static final long PERIOD_MS =
+        Long.parseLong(System.getenv().getOrDefault("OUTAGE_PERIOD_MS", "250"));
     private static final Duration POLL = Duration.ofMillis(100);
     private static final Map<String, Map<String, Object>> SETTINGS = Map.of(
         "default", Map.of(),
