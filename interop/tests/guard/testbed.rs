@@ -1,0 +1,179 @@
+//! A cluster with clients and guards, which runs one trial after another.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use klamm_harness::poll;
+
+use crate::clients::Library::{Franz, Java, Librdkafka};
+use crate::clients::{Client, Clients, PERIOD_MS, now};
+use crate::cluster::Cluster;
+use crate::faults::{Fault, Faults};
+use crate::guards::Guards;
+use crate::outcome::Outcome;
+
+/// The topic that the consumers read. It has one producer, whose delay theirs includes.
+const CONSUMED: &str = "consumed";
+const UNREAD: &str = "unread";
+/// Allows unclean leader elections.
+const UNCLEAN: &str = "unclean";
+/// Each broker leads two partitions, which have different second replicas.
+const ASSIGNMENT: [[i32; 3]; 6] = [
+    [1, 2, 3],
+    [1, 3, 2],
+    [2, 1, 3],
+    [2, 3, 1],
+    [3, 1, 2],
+    [3, 2, 1],
+];
+const LOAD: [Client; 8] = [
+    Client::producer(Java, CONSUMED),
+    Client::producer(Librdkafka, UNREAD),
+    Client::producer(Franz, UNREAD),
+    Client::producer(Java, UNREAD).with("acks=1"),
+    Client::producer(Java, UNCLEAN),
+    Client::consumer(Java, CONSUMED),
+    Client::consumer(Librdkafka, CONSUMED),
+    Client::consumer(Franz, CONSUMED),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Guarded,
+    Unguarded,
+}
+
+pub(crate) struct Testbed {
+    pub(crate) clients: Clients,
+    pub(crate) cluster: Cluster,
+    pub(crate) guards: Guards,
+    /// The broker that single faults hit.
+    pub(crate) victim: u32,
+    faults: Faults,
+    /// When the trial's first fault was in effect.
+    fault_start: Option<(i64, Instant)>,
+}
+
+impl Testbed {
+    pub(crate) fn start() -> Self {
+        let cluster = Cluster::start();
+        let mut admin = cluster.admin();
+        for topic in [CONSUMED, UNREAD, UNCLEAN] {
+            admin.create_topic(topic, &ASSIGNMENT);
+        }
+        let mut testbed = Self {
+            clients: Clients::start(&cluster, &LOAD),
+            cluster,
+            guards: Guards::default(),
+            victim: 3,
+            faults: Faults::default(),
+            fault_start: None,
+        };
+        testbed.wait_for_clients();
+        admin.configure_topic(UNCLEAN, "unclean.leader.election.enable", "true");
+        testbed
+    }
+
+    /// Undoes the previous test's changes, also if it failed.
+    pub(crate) fn reset(&mut self) -> &mut Self {
+        self.faults.repair_all(&mut self.cluster);
+        self.cluster.wait_until_in_sync();
+        self.set_min_isr(2);
+        self
+    }
+
+    pub(crate) fn set_min_isr(&mut self, min_isr: u32) {
+        let mut admin = self.cluster.admin();
+        for topic in [CONSUMED, UNREAD, UNCLEAN] {
+            admin.configure_topic(topic, "min.insync.replicas", &min_isr.to_string());
+        }
+    }
+
+    /// Runs `script` on a balanced cluster, repairs its faults, and waits until the clients work
+    /// and the brokers have rejoined every ISR. Prints and returns the outcome.
+    pub(crate) fn trial(&mut self, mode: Mode, script: impl FnOnce(&mut Self)) -> Outcome {
+        self.cluster.restore_leaders();
+        match mode {
+            Mode::Guarded => self.guards.arm(&mut self.cluster),
+            Mode::Unguarded => {
+                for id in self.cluster.brokers() {
+                    self.guards.stop(&mut self.cluster, id);
+                }
+            }
+        }
+        // A client may need one round to find the new leaders.
+        self.wait_for_clients();
+        let start = self.wait_for_clients();
+        // Lets the fault hit the clients' period at a random point.
+        sleep(Duration::from_millis(fastrand::u64(..PERIOD_MS)));
+        for line in self.guards.take_log() {
+            println!("  before the trial: {line}");
+        }
+        let metadata = self.cluster.metadata.refresh();
+        let before = (metadata.fencings, metadata.unclean_elections);
+        self.fault_start = None;
+        let load = fs::read_to_string("/proc/loadavg").unwrap();
+        println!("  {mode:?}, load {}", load.split(' ').next().unwrap());
+
+        script(self);
+
+        self.faults.repair_all(&mut self.cluster);
+        self.wait_for_clients();
+        self.cluster.wait_until_in_sync();
+        let period = start..self.wait_for_clients();
+        let fault_start = self.fault_start.map_or(start, |(time, _)| time);
+        let mut outcome = Outcome::audit(&self.cluster, &self.clients, period, fault_start);
+        outcome.fencings = self.cluster.metadata.fencings - before.0;
+        outcome.unclean_elections = self.cluster.metadata.unclean_elections - before.1;
+        outcome.guard_log = self.guards.take_log();
+        print!("{outcome}");
+        outcome
+    }
+
+    pub(crate) fn inject(&mut self, fault: Fault, nodes: &[u32]) {
+        self.faults.inject(&mut self.cluster, fault, nodes);
+        self.fault_start.get_or_insert((now(), Instant::now()));
+    }
+
+    pub(crate) fn repair(&mut self, node: u32) {
+        self.faults.repair(&mut self.cluster, node);
+    }
+
+    /// Repairs nodes when the trial's first fault has lasted for `seconds`.
+    pub(crate) fn repair_at(&mut self, seconds: u64, nodes: &[u32]) {
+        sleep(Duration::from_secs(seconds).saturating_sub(self.fault_age()));
+        nodes.iter().for_each(|&id| self.repair(id));
+    }
+
+    /// Waits until the victim is fenced and the clients work without it, or until the fault has
+    /// lasted for `limit`. Returns the clients that do not work.
+    pub(crate) fn wait_for_failover(&mut self, limit: Duration) -> Vec<Client> {
+        let left = poll(limit.saturating_sub(self.fault_age()));
+        let is_fenced = || !self.cluster.metadata.refresh().is_active(self.victim);
+        match left.until_blocking("the fencing", is_fenced) {
+            Ok(()) => println!("    fenced after {:.1?}", self.fault_age()),
+            Err(_) => println!("    not fenced within {limit:?}"),
+        }
+        let (mark, left) = (now(), poll(limit.saturating_sub(self.fault_age())));
+        let _ = left.until_blocking("the clients", || self.clients.lagging(mark).is_empty());
+        let lagging = self.clients.lagging(mark);
+        for client in &lagging {
+            println!("    the {client} did not recover within {limit:?}");
+        }
+        lagging
+    }
+
+    /// Waits until the clients have completed the records sent so far, and returns that time.
+    fn wait_for_clients(&mut self) -> i64 {
+        let mark = now();
+        self.cluster.wait("the clients", |_| {
+            let lagging = self.clients.lagging(mark);
+            lagging.is_empty().then_some(mark).ok_or(lagging)
+        })
+    }
+
+    fn fault_age(&self) -> Duration {
+        self.fault_start.unwrap().1.elapsed()
+    }
+}
