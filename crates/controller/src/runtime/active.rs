@@ -353,7 +353,9 @@ impl<T> Active<'_, T> {
             version,
             cluster_id: &self.config.cluster_id,
             next_offset: self.raft.log().end(),
-            earlier: known.map_or(EarlierRun::Gone, |known| detector.incarnation(known)),
+            earlier: known.map_or(EarlierRun::Gone, |it| {
+                detector.incarnation(self.image(), it)
+            }),
         };
         let pending = match registration.decide(&self.view()?, &detector.sessions, now) {
             Ok(decision) => self.write(decision, principal)?,

@@ -8,6 +8,7 @@
 //! - A timeout expires only after every input that arrived before it has been handled.
 //! - If more than half of the unfenced brokers are suspect, the controller's own network is the
 //!   likely cause, and early fencing is suspended.
+//! - Brokers that share an ISR are fenced in the order in which they failed, as in Kafka.
 //! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
 
 mod suspicion;
@@ -93,6 +94,15 @@ impl Liveness {
     fn is_in_contact(&self, window: Duration, now: Now) -> bool {
         let is_recent = |at: Now| now < at.after(window);
         self.disconnected_at.is_none() && self.last_contact.is_some_and(is_recent)
+    }
+
+    /// Whether the broker seems to have failed at least `window` before the `other` one.
+    fn failed_before(&self, other: &Self, window: Duration, now: Now) -> bool {
+        match (self.disconnected_at, other.disconnected_at) {
+            (None, _) => !self.is_in_contact(window, now),
+            (Some(own), Some(other)) => own.after(window) <= other,
+            (Some(_), None) => false,
+        }
     }
 
     /// Whether the broker responded to a liveness probe, but has sent no request to this controller
@@ -236,10 +246,14 @@ impl FailureDetector {
 
     /// Returns the connection state of the broker's registered incarnation. The state is used to
     /// decide whether a new incarnation may register with the same broker id.
-    pub(super) fn incarnation(&self, broker: &Broker) -> EarlierRun {
+    pub(super) fn incarnation(&self, image: &Image, broker: &Broker) -> EarlierRun {
         match (self.is_connected(broker), broker.fenced) {
             (true, _) => EarlierRun::Connected,
             (false, true) => EarlierRun::Gone,
+            // The registration would end its session early, as fencing does.
+            (false, false) if self.is_last_to_fail(image, broker.id, self.last_check) => {
+                EarlierRun::Connected
+            }
             // A lost connection does not prove that the process has exited.
             (false, false) => EarlierRun::Unknown,
         }
@@ -348,6 +362,27 @@ impl FailureDetector {
         let mut partitions = image.topics().with_in_isr(suspect);
         2 * reachable.len() >= unfenced(cluster).count()
             && partitions.any(|(_, it)| it.isr().iter().any(|id| reachable.contains(id)))
+            && !self.is_last_to_fail(image, suspect, now)
+    }
+
+    /// Whether all other members of one of the broker's ISRs seem to have failed before it. Fencing
+    /// it first would leave the partition to a broker that has fewer records, and may never return.
+    fn is_last_to_fail(&self, image: &Image, broker: BrokerId, now: Now) -> bool {
+        let Some(own) = self.monitored.get(&broker) else {
+            return false;
+        };
+        let earlier: BTreeSet<_> = self
+            .candidates(image.cluster())
+            .filter(|(id, it)| {
+                *id != broker && it.failed_before(own, self.policy.contact_window, now)
+            })
+            .map(|(id, _)| id)
+            .collect();
+        let is_left_to_them = |isr: &[BrokerId]| {
+            isr.len() > 1 && isr.iter().all(|id| *id == broker || earlier.contains(id))
+        };
+        let mut partitions = image.topics().with_in_isr(broker);
+        !earlier.is_empty() && partitions.any(|(_, it)| is_left_to_them(it.isr()))
     }
 
     /// Whether so many brokers are suspect that none is fenced before its session expires.

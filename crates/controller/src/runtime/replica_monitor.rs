@@ -153,6 +153,7 @@ impl ReplicaMonitor {
             true => self.sample.queries(view, &self.holds),
             false => BTreeMap::new(),
         };
+        let has_pending_elections = self.pending_elections() > 0;
         let probe = |broker: &Broker| {
             let probed = self.brokers.get(broker.id)?;
             // The address in an outdated registration may belong to another process by now.
@@ -167,7 +168,7 @@ impl ReplicaMonitor {
                 replicas.extend(sampled.remove(&broker.id).into_iter().flatten());
             }
             if replicas.is_empty() {
-                if !probed.is_check_due(now) {
+                if !probed.is_check_due(has_pending_elections, now) {
                     return None;
                 }
                 // Any partition shows whether ACLs allow the request.

@@ -203,7 +203,13 @@ impl Cluster {
                 && rank(default)
                     .0
                     .is_none_or(|epoch| rank(log).0 == Some(epoch));
-            if is_known_to_improve && rank(log) > rank(elected) {
+            // A broker that has stopped responding to probes must not be elected.
+            let is_responsive = self
+                .plan
+                .partition_every
+                .or(self.plan.hang_every())
+                .is_none();
+            if is_known_to_improve && is_responsive && rank(log) > rank(elected) {
                 return Err(format!("{id} has a better log: {comparison:?}"));
             }
         }

@@ -91,12 +91,67 @@ fn assert_caught(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
 
 #[track_caller]
 fn assert_runtime_fault_caught(fault: RuntimeFault, message: &str) {
-    let mut failures =
-        (0..1_000).filter_map(|seed| run_with_fault(Plan::controller(seed), fault).err());
-    assert!(
-        failures.any(|failure| failure.what.contains(message)),
-        "{fault:?} was not caught"
-    );
+    assert_caught_in(Plan::controller, fault, message);
+}
+
+#[track_caller]
+fn assert_caught_in(plan: fn(u64) -> Plan, fault: RuntimeFault, message: &str) {
+    let is_caught = |seed: &u64| {
+        let result = run_with_fault(plan(*seed), fault);
+        result.is_err_and(|failure| failure.what.contains(message))
+    };
+    let seed = (0..1_000).find(is_caught);
+    assert!(seed.is_some(), "{fault:?} was not caught");
+    println!("{fault:?} was caught in run {seed:?}");
+}
+
+/// A run with the default timeouts, whose only faults are hung disks.
+fn with_hangs(index: u64) -> Plan {
+    Plan {
+        voters: 1,
+        faulty: Duration::from_secs(30),
+        lost: 0,
+        slow: 0,
+        crash_every: None,
+        partition_every: None,
+        resign_every: None,
+        ..plan(24 * index + 4, |brokers| {
+            brokers.session = Duration::from_secs(6);
+            brokers.lag = Duration::from_secs(30);
+            brokers.request_every = Duration::from_secs(1);
+            brokers.stop_every = None;
+            brokers.directory_every = None;
+        })
+    }
+}
+
+/// Like `with_hangs`, with pauses and network partitions too.
+fn with_pauses(index: u64) -> Plan {
+    Plan {
+        partition_every: Some(Duration::from_secs(10)),
+        ..with_hangs(index)
+    }
+}
+
+/// A run in which power failures and unclean elections keep making logs diverge.
+fn with_power_failures(seed: u64) -> Plan {
+    Plan {
+        voters: 1,
+        observers: 3,
+        faulty: Duration::from_secs(60),
+        lost: 0,
+        slow: 0,
+        crash_every: Some(Duration::from_millis(900)),
+        partition_every: None,
+        resign_every: None,
+        ..plan(seed, |brokers| {
+            brokers.session = Duration::from_millis(1_500);
+            (brokers.elr, brokers.metadata_level) = (true, 33);
+            (brokers.unclean, brokers.min_isr, brokers.power) = (true, 1, 1_000);
+            brokers.request_every = Duration::from_secs(1);
+            brokers.directory_every = None;
+        })
+    }
 }
 
 #[test]
@@ -108,33 +163,31 @@ fn fencing_with_a_heartbeat_queued_is_caught() {
 }
 
 #[test]
-fn fencing_without_proof_is_caught() {
-    assert_runtime_fault_caught(
-        RuntimeFault::FenceForSilence,
-        "false evidence: Unresponsive",
-    );
-    assert_runtime_fault_caught(RuntimeFault::FenceShortStall, "fences the healthy");
+fn default_rule_against_fencing_without_proof_is_checked() {
+    let (silence, stall) = (RuntimeFault::FenceForSilence, RuntimeFault::FenceShortStall);
+    assert_caught_in(with_pauses, silence, "false evidence: Unresponsive");
+    assert_caught_in(with_hangs, stall, "fences the healthy");
 }
 
 #[test]
-fn pause_that_counts_as_a_hang_is_caught() {
-    assert_runtime_fault_caught(RuntimeFault::IgnoreMissingHeartbeats, "fences the silent");
+fn default_rule_for_hung_brokers_is_checked() {
+    let fault = RuntimeFault::IgnoreMissingHeartbeats;
+    assert_caught_in(with_pauses, fault, "fences the silent");
+    let fault = RuntimeFault::HoldRecoveredBroker;
+    assert_caught_in(with_hangs, fault, "keeps the recovered");
 }
 
 #[test]
-fn hold_of_a_recovered_broker_is_caught() {
-    assert_runtime_fault_caught(RuntimeFault::HoldRecoveredBroker, "keeps the recovered");
-}
-
-#[test]
-fn override_of_kafkas_choice_without_proof_is_caught() {
+fn default_rule_for_overriding_kafkas_choice_is_checked() {
     for fault in [RuntimeFault::TrustHigherEpoch, RuntimeFault::TrustEmptyLog] {
-        assert_runtime_fault_caught(fault, "overridden without proof");
+        // In these seeds, elections wait for missing replicas, and retention is on.
+        let plan = |index| with_power_failures(24 * index + 17);
+        assert_caught_in(plan, fault, "overridden without proof");
     }
 }
 
 #[test]
-fn election_that_waits_too_long_is_caught() {
+fn default_rule_for_election_waits_is_checked() {
     for fault in [
         RuntimeFault::AwaitEveryReplica,
         RuntimeFault::DelayUncleanElection,

@@ -217,6 +217,30 @@ fn silent_broker_is_not_trusted_to_take_over_without_a_silence_timeout() {
 }
 
 #[test]
+fn last_isr_member_to_fail_is_fenced_last() {
+    for is_closed in [false, true] {
+        let mut harness = Harness::with(4, |it| {
+            it.config.silence_timeout = None;
+            it.fixture.topic("pair", &[&[1, 2]]);
+        });
+        match is_closed {
+            true => harness.disconnect(2, Inconclusive),
+            false => harness.silence(2, Unanswered),
+        }
+        harness.run_until(5_000);
+        harness.disconnect(1, Refused);
+        harness.run_until(6_000);
+        let image = &harness.fixture.image;
+        let broker = image.cluster().broker(BrokerId(1)).unwrap();
+        let state = harness.detector.incarnation(image, broker);
+        assert_eq!(state, EarlierRun::Connected, "{is_closed}");
+        harness.run_until(2 * SESSION_MS);
+        let order = Vec::from_iter(harness.fenced.iter().map(|it| (it.0, it.1)));
+        assert_eq!(order, [(2, None), (1, Some(ProbesRefused))], "{is_closed}");
+    }
+}
+
+#[test]
 fn brokers_are_fenced_early_only_if_at_most_half_are_suspect() {
     for brokers in 1..=6 {
         for lost in 1..=brokers {
@@ -384,6 +408,6 @@ fn only_fencing_proves_that_an_incarnation_is_gone() {
     harness.fixture.fence(3, true);
     harness.detector.fenced_early(BrokerId(3), at(0));
     let brokers = harness.fixture.image.cluster().brokers();
-    let states = brokers.map(|broker| harness.detector.incarnation(broker));
+    let states = brokers.map(|broker| harness.detector.incarnation(&harness.fixture.image, broker));
     assert!(states.eq([EarlierRun::Connected, EarlierRun::Unknown, EarlierRun::Gone]));
 }

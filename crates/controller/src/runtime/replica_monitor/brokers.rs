@@ -21,6 +21,9 @@ const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The longest backoff without access, and how often access is checked if nothing else is read.
 /// Brokers log every denied request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a broker is probed while an election may choose its replica. It counts as
+/// unresponsive after twice that time.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct ProbedBrokers {
@@ -60,7 +63,8 @@ pub(super) struct ProbedBroker {
     failing_since: Option<Now>,
     failures: u32,
     retry_at: Now,
-    check_at: Now,
+    /// When a probe last succeeded, unless one has failed since.
+    responded_at: Option<Now>,
 }
 
 /// A series of heartbeats without a long gap. A registration counts as a heartbeat.
@@ -87,7 +91,7 @@ impl ProbedBroker {
             failing_since: None,
             failures: 0,
             retry_at: now,
-            check_at: now,
+            responded_at: None,
         }
     }
 
@@ -123,8 +127,18 @@ impl ProbedBroker {
         self.in_flight.is_none() && self.retry_at <= now
     }
 
-    pub(super) fn is_check_due(&self, now: Now) -> bool {
-        self.check_at <= now
+    /// Whether to probe the broker although there is nothing to read.
+    pub(super) fn is_check_due(&self, has_pending_elections: bool, now: Now) -> bool {
+        let interval = match has_pending_elections {
+            true => KEEPALIVE_INTERVAL,
+            false => CHECK_INTERVAL,
+        };
+        self.responded_at.is_none_or(|at| at.after(interval) <= now)
+    }
+
+    /// Whether the broker's latest probes show that it is still running.
+    pub(super) fn is_responsive(&self, now: Now) -> bool {
+        self.responded_at.is_some() && !self.is_unanswered_for(2 * KEEPALIVE_INTERVAL, now)
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -140,7 +154,7 @@ impl ProbedBroker {
     fn succeeded(&mut self, now: Now) {
         (self.access, self.denied) = (Access::Granted, Vec::new());
         (self.unanswered_since, self.failing_since, self.failures) = (None, None, 0);
-        self.check_at = now.after(CHECK_INTERVAL);
+        self.responded_at = Some(now);
     }
 
     fn remember_denied(&mut self, replicas: &[ProbedReplica]) {
@@ -169,7 +183,7 @@ impl ProbedBroker {
         let backoff = MIN_BACKOFF.saturating_mul(2u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);
         self.retry_at = now.after(backoff.min(max_backoff));
-        self.check_at = self.retry_at;
+        self.responded_at = None;
     }
 }
 
@@ -225,7 +239,7 @@ impl ProbedBrokers {
             } else if probed.is_fenced != broker.fenced {
                 (probed.is_fenced, probed.changed_at) = (broker.fenced, now);
                 (probed.failing_since, probed.failures) = (None, 0);
-                (probed.retry_at, probed.check_at) = (now, now);
+                (probed.retry_at, probed.responded_at) = (now, None);
                 // An earlier probe may be stuck in a connection that a network partition broke.
                 if !broker.fenced {
                     (probed.in_flight, probed.unanswered_since) = (None, None);

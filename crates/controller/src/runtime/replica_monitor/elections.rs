@@ -119,7 +119,7 @@ impl DeferredElections {
             comparison.update(&election);
             match election.wait(comparison, self.policy, now) {
                 None => {
-                    election.run(comparison, &mut elections);
+                    election.run(comparison, &mut elections, now);
                     false
                 }
                 // It returns to the queue, where it cannot delay elections that are ready.

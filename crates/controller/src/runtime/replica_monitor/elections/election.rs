@@ -150,8 +150,16 @@ impl<'a> Election<'a> {
         self.kind != ElectionKind::Unclean && live.count() < self.view.min_isr(self.topic)
     }
 
-    pub(super) fn run(&self, comparison: &Comparison, decision: &mut Decision<Vec<LogComparison>>) {
-        let leader = comparison.choose(self.replicas());
+    pub(super) fn run(
+        &self,
+        comparison: &Comparison,
+        decision: &mut Decision<Vec<LogComparison>>,
+        now: Now,
+    ) {
+        // A broker may have died since its log was read, without being fenced yet.
+        let is_responsive =
+            |id: &_| (self.brokers.get(*id)).is_some_and(|it| it.is_responsive(now));
+        let leader = comparison.choose(self.replicas().filter(is_responsive));
         debug_assert!(self.is_live(leader), "only live replicas have reports");
         let why = match comparison.is_last_known_leader {
             true => Why::Unfenced,

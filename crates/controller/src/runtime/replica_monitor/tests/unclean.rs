@@ -237,6 +237,17 @@ fn replica_that_fails_during_the_wait_is_not_elected() {
 }
 
 #[test]
+fn better_replica_that_stops_responding_during_the_wait_is_not_elected() {
+    for fault in [Down, Silent, Refusing] {
+        let mut model = after_power_failure(&[(2, Down)]);
+        assert_eq!(election(&mut model, SESSION_MS - 2_000), None);
+        model.inject(3, &[fault]);
+        let leader = election(&mut model, SESSION_MS).map(|(leader, _)| leader);
+        assert_eq!(leader, Some(1), "{fault:?}");
+    }
+}
+
+#[test]
 fn partition_stays_offline_where_kafka_leaves_it_offline() {
     let mut model = after_power_failure(&[(1, Down)]);
     assert_eq!(election(&mut model, 400_000), None);
