@@ -136,5 +136,6 @@ impl Drop for Pause<'_> {
 
 fn marker(process: &Process) -> io::Result<PathBuf> {
     let (pid, start_time) = (process.pid, process.start_time()?);
-    Ok(format!("/proc/{pid}/root/dev/shm/klamm-guard-{pid}-{start_time}").into())
+    let root = PathBuf::from(format!("/proc/{pid}/root"));
+    Ok(root.join(format!("dev/shm/klamm-guard-{pid}-{start_time}")))
 }
