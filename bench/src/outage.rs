@@ -100,7 +100,7 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
             let mut samples = Vec::new();
             for number in 1..=count {
                 on_each(&mut testbeds, async |it| it.run_load(load).await)?;
-                let sides = sample(&mut testbeds, scenario, number as f64 / count as f64)?;
+                let sides = sample(&mut testbeds, scenario, number, count)?;
                 for (side, figures) in SIDES.iter().zip(&sides) {
                     for Figure {
                         name, unit, value, ..
@@ -127,16 +127,27 @@ fn create_raw_file(path: &Path) -> std::io::Result<File> {
 }
 
 /// Returns the figures of each testbed. No node starts on one while another is measured.
-fn sample(testbeds: &mut [Testbed], scenario: Scenario, phase: f64) -> Result<Vec<Vec<Figure>>> {
+fn sample(
+    testbeds: &mut [Testbed],
+    scenario: Scenario,
+    number: usize,
+    count: usize,
+) -> Result<Vec<Vec<Figure>>> {
+    let phase = number as f64 / count as f64;
     let at_once = match scenario.is_cpu_bound() {
         true => 1,
         false => testbeds.len(),
     };
+    // The sides take turns at going first, when restarted brokers are coldest and most are running.
+    let rotation = number % testbeds.len();
+    testbeds.rotate_left(rotation);
     let mut sides = Vec::new();
     for testbeds in testbeds.chunks_mut(at_once) {
         let measure = async |it: &mut Testbed| scenario.measure(it, phase).await;
         sides.extend(on_each(testbeds, measure)?);
     }
+    testbeds.rotate_right(rotation);
+    sides.rotate_right(rotation);
     let audits = on_each(testbeds, async |it| scenario.conclude(it).await)?;
     for (figures, audit) in sides.iter_mut().zip(audits) {
         figures.extend(audit);
