@@ -10,7 +10,9 @@ use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-const TOPIC_RESOURCE: i8 = 2;
+/// The types of a configuration resource.
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) struct Admin(pub(crate) Wire);
@@ -38,10 +40,10 @@ impl Admin {
         assert_eq!(ErrorCode(result.error_code), ErrorCode::NONE, "{result:?}");
     }
 
-    pub(crate) fn configure_topic(&mut self, name: &str, key: &str, value: &str) {
+    pub(crate) fn configure(&mut self, resource_type: i8, name: &str, key: &str, value: &str) {
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
-                resource_type: TOPIC_RESOURCE,
+                resource_type,
                 resource_name: name.into(),
                 configs: vec![AlterableConfig {
                     name: key.into(),

@@ -1,12 +1,11 @@
 //! The nodes and their disks. The brokers run as an unprivileged user.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{env, fs};
 
-use klamm_harness::java::Java;
-use klamm_harness::{Launch, Node, Program, Role, Wire, poll};
+use klamm_harness::{KeyStores, Launch, Node, Program, Role, Wire, poll};
 use klamm_protocol::BrokerId;
 use klamm_testkit::Observation;
 
@@ -14,76 +13,80 @@ use crate::admin::Admin;
 use crate::disk::Disk;
 use crate::logs::Metadata;
 use crate::sandbox::{self, USER, host};
+use crate::variant::{CLIENT_PORT, CONTROLLER, Variant};
 
-const CONTROLLER: u32 = 101;
-const BROKERS: [u32; 3] = [1, 2, 3];
-const CLUSTER_ID: &str = "guard-trials-clusterAA";
+pub(crate) const CLUSTER_ID: &str = "guard-trials-clusterAA";
 pub(crate) const DEADLINE: Duration = Duration::from_secs(240);
 /// The log cleaner's buffer takes 128 MiB.
 const HEAP_MIB: u32 = 512;
 
 pub(crate) struct Cluster {
+    pub(crate) variant: Variant,
     pub(crate) dir: PathBuf,
     pub(crate) metadata: Metadata,
     nodes: BTreeMap<u32, Node>,
-    disks: BTreeMap<u32, Disk>,
+    /// The disks of each broker's log directories.
+    disks: BTreeMap<u32, Vec<Disk>>,
+    _stores: Option<KeyStores>,
 }
 
 impl Cluster {
-    pub(crate) fn start() -> Self {
-        let dir = env::temp_dir().join("cluster");
-        let mut cluster = Self {
-            metadata: Metadata::of(&dir.join(format!("node-{CONTROLLER}/data"))),
-            dir,
-            nodes: BTreeMap::new(),
-            disks: BTreeMap::new(),
-        };
-        cluster.add(CONTROLLER, Role::Controller);
-        for id in BROKERS {
-            let disk = Disk::create(&cluster.node_dir(id).join("data"));
-            cluster.disks.insert(id, disk);
-            cluster.add(id, Role::Broker);
+    pub(crate) fn start(variant: Variant) -> Self {
+        let dir = std::env::temp_dir().join(format!("{variant:?}"));
+        let _ = fs::remove_dir_all(&dir);
+        let nodes = variant.nodes();
+        let stores = (variant == Variant::Secured).then(|| {
+            let stores = KeyStores::create(&Vec::from_iter(nodes.iter().map(|it| host(it.0))));
+            sandbox::give_to_user(Path::new(&stores.client_config()).parent().unwrap());
+            stores
+        });
+        let (mut started, mut disks) = (BTreeMap::new(), BTreeMap::new());
+        let classpath = variant.classpath();
+        for &(id, role) in nodes.iter().rev() {
+            let node_dir = dir.join(format!("node-{id}"));
+            let is_broker = role != Role::Controller;
+            if is_broker {
+                let log_dirs = variant.log_dirs(role, &node_dir);
+                disks.insert(id, log_dirs.iter().map(|dir| Disk::create(dir)).collect());
+            }
+            let launch = Launch {
+                heap_mib: HEAP_MIB,
+                jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
+                user: is_broker.then_some(USER),
+                classpath: Some(classpath.clone()),
+                ..Launch::default()
+            };
+            let program = match (variant, role) {
+                (Variant::KlammController, Role::Controller) => {
+                    Program::Klamm(klamm_harness::binary().to_owned())
+                }
+                _ => Program::Apache,
+            };
+            let properties = variant.properties((id, role), &node_dir, stores.as_ref());
+            let mut node = Node::new(id, role, program, &node_dir, &properties, launch);
+            let standalone = (stores.is_some() && !is_broker).then(|| "--standalone".to_owned());
+            sandbox::set_reachable(id, true);
+            node.format_and_start(CLUSTER_ID, standalone.as_slice());
+            started.insert(id, node);
         }
-        for id in BROKERS {
+        let mut cluster = Self {
+            variant,
+            dir,
+            metadata: Metadata::default(),
+            nodes: started,
+            disks,
+            _stores: stores,
+        };
+        let is_combined = variant == Variant::Combined;
+        cluster.read_metadata_of(if is_combined { 1 } else { CONTROLLER });
+        for id in cluster.brokers() {
             cluster.node(id).wait_for_log("Kafka Server started");
         }
         cluster
     }
 
-    /// Starts a node of Apache Kafka with default settings.
-    fn add(&mut self, id: u32, role: Role) {
-        let (dir, controller) = (self.node_dir(id), format!("{}:9093", host(CONTROLLER)));
-        let (roles, listener) = match role {
-            Role::Controller => ("controller", format!("CONTROLLER://{controller}")),
-            _ => ("broker", format!("PLAINTEXT://{}", address(id))),
-        };
-        let properties = [
-            format!("node.id={id}\n"),
-            format!("process.roles={roles}\n"),
-            format!("listeners={listener}\n"),
-            "controller.listener.names=CONTROLLER\n".to_owned(),
-            format!("controller.quorum.voters={CONTROLLER}@{controller}\n"),
-            format!("log.dirs={}/data\n", dir.display()),
-        ];
-        let jars = env::split_paths(Java::prepared().classpath()).map(|it| sandbox::share(&it));
-        let launch = Launch {
-            heap_mib: HEAP_MIB,
-            jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
-            user: (role == Role::Broker).then_some(USER),
-            classpath: Some(env::join_paths(jars).unwrap().into_string().unwrap()),
-            ..Launch::default()
-        };
-        let mut node = Node::new(
-            id,
-            role,
-            Program::Apache,
-            &dir,
-            &properties.concat(),
-            launch,
-        );
-        sandbox::add_host(id);
-        node.format_and_start(CLUSTER_ID, &[]);
-        self.nodes.insert(id, node);
+    pub(crate) fn read_metadata_of(&mut self, id: u32) {
+        self.metadata = Metadata::of(&self.node_dir(id).join("data"));
     }
 
     pub(crate) fn brokers(&self) -> Vec<u32> {
@@ -104,6 +107,10 @@ impl Cluster {
         self.dir.join(format!("node-{id}"))
     }
 
+    pub(crate) fn log(&self, id: u32) -> String {
+        fs::read_to_string(self.node_dir(id).join("server.log")).unwrap()
+    }
+
     pub(crate) fn pid(&self, id: u32) -> u32 {
         self.nodes[&id].process_id().unwrap()
     }
@@ -114,12 +121,15 @@ impl Cluster {
         status.contains("State:\tT")
     }
 
+    /// The disk of a broker's last log directory.
     pub(crate) fn disk(&self, id: u32) -> &Disk {
-        &self.disks[&id]
+        self.disks[&id].last().unwrap()
     }
 
     pub(crate) fn replica_dir(&self, id: u32, topic: &str, partition: i32) -> PathBuf {
-        self.disk(id).path().join(format!("{topic}-{partition}"))
+        let name = format!("{topic}-{partition}");
+        let mut dirs = self.disks[&id].iter().map(|disk| disk.path().join(&name));
+        dirs.find(|dir| dir.exists()).unwrap()
     }
 
     pub(crate) fn bootstrap(&self) -> String {
@@ -174,10 +184,10 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         // A process that waits for a disk cannot exit.
-        self.disks.values().for_each(Disk::thaw);
+        self.disks.values().flatten().for_each(Disk::thaw);
     }
 }
 
 pub(crate) fn address(broker: u32) -> String {
-    format!("{}:9092", host(broker))
+    format!("{}:{CLIENT_PORT}", host(broker))
 }

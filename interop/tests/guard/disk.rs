@@ -1,8 +1,11 @@
 //! Real file systems that can be frozen, on block devices that can hang.
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use crate::sandbox::{give_to_user, output};
 
@@ -29,6 +32,24 @@ impl Disk {
 
     pub(crate) fn path(&self) -> &Path {
         &self.file_system.0
+    }
+
+    /// Lets the device complete writes only once per `latency`, and returns after `duration`.
+    pub(crate) fn slow_down(&self, latency: Duration, duration: Duration) {
+        let start = Instant::now();
+        while start.elapsed() < duration {
+            self.device.freeze();
+            sleep(latency);
+            self.device.thaw();
+        }
+    }
+
+    /// The total time for which the device has had requests in flight.
+    pub(crate) fn busy_time(&self) -> Duration {
+        let device = self.path().metadata().unwrap().dev();
+        let (major, minor) = (device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xfff00);
+        let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).unwrap();
+        Duration::from_millis(stat.split_whitespace().nth(9).unwrap().parse().unwrap())
     }
 
     pub(crate) fn thaw(&self) {

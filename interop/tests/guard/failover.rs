@@ -1,22 +1,74 @@
 //! One broker fails, and the guard shortens the outage.
 
+use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use klamm_harness::is_full;
 
+use crate::clients::{Client, Library};
 use crate::cluster::{DEADLINE, address};
 use crate::faults::Fault;
-use crate::guards::{FENCE, PAUSE, RESET};
+use crate::guards::{FENCE, PAUSE, RESET, TIMEOUT};
 use crate::outcome::Outcome;
-use crate::testbed::{Mode, Testbed};
+use crate::sandbox::run;
+use crate::testbed::{JAVA, LIBRDKAFKA, Mode, Testbed};
 
-/// Without a guard, default Java producers need this long after a freeze.
-const FAULT_LIMIT: Duration = Duration::from_secs(30);
+/// Apache Kafka alone never recovers from a hung disk, so a fault ends after this time.
+pub(crate) const FAULT_LIMIT: Duration = Duration::from_secs(30);
+const RUNS: usize = 5;
+/// The limit of the longest send after a freeze or a hang.
+const LIMIT_MS: i64 = TIMEOUT.as_millis() as i64 + 4_000;
+
+/// The short form checks the effects of one fault, and the full form also compares times.
+pub(crate) fn check(testbed: &mut Testbed, fault: Fault) {
+    if !is_full() {
+        return once(testbed, fault);
+    }
+    // Only the limit for an exit depends on the baseline.
+    let baseline_runs = if fault == Fault::Kill { RUNS } else { 1 };
+    let (mut guarded, mut unguarded) = (Vec::new(), Vec::new());
+    for run in 0..RUNS {
+        guarded.push(with_guard(testbed, fault));
+        if run >= RUNS - baseline_runs {
+            unguarded.push(testbed.trial(Mode::Unguarded, |testbed| {
+                testbed.inject(fault, &[testbed.victim]);
+                testbed.wait_for_failover(FAULT_LIMIT);
+            }));
+        }
+    }
+    let (with, without) = (medians(&guarded), medians(&unguarded));
+    println!("  {fault:?}: median of the longest times (ms), with and without a guard");
+    for (client, time) in &with {
+        println!("    {client}: {time}, {}", without[client]);
+    }
+    guarded.iter().for_each(|it| assert_handled(it, fault));
+    for client in [JAVA, LIBRDKAFKA] {
+        let limit = match fault {
+            Fault::Kill => without[&client] / 3,
+            _ => LIMIT_MS,
+        };
+        assert!(with[&client] <= limit, "{client}: over {limit} ms");
+    }
+}
 
 pub(crate) fn once(testbed: &mut Testbed, fault: Fault) {
     assert_handled(&with_guard(testbed, fault), fault);
+}
+
+/// The clients reconnect faster than a frozen broker's listener can queue them.
+pub(crate) fn many_clients(testbed: &mut Testbed) {
+    const CROWDED: &str = "crowded";
+    let mut admin = testbed.cluster.admin();
+    admin.create_topic(CROWDED, &[[3, 1, 2], [3, 2, 1]].repeat(3));
+    let client = Client::producer(Library::Java, CROWDED);
+    testbed.set_load(&[client; 200]);
+    let overflows = || run("nstat --ignore --zeros --noupdate TcpExtListenOverflows");
+    print!("{}", overflows());
+    let outcome = with_guard(testbed, Fault::Sigstop);
+    print!("{}", overflows());
+    assert_handled(&outcome, Fault::Sigstop);
 }
 
 fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
@@ -36,7 +88,7 @@ fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
     })
 }
 
-fn assert_handled(outcome: &Outcome, fault: Fault) {
+pub(crate) fn assert_handled(outcome: &Outcome, fault: Fault) {
     let mut actions = outcome.actions();
     actions.dedup();
     match fault {
@@ -52,4 +104,13 @@ fn assert_handled(outcome: &Outcome, fault: Fault) {
 
 fn is_hang(fault: Fault) -> bool {
     matches!(fault, Fault::FrozenFileSystem | Fault::HungDevice)
+}
+
+fn medians(outcomes: &[Outcome]) -> BTreeMap<Client, i64> {
+    let median = |client: &Client| {
+        let mut times = Vec::from_iter(outcomes.iter().map(|it| it.longest[client]));
+        times.sort_unstable();
+        (*client, times[times.len() / 2])
+    };
+    outcomes[0].longest.keys().map(median).collect()
 }

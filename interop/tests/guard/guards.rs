@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use klamm_harness::Process;
 
 use crate::cluster::Cluster;
 use crate::sandbox::{self, SUITE_DIR, USER};
 
+/// The default of `--timeout`.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The log messages of the three actions.
 pub(crate) const FENCE: &str = "fencing the broker";
 pub(crate) const RESET: &str = "resetting the broker's connections";
@@ -73,6 +76,10 @@ impl Guards {
         let mut process = self.0.remove(&id).unwrap().process;
         process.0.kill().unwrap();
         process
+    }
+
+    pub(crate) fn process(&self, id: u32) -> &Process {
+        &self.0[&id].process
     }
 
     /// Returns the lines that the guards have logged since the last call.

@@ -59,7 +59,7 @@ impl Metadata {
         self.loader.image()
     }
 
-    fn broker(&self, id: u32) -> Option<&Broker> {
+    pub(crate) fn broker(&self, id: u32) -> Option<&Broker> {
         self.image().cluster().broker(BrokerId(id as i32))
     }
 

@@ -7,43 +7,82 @@
 mod admin;
 mod clients;
 mod cluster;
+mod deployments;
 mod disk;
 mod failover;
 mod faults;
 mod guards;
+mod idle;
 mod logs;
+mod lost_host;
+mod no_action;
 mod no_harm;
 mod outcome;
 mod paused;
 mod sandbox;
 mod testbed;
+mod variant;
 
 use std::process::ExitCode;
 
-use faults::Fault::{FrozenFileSystem, HungDevice, Kill, Sigstop};
+use faults::Fault::{FrozenFileSystem, HungDevice, Kill, Safepoint, Sigstop};
 use klamm_harness::{Test, is_full};
-use testbed::Testbed;
+use testbed::Fixture;
+use variant::Variant;
 
+/// A test of a variant of the cluster, by default the default one.
 macro_rules! test {
+    ($name:literal, $variant:ident: $function:path $(, $argument:expr)?) => {
+        Test($name, |fixture| $function(fixture.cluster(Variant::$variant) $(, $argument)?))
+    };
     ($name:literal, $function:path $(, $argument:expr)?) => {
-        Test($name, |testbed| $function(testbed.reset() $(, $argument)?))
+        test!($name, Default: $function $(, $argument)?)
     };
 }
 
 /// The short form runs only the first tests.
 const SHORT: usize = 3;
 #[rustfmt::skip]
-const TESTS: &[Test<Testbed>] = &[
-    test!("failover::sigstop", failover::once, Sigstop),
-    test!("failover::frozen_file_system", failover::once, FrozenFileSystem),
-    test!("failover::kill", failover::once, Kill),
-    test!("failover::hung_device", failover::once, HungDevice),
+const TESTS: &[Test<Fixture>] = &[
+    test!("failover::sigstop", failover::check, Sigstop),
+    test!("failover::frozen_file_system", failover::check, FrozenFileSystem),
+    test!("failover::kill", failover::check, Kill),
+    test!("failover::hung_device", failover::check, HungDevice),
+    test!("failover::safepoint", failover::check, Safepoint),
+    test!("no_harm::all_disks_stall_min_isr_2", no_harm::all_disks_stall, 2),
+    test!("no_harm::all_disks_stall_min_isr_1", no_harm::all_disks_stall, 1),
+    test!("no_harm::one_disk_never_recovers_min_isr_2", no_harm::one_disk_never_recovers, 2),
     test!("no_harm::one_disk_never_recovers_min_isr_1", no_harm::one_disk_never_recovers, 1),
     test!("no_harm::two_disks_hang", no_harm::two_brokers, FrozenFileSystem),
+    test!("no_harm::two_brokers_freeze", no_harm::two_brokers, Sigstop),
+    test!("no_harm::pause_just_over_the_timeout", no_harm::pause_just_over_the_timeout),
+    test!("no_harm::another_broker_is_down", no_harm::another_broker_is_down),
+    test!("no_harm::early_restart", no_harm::frozen_broker_restarts_within_the_timeout),
+    test!("no_harm::late_guard", no_harm::broker_restarts_before_a_late_guard_acts),
     test!("paused::resumes_when_the_guard_is_killed", paused::resumes_when_the_guard_is_killed),
+    test!("paused::stops_on_sigterm", paused::stops_on_sigterm),
+    test!("paused::guard_logs_to_the_hung_disk", paused::guard_logs_to_the_hung_disk),
+    test!("no_action::short_pauses", no_action::short_pauses),
+    test!("no_action::slow_disk", no_action::slow_disk),
+    test!("no_action::full_request_queue", no_action::full_request_queue),
+    test!("no_action::lost_controller_majority", no_action::lost_controller_majority),
+    test!("no_action::long_log_recovery", no_action::long_log_recovery),
+    test!("no_action::rolling_restart", no_action::rolling_restart),
+    test!("no_action::saturation", no_action::saturation),
+    test!("lost_host", lost_host::client_settings),
+    test!("many_clients", failover::many_clients),
+    test!("deployment::kafka_3_9", Kafka39: deployments::three_faults),
+    test!("deployment::secured", Secured: deployments::three_faults),
+    test!("deployment::combined_nodes", Combined: deployments::combined_nodes),
+    test!("deployment::cordoned_directory", TwoDirectories: deployments::cordoned_directory),
+    test!("deployment::klamm_controller", KlammController: deployments::klamm_controller),
+    Test("idle_cost", |fixture| {
+        *fixture = Fixture::default();
+        idle::cost();
+    }),
 ];
 
 fn main() -> ExitCode {
     let tests = if is_full() { TESTS } else { &TESTS[..SHORT] };
-    sandbox::isolated(|| klamm_harness::run("guard", tests, Testbed::start))
+    sandbox::isolated(|| klamm_harness::run("guard", tests, Fixture::default))
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use klamm_testkit::eventually_blocking;
 
+use crate::failover::FAULT_LIMIT;
 use crate::faults::Fault;
 use crate::testbed::{Mode, Testbed};
 
@@ -21,6 +22,37 @@ pub(crate) fn resumes_when_the_guard_is_killed(testbed: &mut Testbed) {
         outcome.assert_records_are_safe();
         assert!(delay <= Duration::from_secs(1));
     }
+}
+
+pub(crate) fn stops_on_sigterm(testbed: &mut Testbed) {
+    let outcome = testbed.trial(Mode::Guarded, |testbed| {
+        pause(testbed, Fault::FrozenFileSystem);
+        let cluster = &mut testbed.cluster;
+        let logged = cluster.log(3).len();
+        cluster.node(3).signal("TERM");
+        cluster.wait("the shutdown to begin", |cluster| {
+            cluster.log(3)[logged..].contains("Transition from STARTED to SHUTTING_DOWN")
+        });
+        // No process can exit while it waits for a disk.
+        testbed.repair(3);
+        let cluster = &mut testbed.cluster;
+        cluster.wait("the exit", |cluster| cluster.node(3).exit_status());
+        testbed.inject(Fault::Kill, &[3]);
+    });
+    outcome.assert_records_are_safe();
+}
+
+pub(crate) fn guard_logs_to_the_hung_disk(testbed: &mut Testbed) {
+    let cluster = &mut testbed.cluster;
+    testbed.guards.stop(cluster, 3);
+    testbed.guards.start(cluster, 3, cluster.disk(3).path());
+    let outcome = testbed.trial(Mode::Guarded, |testbed| {
+        pause(testbed, Fault::FrozenFileSystem);
+        let lagging = testbed.wait_for_failover(FAULT_LIMIT);
+        assert!(lagging.iter().all(|client| client.is_consumer));
+    });
+    testbed.guards.stop(&mut testbed.cluster, 3);
+    outcome.assert_records_are_safe();
 }
 
 fn pause(testbed: &mut Testbed, fault: Fault) {

@@ -13,13 +13,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use klamm_harness::java::Java;
-use klamm_harness::{Process, prepared};
+use klamm_harness::{Process, is_full, prepared};
 
 /// The user and group id of the brokers and the guards.
 pub(crate) const USER: u32 = 65_534;
 pub(crate) const SUITE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/guard");
 /// The directory of the Go clients. It is set only inside the namespaces.
 pub(crate) const GO_CLIENTS: &str = "KLAMM_GUARD_GO_CLIENTS";
+/// The file with the class path of Apache Kafka 3.9.
+pub(crate) const KAFKA_3_9: &str = "KLAMM_GUARD_KAFKA_3_9";
 
 /// Runs `suite` in a copy of this process, in new namespaces that `init` cleans up.
 pub(crate) fn isolated(suite: impl FnOnce() -> ExitCode) -> ExitCode {
@@ -36,6 +38,7 @@ pub(crate) fn isolated(suite: impl FnOnce() -> ExitCode) -> ExitCode {
     Java::prepared();
     klamm_harness::python();
     let go_clients = prepared(&format!("{SUITE_DIR}/../../clients/prepare"));
+    let kafka_3_9 = is_full().then(|| prepared(&format!("{SUITE_DIR}/prepare")));
     let status = Process::command("unshare")
         .args(["--net", "--pid", "--mount-proc", "--kill-child=TERM"])
         // A signal to this process group must not kill `init`.
@@ -44,6 +47,7 @@ pub(crate) fn isolated(suite: impl FnOnce() -> ExitCode) -> ExitCode {
         .args(env::args_os().skip(1))
         .env("KLAMM", klamm_harness::binary().canonicalize().unwrap())
         .env(GO_CLIENTS, go_clients)
+        .envs(kafka_3_9.map(|file| (KAFKA_3_9, file)))
         .status()
         .unwrap();
     ExitCode::from(u8::from(!status.success()))
@@ -53,8 +57,10 @@ pub(crate) fn host(node: u32) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, node.try_into().unwrap())
 }
 
-pub(crate) fn add_host(node: u32) {
-    run(&format!("ip address add {}/32 dev lo", host(node)));
+/// Adds or removes a node's address. Without it, the clients' packets are dropped silently.
+pub(crate) fn set_reachable(node: u32, is_reachable: bool) {
+    let verb = if is_reachable { "replace" } else { "delete" };
+    run(&format!("ip address {verb} {}/32 dev lo", host(node)));
 }
 
 /// Returns a command that runs in the clients' network namespace.
@@ -80,7 +86,7 @@ pub(crate) fn give_to_user(path: &Path) {
 }
 
 /// Runs a command line whose words contain no spaces.
-fn run(line: &str) -> String {
+pub(crate) fn run(line: &str) -> String {
     let mut words = line.split(' ');
     output(Command::new(words.next().unwrap()).args(words))
 }
@@ -98,6 +104,7 @@ fn create_network() {
         // Keeps the name of the clients' namespace private.
         "mount -t tmpfs tmpfs /run",
         "ip link set lo up",
+        "sysctl net.ipv4.ip_forward=0",
         "ip netns add clients",
         "ip link add eth0 up type veth peer eth0 netns clients",
         "ip address add 198.51.100.1/24 dev eth0",

@@ -6,20 +6,22 @@ use std::time::{Duration, Instant};
 
 use klamm_harness::poll;
 
+use crate::admin::TOPIC;
 use crate::clients::Library::{Franz, Java, Librdkafka};
 use crate::clients::{Client, Clients, PERIOD_MS, now};
 use crate::cluster::Cluster;
 use crate::faults::{Fault, Faults};
 use crate::guards::Guards;
 use crate::outcome::Outcome;
+use crate::variant::Variant;
 
 /// The topic that the consumers read. It has one producer, whose delay theirs includes.
 const CONSUMED: &str = "consumed";
-const UNREAD: &str = "unread";
+pub(crate) const UNREAD: &str = "unread";
 /// Allows unclean leader elections.
 const UNCLEAN: &str = "unclean";
 /// Each broker leads two partitions, which have different second replicas.
-const ASSIGNMENT: [[i32; 3]; 6] = [
+pub(crate) const ASSIGNMENT: [[i32; 3]; 6] = [
     [1, 2, 3],
     [1, 3, 2],
     [2, 1, 3],
@@ -27,9 +29,11 @@ const ASSIGNMENT: [[i32; 3]; 6] = [
     [3, 1, 2],
     [3, 2, 1],
 ];
-const LOAD: [Client; 8] = [
-    Client::producer(Java, CONSUMED),
-    Client::producer(Librdkafka, UNREAD),
+pub(crate) const JAVA: Client = Client::producer(Java, CONSUMED);
+pub(crate) const LIBRDKAFKA: Client = Client::producer(Librdkafka, UNREAD);
+pub(crate) const LOAD: [Client; 8] = [
+    JAVA,
+    LIBRDKAFKA,
     Client::producer(Franz, UNREAD),
     Client::producer(Java, UNREAD).with("acks=1"),
     Client::producer(Java, UNCLEAN),
@@ -37,6 +41,10 @@ const LOAD: [Client; 8] = [
     Client::consumer(Librdkafka, CONSUMED),
     Client::consumer(Franz, CONSUMED),
 ];
+
+/// The testbed of the previous test.
+#[derive(Default)]
+pub(crate) struct Fixture(Option<Testbed>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -55,9 +63,27 @@ pub(crate) struct Testbed {
     fault_start: Option<(i64, Instant)>,
 }
 
+impl Fixture {
+    /// Returns a testbed of this variant, and undoes the previous test's changes to it.
+    pub(crate) fn cluster(&mut self, variant: Variant) -> &mut Testbed {
+        self.0.take_if(|testbed| testbed.cluster.variant != variant);
+        let testbed = self.0.get_or_insert_with(|| Testbed::start(variant));
+        testbed.faults.repair_all(&mut testbed.cluster);
+        for id in testbed.cluster.brokers() {
+            if testbed.cluster.node(id).process_id().is_none() {
+                testbed.cluster.node(id).start();
+            }
+        }
+        testbed.cluster.wait_until_in_sync();
+        testbed.set_load(&LOAD);
+        testbed.set_min_isr(2);
+        testbed
+    }
+}
+
 impl Testbed {
-    pub(crate) fn start() -> Self {
-        let cluster = Cluster::start();
+    fn start(variant: Variant) -> Self {
+        let cluster = Cluster::start(variant);
         let mut admin = cluster.admin();
         for topic in [CONSUMED, UNREAD, UNCLEAN] {
             admin.create_topic(topic, &ASSIGNMENT);
@@ -71,22 +97,20 @@ impl Testbed {
             fault_start: None,
         };
         testbed.wait_for_clients();
-        admin.configure_topic(UNCLEAN, "unclean.leader.election.enable", "true");
+        admin.configure(TOPIC, UNCLEAN, "unclean.leader.election.enable", "true");
         testbed
     }
 
-    /// Undoes the previous test's changes, also if it failed.
-    pub(crate) fn reset(&mut self) -> &mut Self {
-        self.faults.repair_all(&mut self.cluster);
-        self.cluster.wait_until_in_sync();
-        self.set_min_isr(2);
-        self
+    pub(crate) fn set_load(&mut self, load: &[Client]) {
+        if !self.clients.by_id.values().eq(load) {
+            self.clients = Clients::start(&self.cluster, load);
+        }
     }
 
     pub(crate) fn set_min_isr(&mut self, min_isr: u32) {
         let mut admin = self.cluster.admin();
         for topic in [CONSUMED, UNREAD, UNCLEAN] {
-            admin.configure_topic(topic, "min.insync.replicas", &min_isr.to_string());
+            admin.configure(TOPIC, topic, "min.insync.replicas", &min_isr.to_string());
         }
     }
 
