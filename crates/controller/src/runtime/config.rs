@@ -22,6 +22,9 @@ pub struct Config {
     pub local_broker: Option<BrokerId>,
     /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub session_timeout: Duration,
+    /// How long after a session has expired its broker is fenced. Kafka looks for expired sessions
+    /// only periodically, so a broker can return a little late and keep its records.
+    pub session_expiry_delay: Duration,
     /// Whether to probe broker listeners, and to fence a broker early when its probes fail.
     pub probes: bool,
     /// `klamm.broker.connection.loss.grace.ms`: how long a broker may be disconnected from the
@@ -76,6 +79,7 @@ impl Config {
             registration,
             local_broker: None,
             session_timeout: Duration::from_secs(9),
+            session_expiry_delay: Duration::ZERO,
             probes: false,
             connection_loss_grace: None,
             silence_timeout: None,

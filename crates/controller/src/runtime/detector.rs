@@ -56,6 +56,7 @@ pub(super) struct FailureDetector {
     /// Empty if such early fencing is disabled.
     monitored: BTreeMap<BrokerId, Liveness>,
     session_timeout: Duration,
+    expiry_delay: Duration,
     policy: Policy,
     last_check: Now,
     is_majority_suspect: bool,
@@ -179,6 +180,7 @@ impl FailureDetector {
             connections: Connections::default(),
             monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
             session_timeout,
+            expiry_delay: config.session_expiry_delay,
             policy,
             last_check: now,
             is_majority_suspect: false,
@@ -316,7 +318,8 @@ impl FailureDetector {
         image: &Image,
         handled_until: Now,
     ) -> Option<(BrokerId, Option<Evidence>)> {
-        if let Some(broker) = self.sessions.stale(image.cluster(), handled_until) {
+        let expired_by = Now(handled_until.0.saturating_sub(self.expiry_delay));
+        if let Some(broker) = self.sessions.stale(image.cluster(), expired_by) {
             return Some((broker.id, None));
         }
         loop {
@@ -408,7 +411,7 @@ impl FailureDetector {
         });
         let deadlines = [
             has_brokers.then(|| self.last_check.after(CHECK_INTERVAL)),
-            self.sessions.next_deadline(cluster),
+            (self.sessions.next_deadline(cluster)).map(|at| at.after(self.expiry_delay)),
             self.early_fenced.next_deadline(),
             suspicions
                 .flatten()

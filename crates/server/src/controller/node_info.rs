@@ -25,6 +25,10 @@ impl NodeInfo {
         config.probes = settings.connection_loss_grace.is_some();
         config.connection_loss_grace = settings.configured_grace();
         config.silence_timeout = settings.silence_timeout();
+        if config.silence_timeout.is_none() {
+            // Kafka checks eight times per session, so this is never sooner than Kafka.
+            config.session_expiry_delay = config.session_timeout / 8;
+        }
         config.stall_timeout = settings.stall_timeout();
         config.unclean_recovery_timeout = settings.unclean_recovery_timeout();
         config.unclean_elections_wait = settings.is_recovery_timeout_set();

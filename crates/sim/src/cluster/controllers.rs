@@ -127,6 +127,7 @@ impl Cluster {
             config.unclean_elections_wait = self.fault == Some(RuntimeFault::DelayUncleanElection);
             if self.fault != Some(RuntimeFault::FenceForSilence) {
                 config.silence_timeout = None;
+                config.session_expiry_delay = config.session_timeout / 8;
             }
         }
         match self.fault {

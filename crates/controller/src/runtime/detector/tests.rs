@@ -217,6 +217,21 @@ fn silent_broker_is_not_trusted_to_take_over_without_a_silence_timeout() {
 }
 
 #[test]
+fn broker_that_returns_within_the_expiry_delay_is_not_fenced() {
+    for (absence, fenced) in [(9_900, &[][..]), (10_100, &[(1, None, 10_000)])] {
+        let mut harness = Harness::with(3, |it| {
+            it.config.silence_timeout = None;
+            it.config.session_expiry_delay = Duration::from_secs(1);
+        });
+        harness.silence(1, Unanswered);
+        harness.run_until(absence);
+        harness.in_contact.insert(1);
+        harness.run_until(2 * SESSION_MS);
+        assert_eq!(harness.fenced, fenced);
+    }
+}
+
+#[test]
 fn last_isr_member_to_fail_is_fenced_last() {
     for is_closed in [false, true] {
         let mut harness = Harness::with(4, |it| {
