@@ -103,12 +103,12 @@ impl Cluster {
         heartbeats.get(&(broker.0, epoch)).copied()
     }
 
-    /// For how long controller `id` has had regular heartbeats from a registered broker.
-    pub(super) fn heartbeat_span(&mut self, id: BrokerId, broker: BrokerId) -> Duration {
+    /// The period in which controller `id` last had regular heartbeats from a registered broker.
+    pub(super) fn heartbeat_period(&mut self, id: BrokerId, broker: BrokerId) -> Range<Duration> {
         let registered = self.node(id).runtime().image().cluster().broker(broker);
         let epoch = registered.map_or(-1, |it| it.epoch.0);
         let heartbeats = self.heartbeats(id, broker, epoch);
-        heartbeats.map_or(Duration::ZERO, |it| it.last - it.first)
+        heartbeats.map(|it| it.first..it.last).unwrap_or_default()
     }
 
     pub(super) fn start_controller(&mut self, id: BrokerId) {

@@ -49,14 +49,15 @@ impl Cluster {
     /// sent heartbeats.
     fn check_hung(&mut self, controller: BrokerId, id: BrokerId) -> Result<(), String> {
         self.check_fencing(controller, id, klamm_controller::Why::ConnectionLost)?;
-        if self.heartbeat_span(controller, id) < self.plan.stall_timeout() {
+        let heartbeats = self.heartbeat_period(controller, id);
+        if heartbeats.end < heartbeats.start + self.plan.stall_timeout() {
             return Err(format!("{controller} fences the silent {id} as hung"));
         }
         let has_stalled = |leader: &&BrokerId| {
             let fetched = self.brokers[&id].run.fetched.get(*leader);
             // The evidence is a little older than the decision.
             fetched.is_none_or(|(last, resumed)| {
-                *last + self.long_fetch_gap() <= self.now
+                *last + self.long_fetch_gap() <= heartbeats.end
                     || self.now < *resumed + self.plan.stall_timeout()
             })
         };

@@ -172,7 +172,7 @@ fn default_rule_against_fencing_without_proof_is_checked() {
 #[test]
 fn default_rule_for_hung_brokers_is_checked() {
     let fault = RuntimeFault::IgnoreMissingHeartbeats;
-    assert_caught_in(with_pauses, fault, "fences the silent");
+    assert_caught_in(with_pauses, fault, "fences the healthy");
     let fault = RuntimeFault::HoldRecoveredBroker;
     assert_caught_in(with_hangs, fault, "keeps the recovered");
 }
@@ -188,12 +188,21 @@ fn default_rule_for_overriding_kafkas_choice_is_checked() {
 
 #[test]
 fn default_rule_for_election_waits_is_checked() {
-    for fault in [
-        RuntimeFault::AwaitEveryReplica,
-        RuntimeFault::DelayUncleanElection,
-    ] {
-        assert_runtime_fault_caught(fault, "offline without a reason");
+    fn plan(index: u64, unclean: bool) -> Plan {
+        let mut plan = with_power_failures(24 * index + 1);
+        plan.crash_every = Some(Duration::from_millis(1_500));
+        if let Some(brokers) = &mut plan.brokers {
+            (brokers.unclean, brokers.unclean_every) = (unclean, Duration::from_millis(100));
+            brokers.session = Duration::from_secs(if unclean { 5 } else { 1 });
+            brokers.heartbeat = Duration::from_millis(200);
+        }
+        plan
     }
+    let message = "offline without a reason";
+    let fault = RuntimeFault::AwaitEveryReplica;
+    assert_caught_in(|index| plan(index, false), fault, message);
+    let fault = RuntimeFault::DelayUncleanElection;
+    assert_caught_in(|index| plan(index, true), fault, message);
 }
 
 #[test]
