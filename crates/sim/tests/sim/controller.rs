@@ -96,13 +96,11 @@ fn assert_runtime_fault_caught(fault: RuntimeFault, message: &str) {
 
 #[track_caller]
 fn assert_caught_in(plan: fn(u64) -> Plan, fault: RuntimeFault, message: &str) {
-    let is_caught = |seed: &u64| {
-        let result = run_with_fault(plan(*seed), fault);
-        result.is_err_and(|failure| failure.what.contains(message))
-    };
-    let seed = (0..1_000).find(is_caught);
-    assert!(seed.is_some(), "{fault:?} was not caught");
-    println!("{fault:?} was caught in run {seed:?}");
+    let mut failures = (0..1_000).filter_map(|seed| run_with_fault(plan(seed), fault).err());
+    assert!(
+        failures.any(|failure| failure.what.contains(message)),
+        "{fault:?} was not caught"
+    );
 }
 
 /// A run with the default timeouts, whose only faults are hung disks.
