@@ -104,5 +104,5 @@ async fn execute(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool)
     sleep(PERIOD).await;
     let outcomes = tokio::join!(klamm.audit(&period), apache.audit(&period));
     let log = &klamm.controller_log()[log_start..];
-    Run::new(outcomes.into(), schedule.effects(), log)
+    Run::new(outcomes.into(), schedule.hangs_disk(), log)
 }

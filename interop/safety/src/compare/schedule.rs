@@ -79,15 +79,6 @@ pub(super) enum Action {
     Heal(Kind, u32),
 }
 
-/// What a schedule's faults must be expected to cause.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Effects {
-    /// Whether Apache Kafka's controller elects new leaders too.
-    pub(super) fails_over: bool,
-    /// Whether a disk stalls for longer than a session.
-    pub(super) hangs_disk: bool,
-}
-
 impl Schedule {
     /// Returns the seed's block of consecutive schedules. With one case, that is the schedule whose
     /// number is the seed.
@@ -131,18 +122,10 @@ impl Schedule {
         }
     }
 
-    pub(super) fn effects(&self) -> Effects {
-        let mut effects = Effects::default();
-        for Fault { kind, period, .. } in &self.faults {
-            let is_long = LONG.contains(&(period.end - period.start));
-            match kind {
-                Kind::Kill | Kind::Stop => effects.fails_over = true,
-                Kind::Pause | Kind::Cut => effects.fails_over |= is_long,
-                Kind::DiskStall => effects.hangs_disk |= is_long,
-                Kind::ControllerRestart => {}
-            }
-        }
-        effects
+    /// Whether a disk stalls for longer than a session.
+    pub(super) fn hangs_disk(&self) -> bool {
+        let mut stalls = self.faults.iter().filter(|it| it.kind == Kind::DiskStall);
+        stalls.any(|it| LONG.contains(&(it.period.end - it.period.start)))
     }
 
     /// Returns the actions in the order of their times.

@@ -4,18 +4,12 @@ use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::producers::{ACKS, PARTITIONS, PERIOD, Record};
-use super::schedule::Effects;
-use crate::plan::BROKERS;
+use super::producers::{ACKS, Record};
 
 /// A cluster is unwritable while any record has been pending for longer than this.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// klamm's side may be unwritable for this much longer, which is one heartbeat interval.
 const TOLERANCE: Duration = Duration::from_secs(2);
-/// A broker's `acks=1` writes in that time. A failover loses those that race with it, or that
-/// follow a fencing, whose moment depends on the phase of the broker's heartbeats.
-const LOSS_TOLERANCE: usize =
-    (TOLERANCE.as_millis() / PERIOD.as_millis()) as usize * PARTITIONS / BROKERS.len();
 /// The default of `klamm.unclean.recovery.timeout.ms`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(9);
 
@@ -38,7 +32,6 @@ pub(super) struct Outcome {
 pub(super) struct Run {
     klamm: [Outcome; 2],
     apache: [Outcome; 2],
-    fails_over: bool,
     fenced_hung_broker: bool,
     compared_logs: bool,
 }
@@ -46,8 +39,6 @@ pub(super) struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     NoWorse,
-    /// Both sides failed over, and klamm's lost at most [`LOSS_TOLERANCE`] more `acks=1` records.
-    Marginal,
     /// klamm is worse only in a way that docs/reference/failure-detection.md states.
     Trade,
     Worse,
@@ -70,42 +61,35 @@ impl Outcome {
         outcome
     }
 
-    fn is_worse(&self, other: &Self, delay: Duration, loss: usize) -> bool {
-        self.lost.saturating_sub(other.lost) > loss
+    fn is_worse(&self, other: &Self, tolerance: Duration, may_lose: bool) -> bool {
+        (self.lost > other.lost && !may_lose)
             || self.failed > other.failed
-            || self.unwritable > other.unwritable + delay
+            || self.unwritable > other.unwritable + tolerance
     }
 }
 
 impl Run {
     /// `log` is what klamm's controller logged during the run.
-    pub(super) fn new([klamm, apache]: [[Outcome; 2]; 2], effects: Effects, log: &str) -> Self {
+    pub(super) fn new([klamm, apache]: [[Outcome; 2]; 2], disk_hung: bool, log: &str) -> Self {
         Self {
             klamm,
             apache,
-            fails_over: effects.fails_over,
-            fenced_hung_broker: effects.hangs_disk && log.contains(FENCED_AS_HUNG),
+            fenced_hung_broker: disk_hung && log.contains(FENCED_AS_HUNG),
             compared_logs: log.contains(COMPARED_LOGS),
         }
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        let ([one, all], [apache_one, apache_all]) = (&self.klamm, &self.apache);
-        let is_worse = |delay, loss| {
-            one.is_worse(apache_one, delay, loss) || all.is_worse(apache_all, delay, 0)
+        let is_worse = |tolerance, may_lose_acks_one| {
+            let ([one, all], [apache_one, apache_all]) = (&self.klamm, &self.apache);
+            one.is_worse(apache_one, tolerance, may_lose_acks_one)
+                || all.is_worse(apache_all, tolerance, false)
         };
-        let loss = LOSS_TOLERANCE * usize::from(self.fails_over);
-        let traded_delay = TOLERANCE + RECOVERY_TIMEOUT * u32::from(self.compared_logs);
-        let traded_loss = match self.fenced_hung_broker {
-            true => usize::MAX,
-            false => loss,
-        };
-        if is_worse(traded_delay, traded_loss) {
+        let comparison = RECOVERY_TIMEOUT * u32::from(self.compared_logs);
+        if is_worse(TOLERANCE + comparison, self.fenced_hung_broker) {
             Verdict::Worse
-        } else if is_worse(TOLERANCE, loss) {
+        } else if is_worse(TOLERANCE, false) {
             Verdict::Trade
-        } else if is_worse(TOLERANCE, 0) {
-            Verdict::Marginal
         } else {
             Verdict::NoWorse
         }
@@ -132,14 +116,13 @@ impl fmt::Display for Run {
 }
 
 /// Returns the counts of a schedule. They are those of its first run, as repetitions are biased.
-pub(super) fn counts(runs: &[Run]) -> [(&'static str, usize); 11] {
+pub(super) fn counts(runs: &[Run]) -> [(&'static str, usize); 10] {
     let Run { klamm, apache, .. } = runs[0];
     let is = |verdict| usize::from(runs[0].verdict() == verdict);
     let seconds = |it: Outcome| it.unwritable.as_secs_f64().round() as usize;
     let both_sides = klamm.iter().chain(&apache);
     [
         ("schedules", 1),
-        ("marginal", is(Verdict::Marginal)),
         ("trades", is(Verdict::Trade)),
         ("repeated", is(Verdict::Worse)),
         ("acknowledged", both_sides.map(|it| it.acknowledged).sum()),
@@ -184,22 +167,6 @@ mod tests {
     }
 
     #[test]
-    fn small_loss_is_tolerated_only_if_both_sides_fail_over() {
-        let verdict = |lost, fails_over| {
-            let none = Outcome::default();
-            let outcomes = [[Outcome { lost, ..none }, none], [none; 2]];
-            let effects = Effects {
-                fails_over,
-                hangs_disk: false,
-            };
-            Run::new(outcomes, effects, "").verdict()
-        };
-        assert_eq!(verdict(1, false), Verdict::Worse);
-        assert_eq!(verdict(LOSS_TOLERANCE, true), Verdict::Marginal);
-        assert_eq!(verdict(LOSS_TOLERANCE + 1, true), Verdict::Worse);
-    }
-
-    #[test]
     fn trade_excuses_only_its_own_cost() {
         let outcome = |lost, failed, seconds| Outcome {
             acknowledged: 10,
@@ -208,27 +175,23 @@ mod tests {
             unwritable: Duration::from_secs(seconds),
         };
         let same = outcome(1, 0, 1);
-        let hung = Effects {
-            fails_over: false,
-            hangs_disk: true,
-        };
         for (klamm, log, expected) in [
             ([outcome(0, 0, 3), same], "", Verdict::NoWorse),
-            ([outcome(3, 0, 1), same], "", Verdict::Worse),
+            ([outcome(2, 0, 1), same], "", Verdict::Worse),
             ([same, outcome(1, 1, 1)], "", Verdict::Worse),
             ([same, outcome(1, 0, 4)], "", Verdict::Worse),
-            ([outcome(3, 0, 1), same], FENCED_AS_HUNG, Verdict::Trade),
+            ([outcome(2, 0, 1), same], FENCED_AS_HUNG, Verdict::Trade),
             ([same, outcome(2, 0, 1)], FENCED_AS_HUNG, Verdict::Worse),
             ([same, outcome(1, 0, 4)], FENCED_AS_HUNG, Verdict::Worse),
             ([same, outcome(1, 0, 12)], COMPARED_LOGS, Verdict::Trade),
             ([same, outcome(1, 0, 13)], COMPARED_LOGS, Verdict::Worse),
-            ([outcome(3, 0, 1), same], COMPARED_LOGS, Verdict::Worse),
+            ([outcome(2, 0, 1), same], COMPARED_LOGS, Verdict::Worse),
         ] {
-            let run = Run::new([klamm, [same; 2]], hung, log);
+            let run = Run::new([klamm, [same; 2]], true, log);
             assert_eq!(run.verdict(), expected, "{run}");
         }
-        let outcomes = [[outcome(3, 0, 1), same], [same; 2]];
-        let wrongly_fenced = Run::new(outcomes, Effects::default(), FENCED_AS_HUNG);
+        let outcomes = [[outcome(2, 0, 1), same], [same; 2]];
+        let wrongly_fenced = Run::new(outcomes, false, FENCED_AS_HUNG);
         assert_eq!(wrongly_fenced.verdict(), Verdict::Worse);
     }
 }
