@@ -1,5 +1,7 @@
 //! Properties of random runs. A failure prints its seed. `KLAMM_FULL=1` runs many more seeds.
 
+#![expect(clippy::print_stderr, reason = "a failed property prints its seed")]
+
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
