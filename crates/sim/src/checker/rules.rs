@@ -89,7 +89,8 @@ impl Model {
             _ if leader == before.leader && before.isr.contains(&leader) => Election::None,
             _ if before.isr.contains(&leader) => Election::Clean,
             _ if before.elr.contains(&leader) && after.isr == [leader] => Election::Clean,
-            _ if wanted(&after.isr) => Election::Clean,
+            // An unclean election can choose a replica that a rejected proposal had named.
+            _ if wanted(&after.isr) && after.recovery != 1 => Election::Clean,
             _ if self.elr_enabled && before.last_known == [leader] && after.isr == [leader] => {
                 Election::LastKnown
             }

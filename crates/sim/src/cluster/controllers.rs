@@ -36,7 +36,8 @@ pub(super) struct Controller {
     pub(super) applied: Offset,
 }
 
-/// The latest series of a broker's heartbeats without a gap of over half a session.
+/// The latest series of a broker's heartbeats without a gap of over half a session. A registration
+/// counts as one that asks to stay fenced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heartbeats {
     first: Duration,
@@ -273,15 +274,21 @@ impl Cluster {
         let (copy, request) = (basis.and_then(|it| it.view(&config)), &inbound.request);
         let pending = controller::handle(&mut active, copy, request, connection, &mut self.rng)
             .map_err(|error| format!("{id} failed to handle a request: {error}"))?;
-        if let Request::Heartbeat(request) = &inbound.request {
-            let key = (request.broker_id, request.broker_epoch);
+        let heard = match (&inbound.request, &pending.response) {
+            (Request::Heartbeat(it), _) => Some(((it.broker_id, it.broker_epoch), it.want_fence)),
+            (Request::Register(it), Response::Register(response)) => {
+                Some(((it.broker_id, response.broker_epoch), true))
+            }
+            _ => None,
+        };
+        if let Some((key, wants_fence)) = heard {
             let (last, max_gap) = (now.elapsed, self.broker_plan().session / 2);
             let known = &mut self.controller(id).heartbeats;
             let series = known.get(&key).filter(|it| last <= it.last + max_gap);
             let heartbeats = Heartbeats {
                 first: series.map_or(last, |it| it.first),
                 last,
-                wants_fence: request.want_fence,
+                wants_fence,
             };
             known.insert(key, heartbeats);
         }

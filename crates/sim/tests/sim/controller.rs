@@ -419,6 +419,15 @@ fn rejected_broker_registers_after_a_long_session_expires() {
     run(plan).expect("every broker is unfenced again");
 }
 
+/// In the first seed, brokers repeat their registrations while an election waits for them. In the
+/// second, an unclean election chooses a replica that a rejected ISR proposal had named.
+#[test]
+fn rare_elections_are_judged_correctly() {
+    for seed in [275_072_145, 275_075_701] {
+        run(Plan::controller(seed)).unwrap();
+    }
+}
+
 /// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
 #[test]
 fn cluster_recovers_while_removed_voters_hold_elections() {
