@@ -117,6 +117,8 @@ async fn roll_restarts_each_node_once_and_returns_its_leadership() {
         let is_active = f.cluster.active_controller().await == Some(request.node);
         assert!(!is_active || restarted.len() == 5, "{restarted:?}");
         f.stop_node(request.node).await;
+        // Unlike a process, an embedded node can restart before `roll` is next scheduled.
+        sleep(10 * TICK).await;
         f.start_node(request.node).await;
         request.exit(0);
         restarted.push(request.environment);

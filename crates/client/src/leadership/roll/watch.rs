@@ -23,6 +23,9 @@ use crate::{Admin, ServerAddress, TopicSelection};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keeps a proxy that closes each connection at once from causing a busy loop.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+/// The reconnections without that pause. A stopping server may still accept a few, and a quick
+/// restart could fit into the pause.
+const PROMPT_RECONNECTS: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A controller that has not fetched the metadata log for this long has left the quorum.
 const MAX_FETCH_AGE: Duration = Duration::from_secs(2);
@@ -106,7 +109,7 @@ impl Watch {
         };
         let has_closed = AtomicBool::new(false);
         let refused = async {
-            loop {
+            for attempt in 0.. {
                 // A server sends nothing before a request, so this returns only at the end.
                 let _ = stream.peek(&mut [0]).await;
                 has_closed.store(true, Ordering::Relaxed);
@@ -115,7 +118,9 @@ impl Watch {
                     Err(_) => {}
                     Ok(new) => stream = new,
                 }
-                sleep(RECONNECT_PAUSE).await;
+                if attempt >= PROMPT_RECONNECTS {
+                    sleep(RECONNECT_PAUSE).await;
+                }
             }
         };
         let lost = async {
