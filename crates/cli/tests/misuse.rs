@@ -202,7 +202,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
 
         $ klamm man frobnicate
         error: unknown command frobnicate
-          next step: the commands are elect, leaders, drain, restore, transfer, balance, apply, reassignments, check, recover, explain, format, info, random-uuid, controller, broker, server, up, drill, history, quorum, completions, man, quorum-status, quorum-add, quorum-remove
+          next step: the commands are elect, leaders, drain, restore, transfer, balance, apply, reassignments, check, roll, recover, guard, explain, format, info, random-uuid, controller, broker, server, up, drill, history, quorum, completions, man, quorum-status, quorum-add, quorum-remove
 
     "#]].assert_eq(&shown);
 }
