@@ -168,6 +168,9 @@ fn every_dynamic_key_is_either_honoured_or_reported() {
         if matches!(key, "log.retention.hours" | "log.retention.minutes") {
             // These are not dynamic: their only effect is to suspend retention.
             assert!(reason.is_some(), "{key}");
+        } else if key.starts_with("max.connection") {
+            // The listeners apply these, and `settings::effects` tests which values they report.
+            assert!(!by_broker, "{key}");
         } else {
             assert_eq!(
                 by_broker || by_controller,
