@@ -1,4 +1,4 @@
-//! The plan file format, specified in `docs/guides/moving-leadership.md`.
+//! The plan file format, specified in `docs/reference/plan-commands.md`.
 //!
 //! Every later release must read version 1. The checksum covers the serialization of the types
 //! below, so their field names and field order are part of the format.

@@ -1,5 +1,5 @@
 //! Renders the results of `drain`, `restore`, `transfer`, `balance` and `apply`.
-//! `docs/guides/moving-leadership.md` specifies the JSON and plain output formats.
+//! `docs/reference/plan-commands.md` specifies the JSON and plain output formats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
