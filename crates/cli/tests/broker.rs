@@ -1,4 +1,4 @@
-//! `klamm broker` as a process: what it says where no controller takes it.
+//! End-to-end tests of `klamm broker` when controller registration fails.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::support::klamm;
 
-/// What a broker says that looks for its controller there.
+/// Runs a broker against this controller address until it fails, and returns its stderr.
 async fn alone(dir: &Path, controller: &str) -> String {
     let config = dir.join("server.properties");
     let text = format!(
@@ -19,7 +19,7 @@ async fn alone(dir: &Path, controller: &str) -> String {
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&config, text).expect("a file");
+    std::fs::write(&config, text).expect("file should be writable");
     let config = config.display();
     let line =
         format!("format --config {config} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --ignore-formatted");
@@ -31,15 +31,15 @@ async fn alone(dir: &Path, controller: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_broker_without_a_controller_says_whom_it_asked() {
+async fn registration_timeout_reports_the_controller_address_and_error() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     // A socket that does not listen refuses connections, and keeps other tests off its port.
     let gone = TcpSocket::new_v4().expect("a socket");
     gone.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
-    let gone_at = gone.local_addr().expect("bound");
-    // It accepts connections, as a controller that is stuck does.
+    let gone_at = gone.local_addr().expect("socket should be bound");
+    // Accepts connections but never responds, like a hung controller.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let silent_at = silent.local_addr().expect("bound");
+    let silent_at = silent.local_addr().expect("socket should be bound");
     let said = |asked: String| {
         format!(
             "error: the broker has stopped\n  cause: node 1 could not register with a controller \

@@ -1,4 +1,4 @@
-//! `klamm controller` as a process: how it starts, ends, and what a crash leaves.
+//! End-to-end tests of `klamm controller`: startup, shutdown and crash recovery.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use crate::support::{Signal, finish, klamm, signal, start};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often the controller is killed.
+/// The number of times that the controller is killed.
 const KILLS: u64 = 20;
-/// A config that the controller itself does not go by.
+/// A dynamic config that does not affect the controller.
 const KEY: &str = "log.retention.ms";
-/// The kind of resource that nodes are, in requests about configs.
+/// The BROKER resource type of the config APIs.
 const NODES: i8 = 4;
 
 /// A formatted directory and a configuration.
@@ -33,7 +33,7 @@ struct Home {
 impl Home {
     async fn new() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        // The quorum's voter is known by an address; what listens takes any free port.
+        // Formatting needs a fixed voter port, but the listener binds an ephemeral one.
         let formatted = write(dir.path(), "format.properties", 1);
         let config = write(dir.path(), "server.properties", 0);
         let line = format!(
@@ -50,13 +50,13 @@ impl Home {
         let stderr = child.stderr.take().expect("a pipe");
         let mut lines = BufReader::new(stderr).lines();
         let address = loop {
-            let line = lines.next_line().await.expect("text");
-            let line = line.expect("it says where it listens");
+            let line = lines.next_line().await.expect("output should be UTF-8");
+            let line = line.expect("controller should log its listener address");
             if let Some((_, address)) = line.split_once("listening node=100 address=") {
                 break address.parse().expect("an address");
             }
         };
-        // Somebody has to read what it says.
+        // Drain stderr so that the pipe does not fill up.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
         Controller { child, address }
     }
@@ -73,7 +73,7 @@ fn write(dir: &Path, name: &str, port: u16) -> PathBuf {
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&file, text).expect("a file");
+    std::fs::write(&file, text).expect("file should be writable");
     file
 }
 
@@ -87,7 +87,7 @@ impl Controller {
         let connector = TcpConnector { timeout: PATIENCE };
         let options = ConnectionOptions::default();
         let opened = Connection::open(&connector, &self.address, options, deadline()).await;
-        opened.expect("it listens")
+        opened.expect("server should accept connections")
     }
 }
 
@@ -102,7 +102,7 @@ async fn ask<R: Request>(connection: &Connection, request: &R) -> Result<R::Resp
         .await
 }
 
-/// Sets the value for all nodes.
+/// Sets the cluster-wide default of `KEY`.
 async fn set(connection: &Connection, value: u64) -> Result<(), NetError> {
     let request = IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
@@ -121,7 +121,7 @@ async fn set(connection: &Connection, value: u64) -> Result<(), NetError> {
     Ok(())
 }
 
-/// The value that is set for all nodes.
+/// Returns the cluster-wide default of `KEY`, or 0 if it is unset.
 async fn value(connection: &Connection) -> u64 {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
@@ -130,15 +130,19 @@ async fn value(connection: &Connection) -> u64 {
         }],
         ..DescribeConfigsRequest::default()
     };
-    let response = ask(connection, &request).await.expect("an answer");
+    let response = ask(connection, &request)
+        .await
+        .expect("request should succeed");
     let configs = &response.results[0].configs;
     let config = configs.iter().find(|config| &*config.name == KEY);
     let value = config.and_then(|config| config.value.as_deref());
-    value.map_or(0, |value| value.parse().expect("a number"))
+    value.map_or(0, |value| {
+        value.parse().expect("value should be an integer")
+    })
 }
 
 #[tokio::test]
-async fn nothing_that_was_answered_is_lost_by_kill_9() {
+async fn acknowledged_config_changes_survive_sigkill() {
     let home = Home::new().await;
     let (mut answered, mut sent) = (0, 0);
     for round in 0..KILLS {
@@ -147,10 +151,10 @@ async fn nothing_that_was_answered_is_lost_by_kill_9() {
         let found = value(&connection).await;
         assert!(
             answered <= found && found <= sent,
-            "{answered} was answered, {sent} was sent, {found} is there"
+            "acknowledged {answered}, sent {sent}, but found {found} after the restart"
         );
         (answered, sent) = (found, found);
-        // They are sent one after the other on one connection, and so decided in that order.
+        // The requests share one connection, so the controller applies them in order.
         let mut changes = JoinSet::new();
         for _ in 0..10 {
             sent += 1;
@@ -159,12 +163,16 @@ async fn nothing_that_was_answered_is_lost_by_kill_9() {
         }
         let mut count = 0;
         while let Some(change) = changes.join_next().await {
-            if let Ok(value) = change.expect("it does not panic") {
+            if let Ok(value) = change.expect("request task should not panic") {
                 answered = answered.max(value);
                 count += 1;
             }
             if count == 1 + round % 7 {
-                controller.child.kill().await.expect("it is killed");
+                controller
+                    .child
+                    .kill()
+                    .await
+                    .expect("SIGKILL should be delivered");
             }
         }
     }
@@ -172,13 +180,13 @@ async fn nothing_that_was_answered_is_lost_by_kill_9() {
 }
 
 #[tokio::test]
-async fn a_signal_stops_it_and_it_starts_again() {
+async fn controller_keeps_its_state_across_sigterm_and_sigint() {
     let home = Home::new().await;
     for name in [Signal::TERM, Signal::INT] {
         let controller = home.start().await;
         set(&controller.connect().await, 7)
             .await
-            .expect("an answer");
+            .expect("request should succeed");
         signal(&controller.child, name);
         let finished = finish(controller.child).await;
         assert_eq!(finished.code, Some(0), "{name:?}\n{finished}");
@@ -188,7 +196,7 @@ async fn a_signal_stops_it_and_it_starts_again() {
 }
 
 #[tokio::test]
-async fn what_cannot_start_says_why() {
+async fn startup_failure_reports_its_cause() {
     let finished = klamm("controller --config /nonexistent").await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(
@@ -214,7 +222,7 @@ async fn what_cannot_start_says_why() {
         );
     }
 
-    std::fs::write(&config, "node.id=x\n").expect("a file");
+    std::fs::write(&config, "node.id=x\n").expect("file should be writable");
     let finished = klamm(&format!("controller --config {}", config.display())).await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(finished.stderr.contains("node.id"), "{finished}");

@@ -36,7 +36,7 @@ async fn start(builder: EmbeddedClusterBuilder, more: &str) -> EmbeddedCluster {
         EmbeddedCluster::CONTROLLER,
         cluster.dir().display(),
     );
-    fs::write(cluster.dir().join("check.properties"), text).expect("a file");
+    fs::write(cluster.dir().join("check.properties"), text).expect("file should be writable");
     cluster
 }
 
@@ -55,7 +55,7 @@ async fn check(cluster: &EmbeddedCluster, flags: &str) -> Value {
 
 /// Asserts that `rows` has exactly these kinds, and that each detail contains its text.
 fn assert_rows(rows: &Value, expected: &[(&str, &str)]) {
-    let all = rows.as_array().expect("a list");
+    let all = rows.as_array().expect("value should be a JSON array");
     assert_eq!(all.len(), expected.len(), "{rows:#}");
     for (kind, text) in expected {
         let matches =
@@ -69,7 +69,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
     let modified = path
         .metadata()
         .and_then(|it| it.modified())
-        .expect("a time");
+        .expect("modification time should be available");
     let bytes = fs::read(path).unwrap_or_default();
     let mut found = BTreeMap::from([(path.to_owned(), (modified, bytes))]);
     for entry in fs::read_dir(path).into_iter().flatten() {
@@ -83,7 +83,7 @@ fn append(cluster: &EmbeddedCluster, records: &[Record]) {
     let path = cluster.dir().join(SEGMENT);
     let log = fs::read(&path).expect("a segment");
     let Some(Ok(Batch::V2(last))) = Batches::new(log.clone().into()).last() else {
-        panic!("the segment ends with a batch");
+        panic!("the segment should end with a v2 batch");
     };
     let mut batch = BatchBuilder::new(BatchOptions {
         base_offset: Offset(last.header().last_offset().0 + 1),
@@ -96,7 +96,9 @@ fn append(cluster: &EmbeddedCluster, records: &[Record]) {
             value: Some(&value),
             ..NewRecord::default()
         };
-        batch.append(&record).expect("room");
+        batch
+            .append(&record)
+            .expect("record should fit in the batch");
     }
     let batch = batch.finish().expect("a batch");
     fs::write(path, [&log[..], &batch.bytes()[..]].concat()).expect("a segment");
@@ -182,7 +184,7 @@ async fn check_passes_while_the_log_grows_rolls_and_is_trimmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn problems_of_the_file_and_the_log_are_reported_together() {
+async fn config_file_and_metadata_log_problems_are_reported_together() {
     let more = format!(
         "num.partitions=many\nauthorizer.class.name=com.example.Authorizer\n\
          create.topic.policy.class.name=com.example.Policy\nmetric.reporters=com.example.Reporter\n\
@@ -329,7 +331,7 @@ async fn brokers_directory_and_unresolvable_http_host_are_problems() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn registration_blocks_a_migration_only_for_a_voter() {
+async fn zk_migration_registration_is_a_problem_only_for_a_voter() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (controller_id, expected) in [
@@ -347,7 +349,7 @@ async fn registration_blocks_a_migration_only_for_a_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directory_that_the_controller_refuses_is_a_problem() {
+async fn unusable_metadata_directory_is_reported() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (flags, text) in [

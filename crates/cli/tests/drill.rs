@@ -23,7 +23,7 @@ async fn embedded_drill_loses_no_records() {
     let line = "drill --output json --partitions 7 --rate 200 --calm 300ms";
     let finished = klamm(line).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let report: Value = serde_json::from_str(&finished.stdout).expect("an object");
+    let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
     for none in ["lost", "doubled", "out_of_order", "unacked_and_there"] {
         assert_eq!(report[none], 0, "{finished}");
     }
@@ -36,7 +36,11 @@ async fn embedded_drill_loses_no_records() {
     assert_eq!(leaders["before"], leaders["election"], "{finished}");
     assert_eq!(leaders["failover"][&killed], 0, "{finished}");
     for times in ["unavailability_ms", "leaderless_ms"] {
-        let of = |name: &str| report[times][name].as_u64().expect("a time");
+        let of = |name: &str| {
+            report[times][name]
+                .as_u64()
+                .expect("duration should be an integer")
+        };
         assert!(of("min") <= of("median") && of("median") <= of("max"));
     }
     for printed in [
@@ -61,7 +65,7 @@ async fn every_fault_fails_over_without_losing_records() {
         ))
         .await;
         assert_eq!(finished.code, Some(0), "{finished}");
-        let report: Value = serde_json::from_str(&finished.stdout).expect("an object");
+        let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
         assert_eq!(report["fault"], fault, "{finished}");
         assert_eq!(report["sent"], report["acked"], "{finished}");
         assert_eq!(
@@ -73,7 +77,7 @@ async fn every_fault_fails_over_without_losing_records() {
             0,
             "{finished}"
         );
-        let page = std::fs::read_to_string(page).expect("a page");
+        let page = std::fs::read_to_string(page).expect("page should be readable");
         assert!(page.contains(description), "{page}");
     };
     tokio::join!(
@@ -94,14 +98,14 @@ async fn ctrl_c_interrupts_the_drill() {
 }
 
 #[tokio::test]
-async fn a_timeline_is_written_into_a_file() {
+async fn html_flag_writes_a_timeline_page() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("drill.html");
     let html = format!("--html {}", path.display());
     let load = "--partitions 3 --rate 100 --calm 200ms";
     let finished = klamm(&format!("drill {load} {html}")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let page = std::fs::read_to_string(&path).expect("a page");
+    let page = std::fs::read_to_string(&path).expect("page should be readable");
     assert!(page.ends_with("</html>\n"), "{page}");
     for printed in [
         "Every acknowledged record was read back once and in order.",
@@ -154,7 +158,7 @@ impl Progress {
     /// Waits for a line that contains `text`.
     async fn expect(&mut self, text: &str) -> String {
         while let Ok(line) = timeout(LINE_TIMEOUT, self.lines.next_line()).await {
-            let Some(line) = line.expect("text") else {
+            let Some(line) = line.expect("output should be UTF-8") else {
                 break;
             };
             self.printed.push(line.clone());
@@ -169,12 +173,21 @@ impl Progress {
     async fn expect_moves_to(&mut self, leader: &str, mut count: usize) {
         while count > 0 {
             let line = self.expect(" a new leader: ").await;
-            let (_, moves) = line.split_once(": ").expect("moves");
+            let (_, moves) = line
+                .split_once(": ")
+                .expect("line should list leader changes");
             for moved in moves.split(", ") {
-                let (moved, to) = moved.rsplit_once(" to ").expect("a leader");
-                let (moved, _) = moved.split_once(" from ").expect("a leader before");
+                let (moved, to) = moved
+                    .rsplit_once(" to ")
+                    .expect("change should name the new leader");
+                let (moved, _) = moved
+                    .split_once(" from ")
+                    .expect("change should name the previous leader");
                 if to == leader {
-                    count -= moved.trim().parse::<usize>().expect("a number");
+                    count -= moved
+                        .trim()
+                        .parse::<usize>()
+                        .expect("value should be an integer");
                 }
             }
         }
@@ -184,9 +197,10 @@ impl Progress {
 async fn cluster(brokers: u16) -> (EmbeddedCluster, Admin) {
     let cluster = EmbeddedCluster::builder().brokers(brokers).start().await;
     let cluster = cluster.expect("a cluster");
-    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses");
+    let servers =
+        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let admin = Admin::connect(ClientConfig::new(Bootstrap::Brokers(servers))).await;
-    (cluster, admin.expect("it serves"))
+    (cluster, admin.expect("client should connect"))
 }
 
 /// Waits until exactly these topics exist; metadata reaches brokers asynchronously.
@@ -215,18 +229,24 @@ async fn reports_a_failover_on_an_existing_cluster() {
     cluster.kill_broker(one).await.expect("a running broker");
     progress.expect("broker 1 is offline").await;
     progress.expect("from broker 1 to").await;
-    cluster.start_broker(one).await.expect("it starts");
+    cluster
+        .start_broker(one)
+        .await
+        .expect("broker should restart");
     progress.expect("broker 1 is back after ").await;
     progress.expect("all replicas are in sync").await;
     let options = ElectLeadersOptions::default();
     let elected = admin.elect_leaders(ElectionType::Preferred, ElectionScope::All, options);
-    elected.all().await.expect("preferred leaders");
+    elected
+        .all()
+        .await
+        .expect("preferred leader election should succeed");
     progress.expect_moves_to("1", 2).await;
     interrupt(&child);
     progress.expect("reading the records back").await;
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let report: Value = serde_json::from_str(&finished.stdout).expect("an object");
+    let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
     for none in ["lost", "doubled", "out_of_order", "unacked_and_there"] {
         assert_eq!(report[none], 0, "{finished}");
     }
@@ -234,10 +254,16 @@ async fn reports_a_failover_on_an_existing_cluster() {
     assert_eq!(report["sent"], report["acked"], "{finished}");
     // Broker 1's partitions, plus any that stalled.
     assert!(report["partitions_hit"].as_u64() >= Some(2), "{finished}");
-    let of = |name: &str| report["unavailability_ms"][name].as_u64().expect("a time");
+    let of = |name: &str| {
+        report["unavailability_ms"][name]
+            .as_u64()
+            .expect("duration should be an integer")
+    };
     assert!(of("min") <= of("median") && of("median") <= of("max"));
     assert_eq!(report["leaders"]["before"], report["leaders"]["after"]);
-    let events = report["events"].as_array().expect("a list");
+    let events = report["events"]
+        .as_array()
+        .expect("value should be a JSON array");
     assert!(
         events
             .iter()
@@ -297,7 +323,7 @@ async fn second_ctrl_c_aborts() {
         progress.expect(&format!("broker {id} is offline")).await;
     }
     interrupt(&child);
-    // One replica of three is not enough.
+    // A single live replica is below the min ISR.
     progress.expect("not acknowledged yet").await;
     interrupt(&child);
     progress.expect("topic left may still exist").await;
@@ -321,7 +347,7 @@ async fn fails_on_a_small_or_unreachable_cluster() {
     }
     let topic = NewTopic::new("a", 1, 1);
     let made = admin.create_topics(&[topic], Default::default()).await;
-    made.expect("it serves still");
+    made.expect("cluster should still serve requests");
     cluster.stop().await.expect("a clean shutdown");
     let finished = klamm("drill --bootstrap-server 127.0.0.1:1").await;
     assert_eq!(finished.code, Some(1), "{finished}");

@@ -1,4 +1,4 @@
-//! The klamm command as a process, against a fake cluster: what people see, and how it ends.
+//! End-to-end tests of the klamm binary's output and exit codes.
 
 mod broker;
 mod controller;

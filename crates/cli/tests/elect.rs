@@ -8,7 +8,8 @@ use klamm_protocol::{ApiKey, ErrorCode};
 
 use crate::support::{FakeCluster, Part, file, klamm, klamm_with_input, part};
 
-/// Brokers 1 and 2 run, 3 is down: two partitions to move, one that cannot, one in place.
+/// Brokers 1 and 2 are live and broker 3 is down. Two partitions can move to their preferred
+/// leader, one cannot, and one already has it.
 fn topics() -> Vec<(&'static str, Vec<Part>)> {
     vec![
         (
@@ -25,7 +26,7 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn all_partitions() {
+async fn all_topic_partitions_reports_elected_and_failed_partitions() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions",
@@ -58,11 +59,11 @@ async fn all_partitions() {
     assert_eq!(
         again.code,
         Some(1),
-        "orders.us-0 cannot be elected still: {again}"
+        "the election for orders.us-0 should fail again: {again}"
     );
 }
 
-/// Every request is waited for by a person: no more of them than the command needs.
+/// Each request adds latency for the user, so the command must send no unnecessary ones.
 #[tokio::test]
 async fn single_partition_needs_minimal_requests() {
     let cluster = cluster().await;
@@ -80,13 +81,13 @@ async fn single_partition_needs_minimal_requests() {
         asked(0),
         [versions, metadata, ApiKey::ELECT_LEADERS, metadata]
     );
-    // The preferred leader leads: there is no change to look for.
+    // No leader changed, so the second Metadata request is skipped.
     klamm(&line).await;
     assert_eq!(asked(4), [versions, metadata, ApiKey::ELECT_LEADERS]);
 }
 
 #[tokio::test]
-async fn one_partition_that_works_ends_with_0() {
+async fn successful_or_unneeded_election_exits_with_0() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type PREFERRED --topic payments --partition 0",
@@ -124,7 +125,7 @@ async fn one_partition_that_works_ends_with_0() {
 }
 
 #[tokio::test]
-async fn everything_from_a_properties_file() {
+async fn connection_settings_are_read_from_a_properties_file() {
     let cluster = cluster().await;
     let text = format!(
         "# ops\nbootstrap.servers = {}\nretires=3\nretires=4\nsasl.jaas.config=hunter2\n",
@@ -149,7 +150,7 @@ async fn everything_from_a_properties_file() {
 }
 
 #[tokio::test]
-async fn files_and_standard_input() {
+async fn partition_list_is_read_from_stdin() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --path-to-json-file - --output plain",
@@ -179,7 +180,7 @@ async fn files_and_standard_input() {
 }
 
 #[tokio::test]
-async fn patterns_as_json() {
+async fn topic_glob_election_prints_json() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --topic orders.e* --output json",
@@ -194,7 +195,7 @@ async fn patterns_as_json() {
 }
 
 #[tokio::test]
-async fn patterns_that_match_nothing_elect_nothing() {
+async fn unmatched_topic_pattern_fails_before_any_election() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --topic orders.* --topic no* --topic none",
@@ -272,7 +273,7 @@ async fn waves_are_logged_without_a_terminal() {
 }
 
 #[tokio::test]
-async fn unclean_elections_warn_and_do_not_ask_scripts() {
+async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
     let cluster = FakeCluster::start(
         &[1, 2],
         &[("a", vec![part(-1, &[3, 2], &[3]), part(-1, &[3], &[3])])],
@@ -306,7 +307,7 @@ async fn unclean_elections_warn_and_do_not_ask_scripts() {
 }
 
 #[tokio::test]
-async fn leaders_are_shown_once_brokers_know_of_them() {
+async fn report_waits_for_new_leaders_to_appear_in_metadata() {
     let cluster = cluster().await;
     cluster.lag(3);
     let line = format!(
@@ -323,7 +324,7 @@ async fn leaders_are_shown_once_brokers_know_of_them() {
 }
 
 #[tokio::test]
-async fn controllers_elect_without_metadata() {
+async fn election_through_bootstrap_controller_needs_no_metadata() {
     let cluster = cluster().await;
     let line = format!(
         "elect --bootstrap-controller {} --election-type preferred --all-topic-partitions",
@@ -501,7 +502,7 @@ async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
     assert_eq!(
         cluster.elections(),
         [Some(0)],
-        "a null list would elect all"
+        "the request must have an empty list, because null selects all partitions"
     );
 
     let run = klamm(&format!("{elect} --topic payments --partition 0 --dry-run")).await;

@@ -3,7 +3,7 @@ use expect_test::expect;
 use crate::support::{file, klamm, klamm_with_input};
 
 #[tokio::test]
-async fn a_page_shows_sizes_and_bytes() {
+async fn api_page_shows_message_sizes_and_hex_dumps() {
     let finished = klamm("explain ElectLeaders").await;
     assert_eq!((finished.code, finished.stderr.as_str()), (Some(0), ""));
     for text in [
@@ -23,7 +23,7 @@ async fn a_page_shows_sizes_and_bytes() {
 }
 
 #[tokio::test]
-async fn every_message_is_a_line_of_json() {
+async fn all_flag_prints_one_json_line_per_message() {
     let finished = klamm("explain --all --output json").await;
     assert_eq!(finished.code, Some(0));
     let lines: Vec<serde_json::Value> = finished
@@ -33,14 +33,17 @@ async fn every_message_is_a_line_of_json() {
         .collect();
     assert_eq!(lines.len(), 618);
     for line in lines {
-        let size = line["size"].as_u64().expect("a number");
-        assert_eq!(line["hex"].as_str().expect("digits").len() as u64, size * 2);
+        let size = line["size"].as_u64().expect("value should be an integer");
+        assert_eq!(
+            line["hex"].as_str().expect("hex should be a string").len() as u64,
+            size * 2
+        );
         assert_eq!(line["tree"]["length"], size);
     }
 }
 
 #[tokio::test]
-async fn bytes_are_decoded_from_everywhere() {
+async fn input_is_decoded_from_hex_base64_stdin_and_files() {
     let hex = "00000019002b0002000000000000000002010200000000000000000000";
     let shown = klamm(&format!("explain --hex {hex}")).await;
     assert_eq!(shown.code, Some(0), "{shown}");
@@ -80,7 +83,7 @@ async fn bytes_are_decoded_from_everywhere() {
 }
 
 #[tokio::test]
-async fn broken_bytes_are_shown_and_fail() {
+async fn truncated_frame_is_reported_and_exits_with_1() {
     let finished = klamm("explain --hex 00000019002b000200000007000000000201").await;
     assert_eq!(finished.code, Some(1));
     let problems: Vec<_> = finished.stdout.lines().rev().take(2).collect();
@@ -94,28 +97,31 @@ async fn broken_bytes_are_shown_and_fail() {
 }
 
 #[tokio::test]
-async fn pages_are_written_to_a_folder_of_their_own() {
+async fn site_flag_overwrites_only_a_generated_directory() {
     let folder = std::env::temp_dir().join(format!("klamm-site-{}", std::process::id()));
     let site = folder.join("site");
     let command = format!("explain --site {}", site.display());
     let first = klamm(&command).await;
     assert_eq!(first.code, Some(0), "{first}");
     let path = site.join("apis/ElectLeaders.html");
-    let page = std::fs::read_to_string(&path).expect("a page");
+    let page = std::fs::read_to_string(&path).expect("page should be readable");
     assert!(page.contains("ElectLeadersRequest v2"));
-    std::fs::write(&path, "changed").expect("a file");
+    std::fs::write(&path, "changed").expect("file should be writable");
     let second = klamm(&command).await;
     assert_eq!(second.stdout, first.stdout);
-    assert_eq!(std::fs::read_to_string(&path).expect("a page"), page);
-    // The folder above has something that is not klamm's.
+    assert_eq!(
+        std::fs::read_to_string(&path).expect("page should be readable"),
+        page
+    );
+    // The parent directory has content that klamm did not generate.
     let taken = klamm(&format!("explain --site {}", folder.display())).await;
     assert_eq!(taken.code, Some(2), "{taken}");
     assert!(taken.stderr.contains("klamm did not generate"), "{taken}");
-    std::fs::remove_dir_all(&folder).expect("it goes away");
+    std::fs::remove_dir_all(&folder).expect("directory should be removable");
 }
 
 #[tokio::test]
-async fn misuse_has_a_next_step() {
+async fn usage_errors_suggest_a_next_step() {
     let mut shown = String::new();
     for words in [
         "ElectLeader",
@@ -201,7 +207,7 @@ async fn misuse_has_a_next_step() {
 }
 
 #[tokio::test]
-async fn a_page_of_its_own_is_html() {
+async fn html_output_is_a_standalone_page() {
     let page = klamm("explain ElectLeaders --version 1 --output html").await;
     assert_eq!(page.code, Some(0), "{page}");
     assert!(page.stdout.starts_with("<!DOCTYPE html>"));
@@ -221,7 +227,7 @@ pub(crate) const CAPTURE: &str = concat!(
 );
 
 #[tokio::test]
-async fn captures_are_summed_up_and_listed() {
+async fn packet_capture_is_summarized_and_filtered() {
     let summary = klamm(&format!("explain --file {CAPTURE}")).await;
     assert_eq!((summary.code, summary.stderr.as_str()), (Some(0), ""));
     assert!(
@@ -262,12 +268,12 @@ async fn captures_are_summed_up_and_listed() {
 }
 
 #[tokio::test]
-async fn broken_captures_and_misuse_have_a_next_step() {
-    let bytes = std::fs::read(CAPTURE).expect("it is in the repository");
+async fn truncated_capture_and_invalid_capture_flags_are_reported() {
+    let bytes = std::fs::read(CAPTURE).expect("checked-in file should be readable");
     let path = std::env::temp_dir().join(format!("klamm-cut-{}.pcap", std::process::id()));
     std::fs::write(&path, &bytes[..20_000]).expect("the temporary directory is writable");
     let cut = klamm(&format!("explain --file {}", path.display())).await;
-    std::fs::remove_file(&path).expect("it was written");
+    std::fs::remove_file(&path).expect("file should be removable");
     assert_eq!(cut.code, Some(1), "{cut}");
     assert!(cut.stdout.contains("6 connections, 36 messages\n"), "{cut}");
     for (words, text) in [

@@ -4,7 +4,7 @@ use crate::explain::CAPTURE;
 use crate::explain_flags::log_of;
 use crate::support::klamm;
 
-/// The names of a value's fields, at any depth; those of Kafka's own converters are Kafka's.
+/// Collects JSON keys recursively, except inside values that use Apache Kafka's JSON format.
 fn keys(value: &serde_json::Value, found: &mut BTreeSet<String>) {
     match value {
         serde_json::Value::Object(fields) => {
@@ -21,12 +21,12 @@ fn keys(value: &serde_json::Value, found: &mut BTreeSet<String>) {
 }
 
 #[tokio::test]
-async fn every_key_of_json_is_documented() {
+async fn every_json_key_is_documented() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../docs/reference/klamm-explain.md"
     );
-    let documented = std::fs::read_to_string(path).expect("it is in the repository");
+    let documented = std::fs::read_to_string(path).expect("checked-in file should be readable");
     let mut found = BTreeSet::new();
     for words in [
         "--list",

@@ -2,7 +2,7 @@ use crate::explain::CAPTURE;
 use crate::support::{file, klamm};
 
 #[tokio::test]
-async fn flags_that_would_change_nothing_are_refused() {
+async fn inapplicable_flags_are_rejected() {
     let empty = file("00000000000000000000.log", "");
     let log = empty.display();
     let folder = std::env::temp_dir();
@@ -91,7 +91,7 @@ async fn flags_that_would_change_nothing_are_refused() {
 }
 
 #[tokio::test]
-async fn what_comes_after_the_last_wanted_offset_is_no_fault() {
+async fn batches_after_to_offset_are_not_reported_as_corrupt() {
     let log = log_of(4);
     for to in 0..4 {
         for form in ["--tree", "--output text", "--output json"] {
@@ -122,7 +122,7 @@ pub(crate) fn log_of(batches: u64) -> String {
     offsets.map(|base| format!("{base:016x}{batch}")).collect()
 }
 
-/// A batch of a group coordinator, as hexadecimal digits.
+/// A `__consumer_offsets` batch, in hex.
 const OF_A_GROUP: &str = concat!(
     "00000000000000000000005b0000000002039d1ea0000000000000000001a22a06a407000001",
     "a22a06a407ffffffffffffffffffff000000000000000152000000160002000762696c6c696e",
@@ -130,7 +130,7 @@ const OF_A_GROUP: &str = concat!(
 );
 
 #[tokio::test]
-async fn records_are_opened_by_the_topic_in_every_form() {
+async fn topic_flag_selects_the_record_decoder_in_every_output_format() {
     for form in ["--output text", "--output json", "--output html", "--tree"] {
         let words = format!("explain --as log --hex {OF_A_GROUP} {form}");
         let opaque = klamm(&words).await;

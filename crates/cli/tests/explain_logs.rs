@@ -1,10 +1,10 @@
-//! Log directories.
+//! Tests of `klamm explain` on log directories.
 
 use expect_test::expect;
 
 use crate::support::klamm;
 
-/// The directories of partitions of a real broker.
+/// Partition directories recorded from a real broker.
 const LOGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../explain/tests/logs");
 
 #[tokio::test]
@@ -63,15 +63,15 @@ async fn directories_are_read_file_by_file() {
 }
 
 #[tokio::test]
-async fn a_cut_segment_is_shown_up_to_the_cut() {
+async fn truncated_segment_is_decoded_up_to_the_incomplete_batch() {
     let whole = std::fs::read(format!("{LOGS}/orders-1/00000000000000000000.log"));
-    let whole = whole.expect("it is in the repository");
+    let whole = whole.expect("checked-in file should be readable");
     let folder = std::env::temp_dir().join(format!("klamm-log-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("the temporary directory is writable");
     let path = folder.join("00000000000000000000.log");
     std::fs::write(&path, &whole[..whole.len() - 10]).expect("the folder is writable");
     let cut = klamm(&format!("explain --file {}", folder.display())).await;
-    std::fs::remove_dir_all(&folder).expect("it was made");
+    std::fs::remove_dir_all(&folder).expect("directory should be removable");
     assert_eq!(cut.code, Some(1), "{cut}");
     expect![[r#"
         00000000000000000000.log: 453 bytes
@@ -93,11 +93,12 @@ async fn a_cut_segment_is_shown_up_to_the_cut() {
     );
 }
 
-/// A page says of a file what the text says, and both end with the same status.
+/// All output formats must report the same problem and exit with the same code.
 #[tokio::test]
-async fn text_json_and_pages_agree_on_what_is_wrong() {
-    let read =
-        |name: &str| std::fs::read(format!("{LOGS}/{name}")).expect("it is in the repository");
+async fn text_json_and_html_agree_on_log_corruption() {
+    let read = |name: &str| {
+        std::fs::read(format!("{LOGS}/{name}")).expect("checked-in file should be readable")
+    };
     let segment = read("orders-1/00000000000000000000.log");
     let index = read("orders-1/00000000000000000000.timeindex");
     let producers = read("orders-1/00000000000000000006.snapshot");
@@ -176,5 +177,5 @@ async fn text_json_and_pages_agree_on_what_is_wrong() {
             assert!(is_said, "{command}, {} bytes: {shown}", bytes.len());
         }
     }
-    std::fs::remove_dir_all(&folder).expect("it was made");
+    std::fs::remove_dir_all(&folder).expect("directory should be removable");
 }

@@ -5,14 +5,17 @@ use tokio::net::TcpStream;
 
 use crate::support::{Signal, finish, signal, start};
 
-/// Neither a client that has not said what it wants nor one whose bytes are on their way holds up
-/// the end.
+/// Incomplete request headers and unfinished uploads must not delay shutdown.
 #[tokio::test]
-async fn signals_end_it_while_slow_clients_are_connected() {
+async fn server_exits_on_signal_while_slow_clients_are_connected() {
     for (name, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let mut child = start("explain --serve");
         let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        let url = lines.next_line().await.expect("readable").expect("a line");
+        let url = lines
+            .next_line()
+            .await
+            .expect("output should be readable")
+            .expect("a line");
         let address = url
             .strip_prefix("http://")
             .and_then(|url| url.strip_suffix('/'))
@@ -23,22 +26,29 @@ async fn signals_end_it_while_slow_clients_are_connected() {
             "GET / HT".to_owned(),
             format!("POST /decode.html HTTP/1.1\r\nhost: {address}\r\ncontent-length: 9\r\n\r\n00"),
         ] {
-            let mut client = TcpStream::connect(address).await.expect("it listens");
+            let mut client = TcpStream::connect(address)
+                .await
+                .expect("server should accept connections");
             client
                 .write_all(said.as_bytes())
                 .await
-                .expect("it takes bytes");
+                .expect("write should succeed");
             clients.push(client);
         }
-        // They were accepted before this one, which is answered.
-        let mut client = TcpStream::connect(address).await.expect("it listens");
+        // A response on this connection proves that the earlier ones were accepted.
+        let mut client = TcpStream::connect(address)
+            .await
+            .expect("server should accept connections");
         let get = format!("GET / HTTP/1.1\r\nhost: {address}\r\n\r\n");
         client
             .write_all(get.as_bytes())
             .await
-            .expect("it takes bytes");
+            .expect("write should succeed");
         let mut answer = [0; 12];
-        client.read_exact(&mut answer).await.expect("it answers");
+        client
+            .read_exact(&mut answer)
+            .await
+            .expect("server should respond");
         assert_eq!(&answer, b"HTTP/1.1 200");
         signal(&child, name);
         let finished = finish(child).await;

@@ -1,4 +1,4 @@
-//! A broker whose disk is full, as a process among others.
+//! End-to-end test of a broker process whose disk fills up.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,15 +14,20 @@ use crate::support::{finish, klamm, start_within};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const TOPIC: &str = "orders";
-/// The broker with the full disk, which leads.
+/// The broker with the full disk, which is the initial partition leader.
 const FULL: i32 = 3;
 const RECORDS: usize = 32;
 
 /// Formats a directory for a broker of the cluster, and returns its configuration.
 async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> String {
     let described = admin.describe_cluster(Default::default()).await;
-    let id = described.expect("an answer").cluster_id.expect("its id");
-    let controller = cluster.controller_address().expect("it runs");
+    let id = described
+        .expect("request should succeed")
+        .cluster_id
+        .expect("cluster id should be set");
+    let controller = cluster
+        .controller_address()
+        .expect("controller should be running");
     let config = dir.join("server.properties");
     let text = format!(
         "node.id={FULL}\n\
@@ -33,7 +38,7 @@ async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> Stri
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&config, text).expect("a file");
+    std::fs::write(&config, text).expect("file should be writable");
     let config = config.display().to_string();
     let finished = klamm(&format!("format --config {config} --cluster-id {id}")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
@@ -53,18 +58,21 @@ async fn create(admin: &Admin) {
         ..NewTopic::new(TOPIC, 1, 3)
     };
     let created = admin.create_topics(&[topic], Default::default()).await;
-    assert!(created.expect("an answer")[TOPIC].is_ok());
+    assert!(created.expect("request should succeed")[TOPIC].is_ok());
 }
 
-/// The broker says why it ends, others lead, and nothing that was acknowledged is lost.
+/// The broker reports the disk error, leadership fails over, and no acknowledged record is lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_with_a_full_disk_ends() {
+async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let cluster = EmbeddedCluster::builder().brokers(2).start().await;
     let cluster = cluster.expect("a cluster");
-    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("servers");
+    let servers =
+        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let mut clients = ClientConfig::new(Bootstrap::Brokers(servers));
     clients.default_api_timeout = PATIENCE;
-    let admin = Admin::connect(clients.clone()).await.expect("it serves");
+    let admin = Admin::connect(clients.clone())
+        .await
+        .expect("client should connect");
     let dir = tempfile::tempdir().expect("a temporary directory");
     let config = formatted(&cluster, &admin, dir.path()).await;
     let broker = start_within(
@@ -76,17 +84,22 @@ async fn a_broker_with_a_full_disk_ends() {
 
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients.clone(), options).await;
-    let producer = producer.expect("it serves");
-    // More than there is room for.
+    let producer = producer.expect("client should connect");
+    // The total size exceeds the file size limit.
     let sent: Vec<String> = (0..RECORDS).map(|n| format!("{n:>16000}")).collect();
     for value in &sent {
         let record = ProducerRecord::new(TOPIC).partition(0).value(value.clone());
-        let delivery = producer.send(record).await.expect("there is room");
-        delivery.await.expect("it is acknowledged");
+        let delivery = producer
+            .send(record)
+            .await
+            .expect("producer buffer should have space");
+        delivery.await.expect("record should be acknowledged");
     }
     producer.close().await;
     let finished = tokio::time::timeout(PATIENCE, broker).await;
-    let finished = finished.expect("it ends").expect("no panic");
+    let finished = finished
+        .expect("broker should exit")
+        .expect("task should not panic");
     assert_eq!(finished.code, Some(1), "{finished}");
     let data = dir.path().join("data");
     let data = data.display();
@@ -102,17 +115,28 @@ async fn a_broker_with_a_full_disk_ends() {
         ..ConsumerOptions::default()
     };
     let consumer = Consumer::connect(clients, options).await;
-    let mut consumer = consumer.expect("it serves");
+    let mut consumer = consumer.expect("client should connect");
     consumer.assign([TopicPartition::new(TOPIC, 0)]);
     let mut found = Vec::new();
     while found.len() < sent.len() {
-        let read = consumer.poll(PATIENCE).await.expect("records");
-        assert!(!read.is_empty(), "{} of {}", found.len(), sent.len());
+        let read = consumer.poll(PATIENCE).await.expect("poll should succeed");
+        assert!(
+            !read.is_empty(),
+            "consumed only {} of {} records",
+            found.len(),
+            sent.len()
+        );
         for record in read.iter().flat_map(|read| read.records()) {
             let value = record.expect("a record").value().expect("a value").to_vec();
-            found.push(String::from_utf8(value).expect("text"));
+            found.push(String::from_utf8(value).expect("output should be UTF-8"));
         }
     }
-    assert!(found == sent, "other records, or in another order");
-    cluster.stop().await.expect("it stops well");
+    assert!(
+        found == sent,
+        "consumed records differ from the produced ones in content or order"
+    );
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
 }

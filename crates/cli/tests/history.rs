@@ -12,7 +12,8 @@ use crate::support::Terminal;
 use crate::support::klamm;
 
 async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
-    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses");
+    let servers =
+        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let config = ClientConfig::new(Bootstrap::Brokers(servers));
     let admin = Admin::connect(config).await.expect("a connection");
     let mut topic = NewTopic::new(name, 1, 1);
@@ -39,7 +40,10 @@ async fn history(flags: &str) -> Value {
 }
 
 fn outline(history: &Value) -> Value {
-    let changes = history["changes"].as_array().expect("changes").iter();
+    let changes = history["changes"]
+        .as_array()
+        .expect("changes should be a JSON array")
+        .iter();
     changes
         .map(|c| json!([c["previous_leader"], c["leader"], c["cause"]]))
         .collect()
@@ -166,7 +170,7 @@ async fn trimmed_log_starts_at_its_oldest_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_tail_keeps_the_earlier_history() {
+async fn corrupt_log_tail_keeps_the_earlier_history() {
     let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [_, dir] = sources(&cluster);
     create_topic(&cluster, "orders", &[1]).await;
@@ -215,7 +219,7 @@ async fn wrong_source_or_range_is_rejected() {
 }
 
 #[tokio::test]
-async fn only_segment_names_count_as_a_log() {
+async fn only_valid_segment_file_names_are_read() {
     for name in [
         "1.log",
         "0.log",
@@ -232,7 +236,7 @@ async fn only_segment_names_count_as_a_log() {
 }
 
 #[tokio::test]
-async fn html_replaces_only_empty_files_and_pages() {
+async fn html_flag_overwrites_only_empty_or_html_files() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, page) = (dir.path(), dir.path().join("page.html"));
     fs::write(dir.join("00000000000000000000.log"), "").unwrap();

@@ -110,7 +110,7 @@ async fn unmatched_regular_expression_gets_a_hint() {
 }
 
 #[tokio::test]
-async fn nodes_accept_each_file_spelling_and_resolve_overrides() {
+async fn node_commands_accept_each_config_flag_and_resolve_overrides() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "node.id=1
         config.providers=e

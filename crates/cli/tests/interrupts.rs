@@ -21,7 +21,7 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn ctrl_c_between_waves_says_what_was_done() {
+async fn ctrl_c_between_waves_reports_partial_results() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} {PREFERRED} --batch-size 1 --pause 1h --output plain",
@@ -29,11 +29,11 @@ async fn ctrl_c_between_waves_says_what_was_done() {
     );
     let mut child = start(&line);
     let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
-    let said = talk.next_line().await.expect("readable");
+    let said = talk.next_line().await.expect("output should be readable");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     interrupt(&child);
     let mut finished = finish(child).await;
-    while let Some(line) = talk.next_line().await.expect("readable") {
+    while let Some(line) = talk.next_line().await.expect("output should be readable") {
         finished.stderr.extend([
             line.as_str(),
             "
@@ -91,7 +91,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
     let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
-    let said = talk.next_line().await.expect("readable");
+    let said = talk.next_line().await.expect("output should be readable");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     signal(&child, sent);
     let finished = finish(child).await;
@@ -101,7 +101,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
 }
 
 #[tokio::test]
-async fn ctrl_c_before_the_answer_says_what_is_unknown() {
+async fn ctrl_c_before_the_response_reports_unknown_outcomes() {
     let cluster = cluster().await;
     cluster
         .server
@@ -137,7 +137,7 @@ async fn ctrl_c_before_the_answer_says_what_is_unknown() {
 }
 
 #[tokio::test]
-async fn ctrl_c_between_the_requests_of_a_call_keeps_what_was_answered() {
+async fn ctrl_c_during_a_split_election_keeps_completed_results() {
     let many = vec![part(2, &[1, 2], &[2, 1]); 10_005];
     let cluster = FakeCluster::start(&[1, 2], &[("a", many)]).await;
     let mut answered = false;

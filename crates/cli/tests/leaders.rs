@@ -22,7 +22,7 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn brokers_and_partitions() {
+async fn leaders_lists_and_filters_brokers_and_partitions() {
     let cluster = cluster().await;
     let line = format!("leaders {}", cluster.flag());
     expect![[r#"
@@ -91,13 +91,17 @@ async fn elr_is_unknown_on_old_brokers() {
 }
 
 #[tokio::test]
-async fn watching_appends_where_there_is_no_terminal_and_ends_with_ctrl_c() {
+async fn watch_without_a_terminal_appends_reports_until_ctrl_c() {
     let cluster = cluster().await;
     let line = format!("leaders {} --output json --watch 100ms", cluster.flag());
     let mut child = start(&line);
     let mut lines = BufReader::new(child.stdout.as_mut().expect("a pipe")).lines();
     for _ in 0..3 {
-        let line = lines.next_line().await.expect("readable").expect("a frame");
+        let line = lines
+            .next_line()
+            .await
+            .expect("output should be readable")
+            .expect("watch should print a report");
         assert!(
             line.starts_with("{\"counts\":") && line.ends_with("]}"),
             "{line}"
@@ -121,10 +125,18 @@ async fn watch_resumes_after_an_error() {
     let mut child = start(&format!("{line} --output plain --broker 1"));
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
     let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
-    lines.next_line().await.expect("readable").expect("a frame");
+    lines
+        .next_line()
+        .await
+        .expect("output should be readable")
+        .expect("watch should print a report");
     cluster.break_off();
     let error = loop {
-        let line = talk.next_line().await.expect("readable").expect("an error");
+        let line = talk
+            .next_line()
+            .await
+            .expect("output should be readable")
+            .expect("an error");
         if !is_stale_warning(&line) {
             break line;
         }
@@ -134,11 +146,15 @@ async fn watch_resumes_after_an_error() {
     while lines
         .next_line()
         .await
-        .expect("readable")
-        .expect("a frame")
+        .expect("output should be readable")
+        .expect("watch should print a report")
         .is_empty()
     {}
-    lines.next_line().await.expect("readable").expect("a frame");
+    lines
+        .next_line()
+        .await
+        .expect("output should be readable")
+        .expect("watch should print a report");
     interrupt(&child);
     assert_eq!(finish(child).await.code, Some(130));
 }
@@ -151,16 +167,20 @@ async fn closed_pipe_exits_quietly() {
         cluster.flag()
     ));
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    lines.next_line().await.expect("readable").expect("a frame");
+    lines
+        .next_line()
+        .await
+        .expect("output should be readable")
+        .expect("watch should print a report");
     drop(lines);
     let finished = tokio::time::timeout(Duration::from_secs(20), finish(child)).await;
-    let finished = finished.expect("it ends without its reader");
+    let finished = finished.expect("klamm should exit when stdout is closed");
     assert_eq!(finished.code, Some(0));
     assert!(finished.stderr.lines().all(is_stale_warning), "{finished}");
 }
 
 #[tokio::test]
-async fn controllers_are_refused() {
+async fn bootstrap_controller_is_rejected() {
     let finished = klamm("leaders --bootstrap-controller 127.0.0.1:1").await;
     expect![[r#"
         --- stderr

@@ -245,7 +245,7 @@ impl Fixture {
     }
 }
 
-/// Compiles only if applications can spawn the runs.
+/// Compiles only if the futures of `run` are `Send`, so that applications can spawn them.
 fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
     fn is_send(_: impl Send) {}
     is_send(executor.run(Default::default(), |_| {}));
@@ -294,7 +294,7 @@ async fn restore_waits_for_the_drained_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_run_completes_a_signalled_command() {
+async fn second_run_completes_a_command_stopped_by_a_signal() {
     let f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for with in [Signal::INT, Signal::KILL] {
@@ -408,7 +408,7 @@ async fn overlapping_drains_must_be_restored_in_reverse_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_reassignments_are_left_alone() {
+async fn drain_and_restore_skip_concurrently_reassigned_partitions() {
     let mut f = Fixture::new(&[&[1, 2] as &[i32]; 8]).await;
     f.kill(3).await;
     f.disturb(
@@ -523,7 +523,7 @@ async fn unknown_partition_fails_apply_and_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_what_a_stop_would_break() {
+async fn check_reports_partitions_affected_by_stopping_a_node() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check", 0, "healthy").await;
     // Leading a partition does not make a stop unsafe.
@@ -607,7 +607,7 @@ async fn elect_waits_for_preferred_replicas_and_saves_plans() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn weights_spread_only_the_busy_partitions() {
+async fn weighted_balance_moves_only_partitions_with_load() {
     let f = Fixture::new(SKEWED).await;
     f.expect("balance --weight size", 0, "weight 0").await;
     let producer = Producer::connect(f.config.clone(), Default::default())

@@ -51,7 +51,9 @@ async fn create_topic(output: impl tokio::io::AsyncRead + Unpin, before_address:
     let mut lines = BufReader::new(output).lines();
     let servers = loop {
         let line = timeout(TIMEOUT, lines.next_line()).await.expect("output");
-        let line = line.expect("text").expect("klamm is running");
+        let line = line
+            .expect("output should be UTF-8")
+            .expect("klamm is running");
         if let Some((_, address)) = line.split_once(before_address) {
             break ServerAddress::parse_list(address).expect("an address");
         }

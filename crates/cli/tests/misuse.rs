@@ -6,7 +6,7 @@ use expect_test::expect;
 use crate::support::{file, klamm};
 
 #[tokio::test]
-async fn nothing_is_sent_and_the_status_is_2() {
+async fn usage_errors_exit_with_2_and_empty_stdout() {
     let all = "--election-type preferred --all-topic-partitions";
     let server = "--bootstrap-server 127.0.0.1:1";
     let mut shown = String::new();
@@ -43,7 +43,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
         let finished = klamm(&line).await;
         assert_eq!(finished.code, Some(2), "{line}\n{finished}");
         assert_eq!(finished.stdout, "", "{line}");
-        // The help that stands in for a missing command has a snapshot of its own.
+        // The help printed for a missing subcommand has its own snapshot.
         let stderr = if line.is_empty() {
             "(help)\n"
         } else {
@@ -208,7 +208,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
 }
 
 #[tokio::test]
-async fn files_are_blamed_by_name_and_line() {
+async fn input_file_errors_include_path_and_line() {
     let list = file("list.json", "{\"partitions\": [\n {\"topic\": \"a\"}]}");
     let config = file(
         "client.properties",
@@ -248,7 +248,7 @@ async fn files_are_blamed_by_name_and_line() {
 }
 
 #[tokio::test]
-async fn wrong_role_names_the_right_command() {
+async fn wrong_process_role_suggests_the_matching_command() {
     let config = |name: &str, roles: &str, listeners: &str| {
         let text = format!(
             "node.id=1\nprocess.roles={roles}\nlisteners={listeners}\n\
@@ -307,7 +307,7 @@ async fn wrong_role_names_the_right_command() {
 }
 
 #[tokio::test]
-async fn help_and_version_end_with_0() {
+async fn help_and_version_exit_with_0() {
     for line in [
         "--help",
         "--version",
@@ -333,7 +333,7 @@ async fn man_pages_can_be_installed() {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     let finished = klamm(&format!("man --dir {}", dir.display())).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let page = std::fs::read_to_string(dir.join("klamm-elect.1")).expect("a page");
+    let page = std::fs::read_to_string(dir.join("klamm-elect.1")).expect("page should be readable");
     assert!(page.contains(".TH klamm-elect 1"), "{page}");
     let finished = klamm("man --dir /nonexistent").await;
     assert_eq!(finished.code, Some(1), "{finished}");

@@ -170,7 +170,7 @@ async fn status_fails_for_a_voter_that_has_just_stopped() {
 }
 
 #[tokio::test]
-async fn status_fails_for_a_voter_that_has_applied_other_records() {
+async fn status_fails_for_a_voter_with_diverged_metadata() {
     // The scripted voters have applied no record, so a high watermark makes a voter merely late.
     for (known_to_follower, high_watermark, has_diverged) in
         [(2, 0, false), (1, 42, false), (1, 0, true)]
@@ -325,7 +325,7 @@ async fn failed_unregistration_reports_whether_a_voter_was_removed() {
 }
 
 #[tokio::test]
-async fn status_without_a_leader_names_a_lost_majority() {
+async fn status_without_a_leader_reports_a_lost_majority() {
     let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
     f.log.lock().unwrap().error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
     let config = f.dir.path().join("client");

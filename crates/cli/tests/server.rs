@@ -1,4 +1,4 @@
-//! `klamm server` as a process: a node that is broker and controller, from the first start on.
+//! End-to-end test of `klamm server`, which runs a combined broker and controller.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +17,7 @@ struct Home {
     config: PathBuf,
 }
 
-/// A node that serves, and where.
+/// A running node and its broker address.
 struct Server {
     child: Child,
     address: String,
@@ -37,10 +37,10 @@ impl Home {
                  log.dirs={}\n",
                 dir.path().join("data").display()
             );
-            std::fs::write(&file, text).expect("a file");
+            std::fs::write(&file, text).expect("file should be writable");
             file
         };
-        // The quorum's voter is known by an address; what listens takes any free port.
+        // Formatting needs a fixed voter port, but the listener binds an ephemeral one.
         let formatted = write("format.properties", 1);
         let config = write("server.properties", 0);
         let line = format!(
@@ -62,8 +62,10 @@ impl Home {
         // Separate tasks log these two lines, so they may come in either order.
         while !is_serving || feature_warnings == 0 {
             let line = timeout(PATIENCE, lines.next_line()).await;
-            let line = line.expect("a startup line is missing").expect("text");
-            let line = line.expect("it says that it serves");
+            let line = line
+                .expect("a startup line is missing")
+                .expect("output should be UTF-8");
+            let line = line.expect("node should log that it is serving");
             if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
                 address = Some(told.to_owned());
             }
@@ -73,13 +75,13 @@ impl Home {
         assert_eq!(feature_warnings, 1);
         // Keep draining the log.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-        let address = address.expect("it says where it serves");
+        let address = address.expect("node should log its listener address");
         Server { child, address }
     }
 }
 
 impl Server {
-    /// Asks it as any cluster is asked.
+    /// Asserts that `klamm leaders` succeeds against the node.
     async fn is_asked(&self) {
         let finished = klamm(&format!("leaders --bootstrap-server {}", self.address)).await;
         assert_eq!(finished.code, Some(0), "{finished}");
@@ -87,7 +89,7 @@ impl Server {
 }
 
 #[tokio::test]
-async fn a_signal_stops_it_and_it_starts_again_even_after_kill_9() {
+async fn combined_node_restarts_after_sigterm_sigint_and_sigkill() {
     let home = Home::new().await;
     for name in [Signal::TERM, Signal::INT, Signal::KILL] {
         let server = home.start().await;

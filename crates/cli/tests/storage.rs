@@ -7,7 +7,7 @@ use crate::support::klamm;
 
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
-/// Where a node's directories are, and its file.
+/// A temporary directory with a node's config file and log directories.
 struct Node {
     dir: TempDir,
 }
@@ -21,11 +21,11 @@ impl Node {
              listeners=CONTROLLER://localhost:9093\nlog.dirs={root}/a,{root}/b\n\
              controller.quorum.bootstrap.servers=localhost:9093\n{more}\n"
         );
-        fs::write(dir.path().join("server.properties"), text).expect("written");
+        fs::write(dir.path().join("server.properties"), text).expect("file should be writable");
         Self { dir }
     }
 
-    /// What a command says of the node; what is random or the machine's own is replaced.
+    /// Runs a command for the node, and returns its output with paths and random ids replaced.
     async fn klamm(&self, words: &str) -> String {
         let root = self.dir.path().display().to_string();
         let config = self.dir.path().join("server.properties");
@@ -41,7 +41,7 @@ impl Node {
                 said = said.replace(id, &format!("DIRECTORY-ID-OF-{}-XXXX", name.to_uppercase()));
             }
         }
-        // How wide columns are depends on where temporary files are.
+        // Column widths depend on the path of the temporary directory.
         let squeezed = |line: &str| {
             let cells = line.trim_end().split("  ").filter(|cell| !cell.is_empty());
             cells.map(str::trim).collect::<Vec<_>>().join("  ") + "\n"
@@ -51,7 +51,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_node_is_formatted_and_shown() {
+async fn info_shows_the_directories_written_by_format() {
     let node = Node::new("log.retention.hours=1\nlog.retention.hour=1");
     let words = format!("format CONFIG --cluster-id {CLUSTER} --standalone");
     expect![[r#"
@@ -113,7 +113,7 @@ async fn a_node_is_formatted_and_shown() {
         warning: DIR/server.properties:8: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)
         --- exit 0
     "#]].assert_eq(&node.klamm(&format!("{again} --output json")).await);
-    fs::remove_dir_all(node.dir.path().join("b")).expect("removed");
+    fs::remove_dir_all(node.dir.path().join("b")).expect("directory should be removable");
     expect![[r#"
         directory=DIR/a kind=dynamic_metadata_voter directory_id=DIRECTORY-ID-OF-A-XXXX result=formatted_already cluster=MkU3OEVBNTcwNTJENDM2Qg node=1 metadata_version=-
         directory=DIR/b kind=data directory_id=DIRECTORY-ID-OF-B-XXXX result=formatted cluster=MkU3OEVBNTcwNTJENDM2Qg node=1 metadata_version=-
@@ -124,10 +124,10 @@ async fn a_node_is_formatted_and_shown() {
 }
 
 #[tokio::test]
-async fn directories_that_are_not_as_they_should_be() {
+async fn unformatted_missing_and_foreign_directories_are_reported() {
     let node = Node::new("");
     let root = node.dir.path();
-    fs::create_dir(root.join("a")).expect("made");
+    fs::create_dir(root.join("a")).expect("directory should be created");
     expect![[r#"
         DIRECTORY  STATE  CLUSTER  NODE  DIRECTORY ID
         DIR/a  not formatted  -  -  -
@@ -140,9 +140,9 @@ async fn directories_that_are_not_as_they_should_be() {
         --- exit 1
     "#]]
     .assert_eq(&node.klamm("info CONFIG").await);
-    fs::write(root.join("b"), "").expect("written");
+    fs::write(root.join("b"), "").expect("file should be writable");
     let text = "version=1\ncluster.id=x\nnode.id=7\n";
-    fs::write(root.join("a/meta.properties"), text).expect("written");
+    fs::write(root.join("a/meta.properties"), text).expect("file should be writable");
     expect![[r#"
         DIRECTORY  STATE  CLUSTER  NODE  DIRECTORY ID
         DIR/a  formatted  x  7  -
@@ -165,14 +165,14 @@ async fn directories_that_are_not_as_they_should_be() {
 }
 
 #[tokio::test]
-async fn a_cluster_id_can_be_made() {
+async fn random_cluster_id_is_generated() {
     let id = klamm("random-uuid").await;
     assert_eq!((id.code, id.stdout.trim_end().len()), (Some(0), 22));
     let node = Node::new("");
     let words = "format CONFIG --random-cluster-id --standalone --output json";
     let said = node.klamm(words).await;
     let text = fs::read_to_string(node.dir.path().join("a/meta.properties"));
-    let text = text.expect("formatted");
+    let text = text.expect("meta.properties should exist");
     let id = text
         .lines()
         .find_map(|line| line.strip_prefix("cluster.id="));
@@ -181,7 +181,7 @@ async fn a_cluster_id_can_be_made() {
 }
 
 #[tokio::test]
-async fn misuse_of_format() {
+async fn format_usage_errors_exit_with_2() {
     let node = Node::new("num.partitions=0\nmin.insync.replicas=0");
     let format = format!("format CONFIG --cluster-id {CLUSTER}");
     expect![[r#"

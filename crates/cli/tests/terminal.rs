@@ -1,4 +1,4 @@
-//! What a person at a terminal sees.
+//! Tests of interactive output on a pseudo-terminal.
 
 use klamm_net::testing::Reply;
 use klamm_protocol::messages::metadata::MetadataRequest;
@@ -10,7 +10,7 @@ use crate::support::{
 const SIZE: (u16, u16) = (140, 30);
 const QUESTION: &str = "Run the unclean election? [y/N] ";
 
-/// Two partitions that an unclean election is for, and one that a preferred one is for.
+/// Two leaderless partitions, and three that are not on their preferred leader.
 async fn cluster() -> FakeCluster {
     let lost = vec![part(-1, &[3, 2], &[3]), part(-1, &[3, 2], &[3])];
     let moved = vec![part(2, &[1, 2], &[1, 2]); 3];
@@ -23,7 +23,7 @@ fn unclean(cluster: &FakeCluster) -> String {
 }
 
 #[tokio::test]
-async fn an_unclean_election_asks_and_goes_on_with_yes() {
+async fn unclean_election_proceeds_after_confirmation() {
     for answer in ["y", "yes", "YES"] {
         let cluster = cluster().await;
         let mut terminal = Terminal::start(&unclean(&cluster), SIZE);
@@ -43,7 +43,7 @@ async fn an_unclean_election_asks_and_goes_on_with_yes() {
 }
 
 #[tokio::test]
-async fn any_other_answer_is_no() {
+async fn any_reply_other_than_yes_cancels_the_election() {
     for answer in ["n", "", "no", "yess", "j"] {
         let cluster = cluster().await;
         let mut terminal = Terminal::start(&unclean(&cluster), SIZE);
@@ -57,7 +57,7 @@ async fn any_other_answer_is_no() {
 }
 
 #[tokio::test]
-async fn ctrl_c_at_the_question_elects_nothing() {
+async fn ctrl_c_at_the_prompt_cancels_the_election() {
     let cluster = cluster().await;
     let mut terminal = Terminal::start(&unclean(&cluster), SIZE);
     terminal.expect(QUESTION).await;
@@ -86,7 +86,7 @@ async fn yes_flag_and_scripts_skip_the_prompt() {
 }
 
 #[tokio::test]
-async fn waves_have_a_bar_that_goes_away() {
+async fn progress_bar_is_shown_during_waves_and_then_cleared() {
     let cluster = cluster().await;
     let pace = "--batch-size 1 --pause 200ms";
     let flags = "--election-type preferred --topic moved --partition all";
@@ -107,7 +107,7 @@ async fn waves_have_a_bar_that_goes_away() {
         terminal.expect("3 elected, 0 not needed, 0 failed").await;
         let (status, text) = terminal.end().await;
         assert_eq!(shell_status(status), 0, "{text}");
-        // Nothing of the bar is left.
+        // The progress bar has been cleared.
         let screen = on_screen(&text, columns.into());
         assert!(screen.contains("PARTITION"), "{screen}");
         assert!(!screen.contains("wave"), "{screen}");
@@ -116,7 +116,7 @@ async fn waves_have_a_bar_that_goes_away() {
 }
 
 #[tokio::test]
-async fn ctrl_c_in_a_pause_says_what_was_done() {
+async fn ctrl_c_during_a_pause_reports_partial_results() {
     let cluster = cluster().await;
     let flags = "--election-type preferred --topic moved --partition all";
     let line = format!("elect {} {flags} --batch-size 1 --pause 1h", cluster.flag());
@@ -127,7 +127,7 @@ async fn ctrl_c_in_a_pause_says_what_was_done() {
     terminal.expect("interrupted before the end").await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 130, "{text}");
-    // Neither the bar nor what the terminal showed of the keys.
+    // Both the progress bar and the echoed ^C have been cleared.
     let screen = on_screen(&text, SIZE.0.into());
     assert!(text.contains("^C"), "{text:?}");
     assert!(
@@ -191,7 +191,7 @@ async fn watch_keeps_the_last_report_after_an_error() {
 }
 
 #[tokio::test]
-async fn a_drill_is_drawn_in_place_and_cleared() {
+async fn drill_status_is_redrawn_in_place_and_cleared() {
     let line = "drill --partitions 6 --rate 200 --calm 3s";
     let mut terminal = Terminal::start(line, SIZE);
     terminal.expect("6 partitions, each with a leader").await;
@@ -203,26 +203,26 @@ async fn a_drill_is_drawn_in_place_and_cleared() {
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 0, "{text}");
     let (before, report) = text.rsplit_once("records         ").expect("a report");
-    // What was drawn is gone before the report, and the cursor was never hidden.
+    // The live status is cleared before the report, and the cursor is never hidden.
     assert!(before.ends_with("\u{1b}[J"), "{before:?}");
     assert!(!report.contains("records/s"), "{report:?}");
     assert!(!text.contains("\u{1b}[?25l"), "{text:?}");
 }
 
 #[tokio::test]
-async fn a_drill_ends_with_ctrl_c_and_leaves_nothing_drawn() {
+async fn ctrl_c_stops_the_drill_and_clears_its_status() {
     let mut terminal = Terminal::start("drill --calm 600s --rate 100", SIZE);
     terminal.expect("records/s acknowledged").await;
     terminal.press(CTRL_C).await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 130, "{text}");
-    // From the top of what was drawn everything is cleared.
+    // The screen is cleared from the first status line down.
     assert!(text.ends_with("\r\u{1b}[4A\u{1b}[J"), "{text:?}");
     assert!(!text.contains("\u{1b}[?25l"), "{text:?}");
 }
 
 #[tokio::test]
-async fn a_drill_says_plain_lines_where_nothing_can_be_drawn() {
+async fn drill_prints_plain_lines_on_narrow_or_dumb_terminals() {
     for (size, term) in [((30, 30), "xterm-256color"), (SIZE, "dumb")] {
         let line = "drill --partitions 3 --rate 100 --calm 300ms";
         let terminal = Terminal::start_as(line, size, term);

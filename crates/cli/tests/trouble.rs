@@ -21,10 +21,13 @@ async fn cluster() -> FakeCluster {
     FakeCluster::start(&[1, 2], &[("a", vec![moved(), moved(), moved()])]).await
 }
 
-/// A server that answers each connection's first bytes with these, and closes.
+/// Starts a server that responds to any request with `bytes` and closes the connection.
 async fn answering(bytes: &'static [u8]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
+    let port = listener
+        .local_addr()
+        .expect("socket should be bound")
+        .port();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut request = [0; 64];
@@ -36,13 +39,13 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 }
 
 #[tokio::test]
-async fn connection_is_refused() {
+async fn refused_connection_is_reported() {
     // A socket that does not listen refuses connections, and keeps other tests off its port.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket
         .bind(([127, 0, 0, 1], 0).into())
         .expect("a free port");
-    let port = socket.local_addr().expect("bound").port();
+    let port = socket.local_addr().expect("socket should be bound").port();
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
@@ -60,7 +63,7 @@ async fn connection_is_refused() {
 }
 
 #[tokio::test]
-async fn every_server_refuses_connections() {
+async fn connection_error_lists_every_bootstrap_server() {
     let line = format!("elect --bootstrap-server 127.0.0.1:1,127.0.0.1:2 {PREFERRED}");
     expect![[r#"
         --- stderr
@@ -73,7 +76,7 @@ async fn every_server_refuses_connections() {
 }
 
 #[tokio::test]
-async fn the_server_closes() {
+async fn disconnect_during_api_versions_is_reported() {
     let port = answering(b"").await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -85,7 +88,7 @@ async fn the_server_closes() {
 }
 
 #[tokio::test]
-async fn secured_listener_suggests_a_client_file() {
+async fn secured_listener_error_suggests_command_config() {
     let tls_alert = &[21, 3, 3, 0, 2, 2, 80];
     let tls_port = answering(tls_alert).await;
     let sasl = cluster().await;
@@ -120,7 +123,7 @@ async fn secured_listener_suggests_a_client_file() {
 }
 
 #[tokio::test]
-async fn the_server_speaks_http() {
+async fn http_server_is_detected() {
     let port = answering(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -133,7 +136,7 @@ async fn the_server_speaks_http() {
 }
 
 #[tokio::test]
-async fn the_server_answers_garbage() {
+async fn non_kafka_response_is_reported() {
     let port = answering(&[0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -145,7 +148,7 @@ async fn the_server_answers_garbage() {
 }
 
 #[tokio::test]
-async fn election_timeout_names_the_controller() {
+async fn election_timeout_suggests_checking_the_controller_quorum() {
     let cluster = cluster().await;
     cluster
         .server
@@ -153,7 +156,7 @@ async fn election_timeout_names_the_controller() {
     let line = format!("elect {} {PREFERRED} --timeout 2s", cluster.flag());
     let finished = klamm(&line).await;
     assert_eq!(finished.code, Some(1), "{finished}");
-    // How long it took and how often it was tried is not the same each time.
+    // The elapsed time and the number of attempts vary between runs.
     assert!(
         finished.stdout.contains("OUTCOME_UNKNOWN: 3 partitions"),
         "{finished}"
@@ -170,7 +173,7 @@ async fn election_timeout_names_the_controller() {
 }
 
 #[tokio::test]
-async fn the_controller_does_not_decide_everything_in_time() {
+async fn controller_timeout_reports_partial_results() {
     let cluster = cluster().await;
     cluster.server.on(|_, request: ElectLeadersRequest| {
         assert!(
@@ -220,7 +223,7 @@ async fn the_controller_does_not_decide_everything_in_time() {
 }
 
 #[tokio::test]
-async fn elect_leaders_is_unsupported() {
+async fn unsupported_elect_leaders_api_is_reported() {
     let cluster = cluster().await;
     cluster.offer_without(ElectLeadersRequest::KEY);
     let line = format!("elect {} {PREFERRED}", cluster.flag());
@@ -234,7 +237,7 @@ async fn elect_leaders_is_unsupported() {
 }
 
 #[tokio::test]
-async fn old_servers_never_get_unclean_elections() {
+async fn unclean_election_is_not_sent_to_a_version_0_broker() {
     let cluster = cluster().await;
     let mut offers = OFFERS;
     offers[2].1 = VersionRange::new(0, 0);
@@ -270,7 +273,7 @@ async fn refused_with(code: ErrorCode) -> String {
 }
 
 #[tokio::test]
-async fn the_cluster_refuses_as_a_whole() {
+async fn top_level_election_error_is_reported_with_advice() {
     let refused = refused_with(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
     expect![[r#"
         --- stderr
@@ -290,7 +293,7 @@ async fn the_cluster_refuses_as_a_whole() {
 }
 
 #[tokio::test]
-async fn a_part_that_is_refused_after_others_fails_the_command_and_is_named() {
+async fn rejected_later_request_fails_the_command_with_partial_results() {
     let many = vec![part(2, &[1, 2], &[2, 1]); 5_002];
     let cluster = FakeCluster::start(&[1, 2], &[("a", many)]).await;
     cluster.server.on(|_, request: ElectLeadersRequest| {

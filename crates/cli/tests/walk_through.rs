@@ -44,7 +44,10 @@ impl Shell<'_> {
         eventually(what, async || {
             let report = self.run("klamm leaders --partitions --output json").await;
             let report: Value = serde_json::from_str(&report).expect("JSON");
-            let partitions = report["partitions"].as_array().expect("a list").clone();
+            let partitions = report["partitions"]
+                .as_array()
+                .expect("value should be a JSON array")
+                .clone();
             let matching = partitions.iter().enumerate().filter(|(i, p)| holds(*i, p));
             if matching.count() == 6 {
                 Ok(partitions)
@@ -72,7 +75,7 @@ async fn the_walk_through_drains_and_restores_a_broker() {
         history,
     ] = steps[..]
     else {
-        panic!("the page has other commands than this test: {steps:?}");
+        panic!("the page's commands do not match this test: {steps:?}");
     };
     let directory = tempfile::tempdir().expect("a directory");
     let mut shell = Shell {
@@ -83,7 +86,9 @@ async fn the_walk_through_drains_and_restores_a_broker() {
     // Free ports replace the default ones.
     let (cluster, started) = ready(shell.start(&format!("{up} --port 0 --output json"))).await;
     let address = started["brokers"][0]["address"].as_str();
-    let variable = export.strip_prefix("export ").expect("an export");
+    let variable = export
+        .strip_prefix("export ")
+        .expect("second command should be an export");
     assert!(variable.ends_with("=127.0.0.1:9092"), "{variable}");
     let variable = variable.replace("127.0.0.1:9092", address.expect("an address"));
     shell.variables.push(variable);

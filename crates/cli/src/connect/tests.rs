@@ -3,7 +3,7 @@ use expect_test::{Expect, expect};
 use super::*;
 
 fn join(args: &ConnectionArgs, text: &str) -> Result<(Target, Vec<String>), Problem> {
-    let properties = Properties::parse("client.properties", text).expect("readable");
+    let properties = Properties::parse("client.properties", text).expect("properties should parse");
     let target = Target::merge(args, &properties, None)?;
     let warnings = target
         .client
@@ -23,15 +23,15 @@ fn server(list: &str) -> ConnectionArgs {
 
 #[track_caller]
 fn refused(args: &ConnectionArgs, text: &str, expected: &Expect) {
-    let problem = join(args, text).expect_err("refused");
+    let problem = join(args, text).expect_err("input should be rejected");
     assert_eq!(problem.exit(), crate::ui::exit::Exit::Misuse);
     expected.assert_eq(&problem.to_string());
 }
 
 #[test]
-fn flags_win_over_the_file() {
+fn flags_override_the_properties_file() {
     let text = "bootstrap.servers=file:1\ndefault.api.timeout.ms=45000\nclient.id=ops";
-    let (target, warnings) = join(&server("flag:2"), text).expect("accepted");
+    let (target, warnings) = join(&server("flag:2"), text).expect("config should be accepted");
     assert!(warnings.is_empty());
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("flag", 2)]);
     assert_eq!(target.client.config.bootstrap, expected);
@@ -42,42 +42,43 @@ fn flags_win_over_the_file() {
         timeout: Some(Duration::from_secs(1)),
         ..ConnectionArgs::default()
     };
-    let (target, _) = join(&args, text).expect("accepted");
+    let (target, _) = join(&args, text).expect("config should be accepted");
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("file", 1)]);
     assert_eq!(target.client.config.bootstrap, expected);
     assert_eq!(target.timeout(), Duration::from_secs(1));
 }
 
 #[test]
-fn timeouts_are_apaches_where_nothing_is_said() {
-    let (target, _) = join(&server("a:1"), "").expect("accepted");
+fn default_timeouts_match_apache_kafka() {
+    let (target, _) = join(&server("a:1"), "").expect("config should be accepted");
     assert_eq!(target.timeout(), Duration::from_secs(30));
     assert_eq!(
         target.client.config.request_timeout,
         Duration::from_secs(15)
     );
-    let (target, _) = join(&server("a:1"), "request.timeout.ms=60000").expect("accepted");
+    let (target, _) =
+        join(&server("a:1"), "request.timeout.ms=60000").expect("config should be accepted");
     assert_eq!(target.timeout(), Duration::from_secs(60));
 }
 
 #[test]
-fn controllers_come_from_flag_or_file() {
+fn bootstrap_controllers_are_read_from_flag_or_file() {
     let args = ConnectionArgs {
         bootstrap_controller: Some("c:1".to_owned()),
         ..ConnectionArgs::default()
     };
     assert!(
         join(&args, "bootstrap.servers=a:1")
-            .expect("accepted")
+            .expect("config should be accepted")
             .0
             .is_controllers()
     );
     let file = join(&ConnectionArgs::default(), "bootstrap.controllers=c:1");
-    assert!(file.expect("accepted").0.is_controllers());
+    assert!(file.expect("config should be accepted").0.is_controllers());
 }
 
 #[test]
-fn bootstrap_variable_yields_to_the_command_line() {
+fn command_line_overrides_the_bootstrap_environment_variable() {
     let file_flag = ConnectionArgs {
         command_config: Some("client.properties".into()),
         ..ConnectionArgs::default()
@@ -92,15 +93,18 @@ fn bootstrap_variable_yields_to_the_command_line() {
             "variable",
         ),
     ] {
-        let properties = Properties::parse("client.properties", text).expect("valid");
-        let target = Target::merge(args, &properties, Some("variable:1")).expect("accepted");
+        let properties =
+            Properties::parse("client.properties", text).expect("properties should parse");
+        let target = Target::merge(args, &properties, Some("variable:1"))
+            .expect("config should be accepted");
         assert_eq!(target.client.config.bootstrap.servers()[0].host(), host);
     }
 }
 
 #[test]
-fn warnings_are_passed_on() {
-    let (_, warnings) = join(&server("a:1"), "foo=1\nssl.key.password=hunter2").expect("accepted");
+fn ignored_properties_produce_warnings() {
+    let (_, warnings) =
+        join(&server("a:1"), "foo=1\nssl.key.password=hunter2").expect("config should be accepted");
     expect![[r#"
         client.properties:1: foo is not a known key: ignored
         client.properties:2: ssl.key.password is ignored: connections are PLAINTEXT"#]]
@@ -116,7 +120,7 @@ fn the_documentation_lists_every_key() {
 }
 
 #[test]
-fn refusals() {
+fn invalid_connection_settings_are_usage_errors() {
     let none = ConnectionArgs::default();
     refused(
         &none,

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units() {
+    fn durations_with_units_are_parsed_and_formatted() {
         for (text, millis) in [
             ("500ms", 500),
             ("30s", 30_000),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals() {
+    fn invalid_durations_are_rejected() {
         assert_eq!(
             parse("30"),
             Err("the unit is missing: use 30ms or 30s".to_owned())

@@ -43,11 +43,15 @@ mod tests {
 
     #[test]
     fn endless_input_is_rejected_at_the_limit() {
-        let error = limited(io::repeat(b'x'), 1_000).expect_err("too long");
+        let error =
+            limited(io::repeat(b'x'), 1_000).expect_err("input above the limit should be rejected");
         assert_eq!(
             error.to_string(),
             "the input exceeds the limit of 1000 bytes"
         );
-        assert_eq!(limited(&b"1234"[..], 4).expect("just fits"), b"1234");
+        assert_eq!(
+            limited(&b"1234"[..], 4).expect("input at the limit should be accepted"),
+            b"1234"
+        );
     }
 }

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_is_dropped_and_reported_once() {
+    fn log_queue_overflow_is_dropped_and_reported_once() {
         let queue = LogQueue::new(4);
         for line in ["a", "b", "c", "d", "e"] {
             queue.push(line);

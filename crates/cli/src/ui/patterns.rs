@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn names_match_themselves_only() {
+    fn literal_topic_name_requires_an_exact_match() {
         assert_eq!(arg("orders.eu"), TopicArg::Name("orders.eu".to_owned()));
         assert!(arg("orders.eu").matches("orders.eu"));
         assert!(!arg("orders.eu").matches("ordersxeu"));
@@ -195,7 +195,10 @@ mod tests {
 
     #[test]
     fn invalid_names_are_rejected() {
-        let error = |text: &str| text.parse::<TopicArg>().expect_err("refused");
+        let error = |text: &str| {
+            text.parse::<TopicArg>()
+                .expect_err("input should be rejected")
+        };
         assert_eq!(error(""), "topic name must not be empty");
         assert_eq!(
             error(&"a".repeat(250)),
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn no_topics_mean_all() {
+    fn empty_topic_filter_matches_all_topics() {
         assert!(any_matches(&[], "a"));
         assert!(any_matches(&[arg("b"), arg("a*")], "a"));
         assert!(!any_matches(&[arg("b")], "a"));

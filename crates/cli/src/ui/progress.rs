@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn narrow_terminal_gets_only_the_numbers() {
+    fn progress_bar_is_omitted_on_a_narrow_terminal() {
         assert_eq!(bar(1, 3, 70), "██████░░░░░░░░░░░░░░ 1/3 partitions");
         assert_eq!(bar(3, 3, 70), "████████████████████ 3/3 partitions");
         assert_eq!(bar(1, 3, 69), "1/3");

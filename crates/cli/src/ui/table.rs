@@ -70,7 +70,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn long_lines_are_broken_for_terminals() {
+    fn long_lines_wrap_at_terminal_width() {
         let text =
             "error: it is as it is, whatever that may be\n  cause: a long story, not for now\nend";
         expect![[r#"
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_terminal_gets_the_first_rows() {
+    fn long_table_is_truncated_only_on_a_terminal() {
         let table = "row\n".repeat(41);
         assert_eq!(first_rows(table.clone(), Look::default()), table);
         let terminal = Look {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn text_wraps_at_blanks() {
+    fn text_wraps_at_spaces() {
         let text = "one two three four five six seven";
         let lines = "  one two three four
   five six seven

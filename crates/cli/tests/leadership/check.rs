@@ -99,7 +99,7 @@ async fn stale_bootstrap_broker_is_not_trusted() {
         placement: Placement::Assigned(vec![ids(&[2])]),
         ..NewTopic::new("late", 1, 1)
     };
-    // The client must not forward this through broker 3, which a view rules out.
+    // Read the verified view until the client stops routing requests through stale broker 3.
     eventually("broker 3 to fall behind", async || {
         let cluster = read_cluster(&f.admin).await.unwrap();
         cluster.partition("t", 0).unwrap().isr == ids(&[1, 2])
@@ -125,7 +125,7 @@ async fn stale_bootstrap_broker_is_not_trusted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_have_just_failed_do_not_count() {
+async fn check_detects_failed_nodes_before_they_are_fenced() {
     let mut f = unfenced(3).await;
     let active = f.cluster.active_controller().await;
     let standbys = f.cluster.controllers().map(|(id, _)| id);

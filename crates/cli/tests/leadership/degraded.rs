@@ -1,4 +1,5 @@
-//! Moves in a cluster whose metadata is misleading: with dead, hung, stale or hidden parts.
+//! Leadership changes when metadata is misleading: dead, hung or stale brokers, and unauthorized
+//! topics.
 
 use std::time::Instant;
 
@@ -95,7 +96,7 @@ async fn no_command_elects_a_dead_broker_before_it_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_continues_if_its_own_broker_hangs() {
+async fn drain_continues_if_the_drained_broker_hangs() {
     let mut f = Fixture::with(SKEWED, NO_FENCING).await;
     let child = f
         .start_until("drain 1 --plan @p --batch-size 6 --pause 2s", "wave 1 of")
@@ -185,7 +186,7 @@ async fn drain_names_missing_permissions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transfer_of_an_offline_partition_names_recover() {
+async fn transfer_of_an_offline_partition_suggests_recover() {
     let mut f = Fixture::new(&[&[1, 2]]).await;
     f.kill(2).await;
     f.kill(1).await;

@@ -158,7 +158,7 @@ impl Fixture {
         );
     }
 
-    /// Leaves what a run leaves that is killed after it has reordered a partition.
+    /// Recreates the state of a run that was killed after reordering a partition's replicas.
     async fn abandon(&self, journal: &mut RecoveryJournal, partition: i32, order: &[i32]) {
         let cluster = read_cluster(&self.admin).await.unwrap();
         journal.record(&cluster, &("t".into(), partition), &ids(order));
@@ -281,7 +281,7 @@ async fn replicas_are_read_again_after_the_confirmation() {
 }
 
 #[tokio::test]
-async fn broker_that_is_fenced_during_the_command_is_not_left_out() {
+async fn recovery_fails_if_a_broker_is_fenced_during_the_command() {
     let mut f = Fixture::offline_with(&[
         ("broker.session.timeout.ms", "12000"),
         ("klamm.broker.connection.loss.grace.ms", "0"),
@@ -296,7 +296,7 @@ async fn broker_that_is_fenced_during_the_command_is_not_left_out() {
 }
 
 #[tokio::test]
-async fn unplanned_winner_is_a_failure() {
+async fn recovery_fails_if_an_unplanned_replica_is_elected() {
     let f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
     terminal.expect("Continue? [y/N] ").await;
@@ -347,7 +347,7 @@ async fn missing_permissions_leave_partitions_unchanged() {
 }
 
 #[tokio::test]
-async fn explicit_choice_reports_groups_beyond_the_new_log_end() {
+async fn recovery_to_a_chosen_broker_reports_group_offsets_beyond_log_end() {
     let f = Fixture::offline().await;
     f.create("__consumer_offsets", &[&[2, 3]]).await;
     f.commit(2, &[(0, 25), (2, 10)]).await;

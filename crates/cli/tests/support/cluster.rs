@@ -41,7 +41,7 @@ pub(crate) fn part(leader: i32, replicas: &[i32], isr: &[i32]) -> Part {
     }
 }
 
-/// A cluster of one listening server that speaks for all of its brokers, and elects as Kafka does.
+/// A fake cluster: one server acts as every broker and follows Kafka's election rules.
 #[derive(Clone)]
 pub(crate) struct FakeCluster {
     pub(crate) server: FakeServer,
@@ -54,7 +54,7 @@ struct State {
     up: Vec<i32>,
     topics: BTreeMap<String, Vec<Part>>,
     elections: Vec<Option<usize>>,
-    /// How many Metadata answers after an election still show what was before.
+    /// The number of Metadata responses after an election that are still stale.
     lag: usize,
     before: Option<BTreeMap<String, Vec<Part>>>,
     /// A broker that fails during the next election.
@@ -66,7 +66,7 @@ impl State {
         self.up.clone()
     }
 
-    /// What Metadata shows.
+    /// Returns the topics for the next Metadata response, which may be stale.
     fn shown(&mut self) -> BTreeMap<String, Vec<Part>> {
         match (&self.before, self.lag) {
             (Some(before), 1..) => {
@@ -113,7 +113,7 @@ impl State {
     }
 }
 
-/// What a current broker offers of the APIs that klamm uses.
+/// The versions that a current broker supports of the APIs that klamm uses.
 pub(crate) const OFFERS: [(ApiKey, VersionRange); 4] = [
     (MetadataRequest::KEY, MetadataRequest::STABLE),
     (DescribeClusterRequest::KEY, DescribeClusterRequest::STABLE),
@@ -125,7 +125,7 @@ pub(crate) const OFFERS: [(ApiKey, VersionRange); 4] = [
 ];
 
 impl FakeCluster {
-    /// Listens, with these brokers running.
+    /// Starts a cluster whose live brokers are `up`.
     pub(crate) async fn start(up: &[i32], topics: &[(&str, Vec<Part>)]) -> Self {
         let server = FakeServer::offering(&OFFERS);
         let address = server.listen().await;
@@ -160,7 +160,7 @@ impl FakeCluster {
         self.state().elections.clone()
     }
 
-    /// Offers only these APIs from now on.
+    /// Stops advertising this API.
     pub(crate) fn offer_without(&self, key: ApiKey) {
         let offers: Vec<_> = OFFERS
             .into_iter()
@@ -176,12 +176,12 @@ impl FakeCluster {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Closes each connection on which somebody asks who leads.
+    /// Closes the connection on every Metadata request.
     pub(crate) fn break_off(&self) {
         self.server.on(|_, _: MetadataRequest| Reply::Close);
     }
 
-    /// Answers as at the start.
+    /// Restores the default request handlers.
     pub(crate) fn recover(&self) {
         self.answer();
     }
@@ -201,7 +201,7 @@ impl FakeCluster {
             .on(move |_, request| Reply::Answer(cluster.topic_partitions(&request)));
     }
 
-    /// Brokers hear of elections only this many Metadata answers later.
+    /// Keeps this many Metadata responses stale after an election.
     pub(crate) fn lag(&self, answers: usize) {
         self.state().lag = answers;
     }

@@ -10,7 +10,7 @@ pub(crate) use rustix::process::Signal;
 
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
 
-/// How a klamm process ended and what it said.
+/// The exit code and output of a klamm process.
 #[derive(Debug)]
 pub(crate) struct Finished {
     pub(crate) code: Option<i32>,
@@ -19,7 +19,7 @@ pub(crate) struct Finished {
 }
 
 impl Finished {
-    /// What went to both, with ports replaced, for snapshots.
+    /// Returns stdout, stderr and the exit code for a snapshot, with the port replaced.
     pub(crate) fn shown(&self, port: u16) -> String {
         self.to_string().replace(&format!(":{port}"), ":PORT")
     }
@@ -43,15 +43,15 @@ pub(crate) fn start(words: &str) -> Child {
     start_in(words, &std::env::temp_dir())
 }
 
-/// The same with a directory for temporary files.
+/// Like [`start`], with `TMPDIR` set to `temporary`.
 pub(crate) fn start_in(words: &str, temporary: &Path) -> Child {
     let mut command = Command::new(KLAMM);
     command.env("TMPDIR", temporary);
     spawn(&mut command, words)
 }
 
-/// The same within a limit of the shell's `ulimit`, such as `-n 256`. Where a file would be longer than
-/// `-f` allows, to write more fails as it does on a full disk.
+/// Like [`start`], under a `ulimit` such as `-n 256`. A write beyond the `-f` limit fails, which
+/// simulates a full disk.
 pub(crate) fn start_within(limit: &str, words: &str) -> Child {
     let limited = format!("trap '' XFSZ; ulimit {limit} && exec \"$0\" \"$@\"");
     let mut shell = Command::new("sh");
@@ -80,43 +80,43 @@ fn spawn(command: &mut Command, words: &str) -> Child {
         .expect("klamm starts")
 }
 
-/// Runs klamm to its end.
+/// Runs klamm until it exits.
 pub(crate) async fn klamm(words: &str) -> Finished {
     klamm_with_input(words, "").await
 }
 
-/// Runs klamm to its end, with this on its standard input.
+/// Runs klamm with `input` on stdin until it exits.
 pub(crate) async fn klamm_with_input(words: &str, input: &str) -> Finished {
     let mut child = start(words);
     let mut stdin = child.stdin.take().expect("a pipe");
-    // A command that does not read its input may be gone already.
+    // A command that does not read stdin may already have exited.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
     finish(child).await
 }
 
 pub(crate) async fn finish(child: Child) -> Finished {
-    let output = child.wait_with_output().await.expect("klamm ends");
+    let output = child.wait_with_output().await.expect("klamm should exit");
     Finished {
         code: output.status.code(),
-        stdout: String::from_utf8(output.stdout).expect("text"),
-        stderr: String::from_utf8(output.stderr).expect("text"),
+        stdout: String::from_utf8(output.stdout).expect("output should be UTF-8"),
+        stderr: String::from_utf8(output.stderr).expect("output should be UTF-8"),
     }
 }
 
-/// What Ctrl-C does.
+/// Sends SIGINT, like Ctrl-C.
 pub(crate) fn interrupt(child: &Child) {
     signal(child, Signal::INT);
 }
 
-/// Sends a signal. Not every machine has a command for it.
+/// Sends a signal directly, because some machines have no `kill` command.
 pub(crate) fn signal(child: &Child, signal: Signal) {
     let id = child.id().and_then(|id| i32::try_from(id).ok());
-    let id = id.and_then(Pid::from_raw).expect("it runs");
-    kill_process(id, signal).expect("it is ours");
+    let id = id.and_then(Pid::from_raw).expect("child should be running");
+    kill_process(id, signal).expect("signal should be delivered");
 }
 
-/// A file below the build's directory for this.
+/// Writes a file in Cargo's temporary directory for tests.
 pub(crate) fn file(name: &str, text: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::write(&path, text).expect("a file can be written");

@@ -7,34 +7,35 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;
 
-/// How long a test waits for what must come. No test that passes waits for so long.
+/// The timeout for expected output. Only a failing test reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a key sends.
+/// The input bytes of key presses.
 pub(crate) const CTRL_C: &str = "\x03";
 pub(crate) const ENTER: &str = "\r";
 
-/// klamm on a terminal of its own, which its standard input, output and error are.
+/// A klamm process whose stdin, stdout and stderr are a pseudo-terminal.
 pub(crate) struct Terminal {
     child: Child,
     screen: OwnedReadPty,
     keys: OwnedWritePty,
-    /// All that was written so far.
+    /// All output so far.
     shown: Vec<u8>,
-    /// How much of it was looked at.
+    /// The position in `shown` after the last match.
     looked_at: usize,
 }
 
 impl Terminal {
-    /// Starts klamm on a terminal of so many columns and rows.
+    /// Starts klamm on a terminal whose size is (columns, rows).
     pub(crate) fn start(words: &str, size: (u16, u16)) -> Self {
         Self::start_as(words, size, "xterm-256color")
     }
 
-    /// The same on a terminal of another kind.
+    /// Like [`Self::start`], with `TERM` set to `term`.
     pub(crate) fn start_as(words: &str, (columns, rows): (u16, u16), term: &str) -> Self {
-        let (pty, pts) = pty_process::open().expect("the system has terminals");
-        pty.resize(Size::new(rows, columns)).expect("a size");
+        let (pty, pts) = pty_process::open().expect("pseudo-terminal should open");
+        pty.resize(Size::new(rows, columns))
+            .expect("pseudo-terminal should resize");
         let child = pty_process::Command::new(env!("CARGO_BIN_EXE_klamm"))
             .args(words.split_whitespace())
             .env_remove("NO_COLOR")
@@ -54,7 +55,7 @@ impl Terminal {
         }
     }
 
-    /// Waits until a text is written, after those that were waited for before.
+    /// Waits for `text` to appear after the previous match.
     pub(crate) async fn expect(&mut self, text: &str) {
         let found = timeout(PATIENCE, self.find(text)).await;
         assert_eq!(found, Ok(true), "{text:?} is not in {:?}", self.text());
@@ -79,10 +80,10 @@ impl Terminal {
         self.keys
             .write_all(keys.as_bytes())
             .await
-            .expect("it takes keys");
+            .expect("terminal should accept input");
     }
 
-    /// Waits for the end: how it ended, and all that was written.
+    /// Waits for klamm to exit, and returns its exit status and all output.
     pub(crate) async fn end(mut self) -> (ExitStatus, String) {
         let ended = timeout(PATIENCE, async {
             while self.read().await {}
@@ -90,15 +91,15 @@ impl Terminal {
         });
         let ended = ended.await;
         let Ok(Ok(status)) = ended else {
-            panic!("{ended:?} after {:?}", self.text());
+            panic!("klamm did not exit: {ended:?}, output: {:?}", self.text());
         };
         (status, self.text())
     }
 
-    /// Reads what comes next; false where klamm has ended.
+    /// Reads more output. Returns false once klamm has exited.
     async fn read(&mut self) -> bool {
         let mut bytes = [0; 4096];
-        // On Linux a terminal that nobody has open any more is an error to read from.
+        // On Linux, reading a pseudo-terminal fails once its other end is closed.
         let count = self.screen.read(&mut bytes).await.unwrap_or(0);
         self.shown.extend_from_slice(&bytes[..count]);
         count > 0
@@ -109,13 +110,16 @@ impl Terminal {
     }
 }
 
-/// The status as a shell says it: 128 and the number of the signal that ended it.
+/// Returns the exit status as a shell reports it: 128 plus the signal number for a killed process.
 pub(crate) fn shell_status(status: ExitStatus) -> i32 {
     let by_signal = status.signal().map(|signal| 128 + signal);
-    status.code().or(by_signal).expect("it has ended")
+    status
+        .code()
+        .or(by_signal)
+        .expect("process should have an exit code or a signal")
 }
 
-/// What is on a terminal of so many columns after this was written to it.
+/// Emulates a terminal of this width, and returns its screen after writing `text`.
 pub(crate) fn on_screen(text: &str, columns: usize) -> String {
     let mut rows: Vec<Vec<char>> = vec![Vec::new()];
     let (mut row, mut column) = (0, 0);
@@ -147,7 +151,7 @@ pub(crate) fn on_screen(text: &str, columns: usize) -> String {
                 }
             }
             c => {
-                // After the last column comes the next line, when there is something to write there.
+                // Wrap only when a character is written past the last column.
                 if column == columns {
                     (row, column) = (row + 1, 0);
                 }

@@ -214,9 +214,9 @@ mod tests {
     const CAN_HAPPEN: [i16; 16] = [-1, 3, 7, 13, 17, 29, 31, 35, 41, 42, 44, 56, 80, 83, 84, 89];
 
     #[test]
-    fn every_code_that_can_happen_has_advice() {
+    fn every_elect_leaders_error_code_has_advice() {
         let codes: Vec<_> = ADVICE.iter().map(|(code, _)| *code).collect();
-        assert_eq!(codes, CAN_HAPPEN, "ascending, each once");
+        assert_eq!(codes, CAN_HAPPEN, "codes must be sorted and unique");
         for (code, text) in ADVICE {
             assert!(text.ends_with('.'), "{code}");
         }
@@ -243,9 +243,9 @@ mod tests {
     }
 
     #[test]
-    fn details_of_unclean_elections_name_who_is_down() {
+    fn unclean_election_failure_lists_offline_brokers() {
         let cluster = cluster(&[1], &[("a", 0, -1, &[2, 3], &[2])]);
-        let partition = cluster.partition("a", 0).expect("one");
+        let partition = cluster.partition("a", 0).expect("partition should exist");
         let failure = failure(83);
         let detail = detail(ElectionType::Unclean, failure, &cluster, partition);
         assert_eq!(detail.as_deref(), Some("not running: 2,3"));

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn apaches_form_is_read() {
+    fn apache_kafka_json_format_is_parsed() {
         let text = r#"{"version": 1, "partitions": [
             {"topic": "b", "partition": 1, "x": []}, {"partition": 0, "topic": "a.b"}]}
         "#;
@@ -249,14 +249,16 @@ mod tests {
             ),
         ] {
             let text = format!(r#"{{"partitions": [{{"topic": "{topic}", "partition": 0}}]}}"#);
-            let problem = parse("list.json", &text).expect_err("refused").to_string();
+            let problem = parse("list.json", &text)
+                .expect_err("input should be rejected")
+                .to_string();
             assert!(problem.contains(cause), "{problem}");
             assert!(!problem.contains('\x1b'), "{problem}");
         }
     }
 
     #[test]
-    fn repeated_partitions_are_named_once() {
+    fn duplicate_partition_is_reported_once() {
         let text = r#"{"partitions": [{"topic": "a", "partition": 0}, {"topic": "a", "partition": 0},
             {"topic": "b", "partition": 0}, {"topic": "a", "partition": 0}]}"#;
         check(

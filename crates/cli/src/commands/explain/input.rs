@@ -227,12 +227,12 @@ mod tests {
 
     impl Read for Unread {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-            panic!("it was read")
+            panic!("the input must not be read")
         }
     }
 
     #[test]
-    fn what_says_that_it_is_too_long_is_not_read() {
+    fn input_with_oversized_length_is_rejected_without_reading() {
         let source = Source {
             name: "long.bin".to_owned(),
             path: None,

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_few_and_round() {
+    fn axis_has_at_most_seven_round_ticks() {
         let start: Timestamp = "2026-03-01T22:58:07.250Z".parse().unwrap();
         let labels = |millis: i64| {
             let end = Timestamp::from_millisecond(start.as_millisecond() + millis).unwrap();

@@ -5,7 +5,7 @@ use expect_test::expect_file;
 use super::*;
 use crate::args::Cli;
 
-/// Wide enough for every terminal, and fixed, so that snapshots do not depend on one.
+/// A fixed help width, so that snapshots do not depend on the terminal.
 const WIDTH: usize = 80;
 
 fn help(path: &[&str]) -> String {
@@ -20,7 +20,7 @@ fn help(path: &[&str]) -> String {
 }
 
 #[test]
-fn help_texts() {
+fn help_texts_match_snapshots() {
     expect_file!["../../../tests/snapshots/help.txt"].assert_eq(&help(&[]));
     expect_file!["../../../tests/snapshots/help-elect.txt"].assert_eq(&help(&["elect"]));
     expect_file!["../../../tests/snapshots/help-leaders.txt"].assert_eq(&help(&["leaders"]));
@@ -53,7 +53,7 @@ fn help_texts() {
 }
 
 #[test]
-fn man_pages() {
+fn man_pages_cover_every_command_and_match_snapshots() {
     let pages = pages(Cli::command());
     let names: Vec<_> = pages.iter().map(|page| page.name.as_str()).collect();
     let commands = [
@@ -107,7 +107,8 @@ fn man_pages() {
 fn subcommands_are_described_in_help_and_completions() {
     let description = "Print a man page";
     for line in ["klamm", "klamm -h", "klamm help", "klamm man -h"] {
-        let help = crate::argv::parse(line.split(' ').map(Into::into).collect()).expect_err("help");
+        let help = crate::argv::parse(line.split(' ').map(Into::into).collect())
+            .expect_err("the command should print help");
         assert!(help.to_string().contains(description), "{line}: {help}");
     }
     // Once for `klamm man`, and once for `klamm help man`.
@@ -116,7 +117,7 @@ fn subcommands_are_described_in_help_and_completions() {
 }
 
 #[test]
-fn completions_know_every_flag() {
+fn shell_completions_include_subcommand_flags() {
     for shell in clap_complete::Shell::value_variants() {
         let text = super::completion_script(*shell, Cli::command());
         for flag in [
@@ -131,6 +132,6 @@ fn completions_know_every_flag() {
 }
 
 #[test]
-fn the_command_line_is_consistent() {
+fn clap_command_definition_is_valid() {
     Cli::command().debug_assert();
 }

@@ -147,7 +147,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_the_leader_and_awaited_replicas_stall_a_reassignment() {
+    fn only_the_leader_and_required_replicas_stall_a_reassignment() {
         let stuck = |change, state, hung| running(change, state, hung).1.stuck.unwrap_or_default();
         let led = (1, &[1, 2][..]);
         assert_eq!(stuck((&[3], &[2]), led, &[2]), "");

@@ -185,7 +185,7 @@ mod tests {
     fn render(cluster: WatchState, look: Look) -> String {
         let mut live = live(cluster);
         live.known.insert(BrokerId(2));
-        let load = live.load.clone().expect("a load");
+        let load = live.load.clone().expect("load counters should be set");
         live.lines(Duration::from_secs(3), "", look);
         for wait in [2, 4, 600] {
             load.sent_one();

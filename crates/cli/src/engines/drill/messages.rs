@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn many_partitions_are_counted() {
+    fn long_partition_list_is_truncated_with_a_count() {
         let led: Vec<_> = (0..13).map(|_| (1, 1, 3)).collect();
         let lost: Vec<_> = (0..13).map(|_| (-1, 2, 3)).collect();
         let changes = changes(&snapshot(0, &[1], &led), &snapshot(1, &[1], &lost));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn few_partitions_get_individual_durations() {
+    fn short_partition_list_shows_individual_durations() {
         let formatted = |times: &[u64]| {
             let times = times.iter().map(|time| Duration::from_millis(*time));
             let times: Vec<_> = times.enumerate().collect();

@@ -148,7 +148,9 @@ mod tests {
             "12 partitions, replication factor 2, min ISR 1"
         );
         for brokers in [0, 1] {
-            let problem = plan(brokers).expect_err("too few").to_string();
+            let problem = plan(brokers)
+                .expect_err("plan should fail with fewer than two brokers")
+                .to_string();
             assert!(problem.contains("online"), "{problem}");
         }
     }

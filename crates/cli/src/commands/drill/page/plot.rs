@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_few_and_round() {
+    fn axis_has_at_most_seven_round_ticks() {
         let at = |seconds| ticks(Duration::from_secs_f64(seconds));
         assert_eq!(at(0.4), [Duration::ZERO]);
         let ten = [0, 2, 4, 6, 8, 10].map(Duration::from_secs);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
+    fn numbers_have_at_most_one_decimal() {
         assert_eq!([short(1.04), short(99.95), short(0.0)], ["1", "100", "0"]);
         assert_eq!(short(12.34), "12.3");
     }

@@ -68,7 +68,7 @@ fn check(report: &Report, format: Format, look: Look, expected: &Expect) {
 }
 
 #[test]
-fn tables() {
+fn table_shows_results_leader_counts_and_advice() {
     check(
         &mixed(),
         Format::Table,
@@ -116,7 +116,7 @@ fn tables() {
 }
 
 #[test]
-fn tables_of_successes_have_no_error_column() {
+fn table_without_failures_has_no_error_column() {
     let report = report(vec![row("orders.eu", 0, Outcome::Changed, 2, 1)]);
     check(
         &report,
@@ -138,7 +138,7 @@ fn tables_of_successes_have_no_error_column() {
 }
 
 #[test]
-fn tables_of_nothing_are_a_sentence() {
+fn empty_result_prints_only_a_summary() {
     let report = Report {
         brokers: None,
         is_all: true,
@@ -155,7 +155,7 @@ fn tables_of_nothing_are_a_sentence() {
 }
 
 #[test]
-fn narrow_terminals_with_colours() {
+fn coloured_table_is_truncated_to_terminal_width() {
     let look = Look {
         colour: true,
         width: Some(60),
@@ -213,7 +213,7 @@ fn narrow_terminals_with_colours() {
 }
 
 #[test]
-fn dry_runs_say_would() {
+fn dry_run_output_uses_conditional_wording() {
     let report = Report {
         dry_run: true,
         ..mixed()
@@ -235,7 +235,7 @@ fn dry_runs_say_would() {
 }
 
 #[test]
-fn interrupted_reports_say_so() {
+fn summary_reports_an_interruption() {
     let report = Report {
         interrupted: true,
         ..mixed()
@@ -247,7 +247,7 @@ fn interrupted_reports_say_so() {
 }
 
 #[test]
-fn plain_lines() {
+fn plain_output_has_one_line_per_partition() {
     let mut report = mixed();
     report.rows[0].before = Leader::Unknown;
     check(
@@ -295,7 +295,7 @@ fn json_is_one_object_on_one_line() {
 }
 
 #[test]
-fn long_groups_are_cut() {
+fn failure_group_lists_at_most_ten_partitions() {
     let failure = failed(7, None);
     let report = report(
         (0..13)

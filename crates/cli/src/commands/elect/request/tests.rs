@@ -13,7 +13,7 @@ fn args(line: &str) -> Result<ElectArgs, String> {
         Ok(Cli {
             command: Command::Elect(args),
         }) => Ok(args),
-        Ok(_) => unreachable!("the line begins with elect"),
+        Ok(_) => unreachable!("expected the elect subcommand"),
         Err(error) => {
             assert_eq!(error.exit_code(), 2, "{error}");
             Err(error.to_string())
@@ -21,7 +21,7 @@ fn args(line: &str) -> Result<ElectArgs, String> {
     }
 }
 
-/// The first line of a refusal, or the scope that was understood.
+/// Returns the usage error, or the parsed scope.
 fn shown(line: &str) -> String {
     let args = match args(&format!("--election-type preferred {line}")) {
         Ok(args) => args,
@@ -43,7 +43,7 @@ fn check(lines: &[&str], expected: &Expect) {
 }
 
 #[test]
-fn election_types_are_read_in_any_case() {
+fn election_type_is_required_and_case_insensitive() {
     for (text, election) in [
         ("preferred", ElectionType::Preferred),
         ("PREFERRED", ElectionType::Preferred),
@@ -52,7 +52,8 @@ fn election_types_are_read_in_any_case() {
         let args = args(&format!("--election-type {text} --all-topic-partitions"));
         assert_eq!(args.map(|args| args.election_type), Ok(election));
     }
-    let error = args("--election-type wrong --all-topic-partitions").expect_err("refused");
+    let error =
+        args("--election-type wrong --all-topic-partitions").expect_err("input should be rejected");
     expect![[r#"
         error: invalid value 'wrong' for '--election-type <TYPE>'
           [possible values: preferred, unclean]
@@ -60,7 +61,7 @@ fn election_types_are_read_in_any_case() {
         For more information, try '--help'.
     "#]]
     .assert_eq(&error);
-    let error = args("--all-topic-partitions").expect_err("refused");
+    let error = args("--all-topic-partitions").expect_err("input should be rejected");
     expect![[r#"
         error: the following required arguments were not provided:
           --election-type <TYPE>
@@ -73,7 +74,7 @@ fn election_types_are_read_in_any_case() {
 }
 
 #[test]
-fn flags_that_choose_partitions_go_together_as_in_apaches_tool() {
+fn partition_selection_flags_combine_as_in_kafka_leader_election() {
     check(
         &[
             "",
@@ -143,7 +144,7 @@ fn flags_that_choose_partitions_go_together_as_in_apaches_tool() {
 }
 
 #[test]
-fn topics_can_be_many_and_patterns() {
+fn topic_flag_accepts_multiple_names_and_globs() {
     check(
         &[
             "--topic a --topic b",
@@ -186,7 +187,7 @@ fn topics_can_be_many_and_patterns() {
 }
 
 #[test]
-fn connections_and_pace() {
+fn connection_and_batching_flags_are_validated() {
     check(
         &[
             "--all-topic-partitions --bootstrap-server a:1 --bootstrap-controller b:1",
@@ -219,8 +220,8 @@ fn connections_and_pace() {
     );
     let args = args("--election-type unclean --all-topic-partitions --batch-size 5 --pause 10s");
     let request = args
-        .map(|args| Request::new(&args).expect("a request"))
-        .expect("arguments");
+        .map(|args| Request::new(&args).expect("request should be valid"))
+        .expect("arguments should parse");
     assert_eq!(
         (request.batch_size, request.pause),
         (NonZeroUsize::new(5), Duration::from_secs(10))
@@ -229,7 +230,7 @@ fn connections_and_pace() {
 }
 
 #[test]
-fn controllers_refuse_what_needs_metadata() {
+fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
     let shown: String = [
         "--all-topic-partitions",
         "--topic a --partition 0",
@@ -243,9 +244,10 @@ fn controllers_refuse_what_needs_metadata() {
         "--topic a --partition 0 --batch-size 5 --stop-if-degraded",
     ]
     .map(|line| {
-        let args = args(&format!("--election-type preferred {line}")).expect("arguments");
+        let args =
+            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
         match Request::new(&args)
-            .expect("a request")
+            .expect("request should be valid")
             .check_for_controllers()
         {
             Ok(()) => format!("{line}\n  works\n"),
@@ -288,7 +290,7 @@ fn controllers_refuse_what_needs_metadata() {
 }
 
 #[test]
-fn selections_take_what_the_cluster_has() {
+fn topic_selection_is_resolved_against_cluster_metadata() {
     let none: &[i32] = &[];
     let cluster = cluster(
         &[1],
@@ -300,13 +302,14 @@ fn selections_take_what_the_cluster_has() {
         ],
     );
     let selected = |line: &str| {
-        let args = args(&format!("--election-type preferred {line}")).expect("arguments");
+        let args =
+            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
         let Ok(Request {
             scope: Scope::Selected(selection),
             ..
         }) = Request::new(&args)
         else {
-            panic!("{line} selects");
+            panic!("{line} should parse as a topic selection");
         };
         let selected: Vec<_> = selection
             .select(&cluster)
@@ -329,8 +332,7 @@ fn selections_take_what_the_cluster_has() {
         selected("--topic orders.* --partition 1"),
         pair("orders.eu-1", "")
     );
-    // A partition of a topic by name is asked for, whether it exists or not, as it is without a
-    // pattern.
+    // A partition of an explicitly named topic is requested even if it does not exist.
     assert_eq!(
         selected("--topic ordersx --topic orders.* --partition 1"),
         pair("orders.eu-1 ordersx-1", "")

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_in_their_forms() {
+    fn closed_and_open_ended_ranges_are_parsed() {
         for (text, from, to) in [
             ("5", 5, 5),
             ("5..20", 5, 20),

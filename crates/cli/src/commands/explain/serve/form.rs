@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_are_read() {
+    fn url_encoded_form_fields_are_parsed() {
         let pairs = FormFields::parse("text=00+0a%0D%0a&api=%20&name=%e2%82%ac%zz&part");
         assert_eq!(pairs.value("text"), Some("00 0a"));
         assert_eq!(pairs.value("api"), None);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn choices_override_content_detection() {
+    fn selected_message_kind_overrides_content_detection() {
         for (query, form, len) in [
             ("kind=request", Form::Log, 61),
             ("kind=response-body&api=43", Form::Frames, 61),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said() {
+    fn invalid_form_input_returns_an_escaped_error() {
         let of = |text: &str| DecodeRequest::from_form(text.as_bytes(), FormFields::default());
         for (text, said) in [
             ("text=", "The input is empty"),

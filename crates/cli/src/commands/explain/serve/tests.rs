@@ -40,7 +40,7 @@ async fn handle(mut client: DuplexStream) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_say_what_it_wants_is_let_go() {
+async fn connection_with_incomplete_request_headers_times_out() {
     for said in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
         let (mut client, connection) = connect(&server());
         client.write_all(said).await.unwrap();
@@ -51,7 +51,7 @@ async fn a_client_that_does_not_say_what_it_wants_is_let_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_is_let_go() {
+async fn connection_times_out_if_client_does_not_read_the_response() {
     let (mut client, connection) = connect(&server());
     client.write_all(GET).await.unwrap();
     connection.await.unwrap();
@@ -59,7 +59,7 @@ async fn a_client_that_does_not_read_is_let_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_that_do_not_come_are_not_waited_for() {
+async fn stalled_upload_times_out_with_408() {
     let (mut client, connection) = connect(&server());
     client.write_all(post(100).as_bytes()).await.unwrap();
     let text = handle(client).await;
@@ -69,7 +69,7 @@ async fn bytes_that_do_not_come_are_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_bytes_than_the_page_takes_are_refused_before_they_come() {
+async fn oversized_content_length_is_rejected_before_the_body_arrives() {
     let (mut client, connection) = connect(&server());
     client
         .write_all(post((64 << 20) + 1).as_bytes())
@@ -82,7 +82,7 @@ async fn more_bytes_than_the_page_takes_are_refused_before_they_come() {
 
 /// Only two uploads are read at a time. A request that times out in the queue is asked to retry.
 #[tokio::test(start_paused = true)]
-async fn inputs_that_wait_for_slow_ones_are_told_to_come_again() {
+async fn upload_queued_behind_slow_uploads_times_out_with_503() {
     let server = server();
     let mut slow = Vec::new();
     for _ in 0..4 {

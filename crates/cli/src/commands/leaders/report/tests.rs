@@ -33,7 +33,7 @@ fn check(filter: &Filter, partitions: bool, format: Format, look: Look, expected
 }
 
 #[test]
-fn brokers() {
+fn broker_report_renders_in_every_format() {
     let all = Filter::default();
     check(
         &all,
@@ -72,7 +72,7 @@ fn brokers() {
 }
 
 #[test]
-fn racks_are_shown_where_there_are_any() {
+fn rack_column_is_shown_if_any_broker_has_a_rack() {
     let mut cluster = example();
     cluster.brokers.insert(BrokerId(1), Some("zone-a".into()));
     let snapshot = Snapshot::new(cluster, &Filter::default());
@@ -89,7 +89,7 @@ fn racks_are_shown_where_there_are_any() {
 }
 
 #[test]
-fn blanks_in_a_rack_do_not_end_its_field() {
+fn whitespace_in_rack_is_escaped_in_plain_output() {
     let mut cluster = example();
     cluster
         .brokers
@@ -107,7 +107,7 @@ fn blanks_in_a_rack_do_not_end_its_field() {
 }
 
 #[test]
-fn partitions() {
+fn partition_report_renders_in_every_format() {
     let all = Filter::default();
     check(
         &all,
@@ -150,7 +150,7 @@ fn partitions() {
 }
 
 #[test]
-fn colours() {
+fn unhealthy_values_are_coloured() {
     let look = Look {
         colour: true,
         width: None,
@@ -188,7 +188,7 @@ fn colours() {
 }
 
 #[test]
-fn the_elr_is_a_dash_where_nobody_tells() {
+fn unknown_elr_is_shown_as_a_dash() {
     let mut cluster = example();
     cluster.topics.retain(|name, _| &**name == "payments");
     for partition in cluster.topics.values_mut().flat_map(|t| &mut t.partitions) {
@@ -203,7 +203,7 @@ fn the_elr_is_a_dash_where_nobody_tells() {
 }
 
 #[test]
-fn filters() {
+fn filters_select_brokers_and_partitions() {
     let names = |filter: Filter| {
         let snapshot = Snapshot::new(example(), &filter);
         let brokers: Vec<_> = snapshot

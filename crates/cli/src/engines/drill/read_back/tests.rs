@@ -14,7 +14,7 @@ fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     let servers = brokers.filter_map(|(_, address)| Some(address?.to_string()));
     let servers = ServerAddress::parse_list(&servers.collect::<Vec<_>>().join(","));
     ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(
-        servers.expect("addresses"),
+        servers.expect("addresses should parse"),
     )))
 }
 
@@ -84,19 +84,21 @@ async fn stale_log_of_a_partitioned_leader_is_ignored() {
     let mut cluster = started.expect("a cluster");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let all = clients_of(&cluster, &ids);
-    let admin = all.admin().await.expect("a broker");
+    let admin = all.admin().await.expect("admin client should connect");
     create(&admin, 1, 3).await;
     let mut sent = send(all.clone(), 0, 0..10).await;
     let first = leaders(&admin).await[0].expect("a leader");
     let others: Vec<BrokerId> = ids.into_iter().filter(|id| *id != first).collect();
     cluster
         .part(first, EmbeddedCluster::CONTROLLER)
-        .expect("two nodes");
+        .expect("both nodes should exist");
     for other in &others {
-        cluster.part(first, *other).expect("two nodes");
+        cluster
+            .part(first, *other)
+            .expect("both nodes should exist");
     }
     let others = clients_of(&cluster, &others);
-    let admin = others.admin().await.expect("a broker");
+    let admin = others.admin().await.expect("admin client should connect");
     while leaders(&admin).await[0].is_none_or(|leader| leader == first) {
         sleep(POLL_INTERVAL).await;
     }
@@ -112,12 +114,12 @@ async fn stale_log_of_a_partitioned_leader_is_ignored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
+async fn read_back_skips_only_the_leaderless_partition() {
     let started = EmbeddedCluster::builder().brokers(2).start().await;
     let mut cluster = started.expect("a cluster");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let client = clients_of(&cluster, &ids);
-    let admin = client.admin().await.expect("a broker");
+    let admin = client.admin().await.expect("admin client should connect");
     create(&admin, 2, 1).await;
     let mut sent = Vec::new();
     for partition in 0..2 {
@@ -126,7 +128,7 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     let gone = leaders(&admin).await[1].expect("a leader");
     cluster.kill_broker(gone).await.expect("a running broker");
     let client = clients_of(&cluster, &ids);
-    let admin = client.admin().await.expect("a broker");
+    let admin = client.admin().await.expect("admin client should connect");
     while leaders(&admin).await[1].is_some() {
         sleep(POLL_INTERVAL).await;
     }

@@ -57,7 +57,7 @@ fn decoded_text(text: &str) -> TestResponse {
 }
 
 #[test]
-fn pages_and_assets_are_served_with_a_policy() {
+fn pages_and_assets_have_a_content_security_policy() {
     for path in [
         "/",
         "/apis/ElectLeaders.html",
@@ -74,7 +74,7 @@ fn pages_and_assets_are_served_with_a_policy() {
 }
 
 #[test]
-fn other_names_of_this_machine_are_refused() {
+fn unexpected_host_header_is_rejected() {
     let evil = ("host", "not:4711");
     for headers in [
         &[][..],
@@ -90,7 +90,7 @@ fn other_names_of_this_machine_are_refused() {
 }
 
 #[test]
-fn no_path_leads_elsewhere() {
+fn path_traversal_and_unknown_routes_are_rejected() {
     for path in [
         "/../Cargo.toml",
         "/%2e%2e/Cargo.toml",
@@ -108,7 +108,7 @@ fn no_path_leads_elsewhere() {
 }
 
 #[test]
-fn other_sites_cannot_send_bytes() {
+fn cross_origin_post_is_rejected() {
     let body = format!("text={REQUEST}");
     for header in [
         ("origin", "http://not"),
@@ -155,7 +155,7 @@ fn input_is_decoded_and_errors_are_reported() {
 }
 
 #[test]
-fn what_was_sent_is_never_markup() {
+fn user_input_is_html_escaped() {
     let hostile = "<img src=x onerror=alert(1)>\"'";
     let hex: String = hostile.bytes().map(|byte| format!("{byte:02x}")).collect();
     // ApiVersions v3 with markup in its client ID and software name.
@@ -178,7 +178,7 @@ fn what_was_sent_is_never_markup() {
 }
 
 #[test]
-fn secrets_are_left_out_unless_asked_for() {
+fn secrets_are_redacted_by_default() {
     // SaslAuthenticate v0 with the bytes of `secret`.
     let frame = "0000001400240000000000070000000000067365637265740a";
     let frame = &frame[..frame.len() - 2];
@@ -203,7 +203,7 @@ impl Body for Endless {
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        assert!(self.may_be_read, "it was read");
+        assert!(self.may_be_read, "the body must not be read");
         let chunk = Bytes::from_static(&[b'0'; 1 << 16]);
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
@@ -216,7 +216,7 @@ impl Body for Endless {
 }
 
 #[test]
-fn too_many_bytes_are_refused() {
+fn oversized_request_body_is_rejected() {
     let said = Endless {
         says: MOST_INPUT_BYTES as u64 + 1,
         may_be_read: false,
