@@ -73,7 +73,7 @@ mod tests {
     use crate::ClientBuilder;
 
     #[test]
-    fn alias_expands_to_the_names_that_resolve_back() {
+    fn bootstrap_alias_expands_to_verified_canonical_names() {
         let address = |last| IpAddr::from([192, 0, 2, last]);
         let expanded = expand(
             &ServerAddress::parse_list("alias:1,unknown:2").unwrap(),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn builder_applies_the_setting() {
+    fn builder_applies_client_dns_lookup() {
         let host = |value: &str| {
             let text = format!("bootstrap.servers=127.0.0.1:1\n{KEY}={value}");
             let properties = Properties::parse("f", &text).unwrap();

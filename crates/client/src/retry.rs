@@ -130,14 +130,17 @@ mod tests {
             for _ in 0..100 {
                 let pause = backoff.after(failures);
                 let range = millis(expected * 8 / 10)..=millis(expected * 12 / 10);
-                assert!(range.contains(&pause), "{pause:?} after {failures}");
+                assert!(
+                    range.contains(&pause),
+                    "backoff of {pause:?} after {failures} failures"
+                );
             }
         }
         for failures in [5, 33, u32::MAX] {
             let pause = backoff.after(failures);
             assert!(
                 (millis(800)..=millis(1_000)).contains(&pause),
-                "{pause:?} after {failures}"
+                "backoff of {pause:?} after {failures} failures"
             );
         }
         assert_eq!(

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_without_records_does_not_count() {
+    fn empty_epoch_is_not_the_last_epoch() {
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
     }

@@ -173,7 +173,7 @@ mod tests {
         Arc::new(wanted.collect())
     }
 
-    /// What a request adds to a session and takes out of it: names or ids, with partitions.
+    /// Returns the added and forgotten topics of a Fetch request, as (name, id, partitions).
     fn said(draft: &FetchDraft, version: i16) -> [Vec<(String, u8, Vec<i32>)>; 2] {
         let request = draft.build(version, &ConsumerOptions::default());
         let added = request.topics.into_iter().map(|topic| {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn only_news_is_said() {
+    fn incremental_fetch_contains_only_changed_partitions() {
         let mut session = Session::default();
         let both = wanted(Some(1), &[0, 1]);
         let first = said(&session.next(both.clone()), 17);
@@ -201,9 +201,9 @@ mod tests {
         assert_eq!(said(&one, 12), [vec![], vec![("t".into(), 0, vec![0])]]);
     }
 
-    /// A broker that was not told would answer for the old topic with an error for ever.
+    /// Unless the old topic id is forgotten, the broker keeps returning an error for it.
     #[test]
-    fn a_topic_that_was_made_anew_takes_the_place_of_the_old_one() {
+    fn recreated_topic_replaces_the_old_topic_id_in_the_session() {
         let mut session = Session::default();
         session.answered(SESSION, wanted(Some(1), &[0, 1]));
         let anew = session.next(wanted(Some(2), &[1]));
@@ -212,7 +212,7 @@ mod tests {
             vec![("".into(), 1, vec![0, 1])],
         ];
         assert_eq!(said(&anew, 17), expected);
-        // By name it is the same topic.
+        // Fetch v12 identifies topics by name, so the topic is unchanged.
         let by_name = [
             vec![("t".into(), 0, vec![1])],
             vec![("t".into(), 0, vec![0])],

@@ -32,7 +32,7 @@ fn first(leaders: &Leaders) -> Leadership {
 }
 
 #[test]
-fn older_epochs_are_passed_over() {
+fn stale_leader_epochs_are_ignored() {
     let mut leaders = Leaders::default();
     learn(&mut leaders, told(1, &[(1, 5)]));
     learn(&mut leaders, told(1, &[(2, 4), (2, 0)]));
@@ -46,7 +46,7 @@ fn older_epochs_are_passed_over() {
 }
 
 #[test]
-fn a_topic_that_was_made_again_begins_again() {
+fn recreated_topic_resets_cached_leader_epochs() {
     let mut leaders = Leaders::default();
     learn(&mut leaders, told(1, &[(1, 5), (1, 5)]));
     learn(&mut leaders, told(2, &[(2, 0)]));
@@ -60,7 +60,7 @@ fn a_topic_that_was_made_again_begins_again() {
 }
 
 #[test]
-fn a_topic_without_a_leader_is_asked_for_again() {
+fn leaderless_partition_triggers_a_metadata_refresh() {
     let mut leaders = Leaders::default();
     leaders.invalidate(&"a".into());
     learn(&mut leaders, told(1, &[(-1, 5)]));

@@ -83,9 +83,9 @@ fn murmur2(data: &[u8]) -> i32 {
 mod tests {
     use super::*;
 
-    /// Facts of `org.apache.kafka.common.utils.Utils.murmur2`, as its own tests have them.
+    /// The expected values are from Apache Kafka's tests of `Utils.murmur2`.
     #[test]
-    fn hashes_are_those_of_apache_kafka() {
+    fn murmur2_matches_apache_kafka() {
         for (text, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_keeps_its_partition() {
+    fn same_key_maps_to_the_same_partition() {
         for count in [1, 3, 64] {
             let partition = of_key(b"key", count);
             assert!((0..count).contains(&partition.0));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_stay_until_a_batch_is_full() {
+    fn keyless_records_stick_to_a_partition_until_the_batch_is_full() {
         let topic = SmallString::from("a");
         let led = || vec![PartitionIndex(0), PartitionIndex(2)];
         let mut partitioner = Partitioner::default();
@@ -123,6 +123,9 @@ mod tests {
             assert!(batch.iter().all(|partition| *partition == batch[0]));
         }
         assert!(seen.contains(&PartitionIndex(0)) && seen.contains(&PartitionIndex(2)));
-        assert!(!seen.contains(&PartitionIndex(1)), "it has no leader");
+        assert!(
+            !seen.contains(&PartitionIndex(1)),
+            "a leaderless partition must not be chosen"
+        );
     }
 }

@@ -19,7 +19,7 @@ fn handshake(reply: Reply<ApiVersionsResponse>) -> FakeServer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_server_that_works_is_enough() {
+async fn bootstrap_succeeds_with_one_reachable_server() {
     let cluster = Cluster::new(1);
     for _ in 0..20 {
         connect(&cluster.network, "nowhere:1,broker-1:9092,nowhere:2")
@@ -29,7 +29,7 @@ async fn one_server_that_works_is_enough() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_names_each_server_and_what_happened_there() {
+async fn bootstrap_error_lists_each_server_and_its_failure() {
     let network = FakeNetwork::new();
     let http = Bytes::from_static(b"HTTP/1.1 400 Bad Request\r\n\r\n");
     network.add(&broker(1), &handshake(Reply::Raw(http)));
@@ -48,12 +48,12 @@ async fn the_error_names_each_server_and_what_happened_there() {
           broker-2:9092: the server closed the connection while ApiVersions (18) version 0 was in flight; check the port, security.protocol and the server's log
           broker-3:9092: received correlation ID 1734439522, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address
           [::1]:9092: connection refused; check the address, and that a Kafka server listens there"#]].assert_eq(&error.to_string());
-    // Long before the calls' timeout: nothing is there to wait for.
+    // Every server has failed, so the client does not wait for the API timeout.
     assert!(start.elapsed() < SECOND);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_server_alone_needs_no_list() {
+async fn bootstrap_error_for_a_single_server_is_not_a_list() {
     let network = FakeNetwork::new();
     let error = connect(&network, "nowhere:9092").await.unwrap_err();
     expect![
@@ -63,7 +63,7 @@ async fn one_server_alone_needs_no_list() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn servers_that_hang_are_given_up_in_time() {
+async fn bootstrap_to_unresponsive_servers_fails_at_the_api_timeout() {
     let network = FakeNetwork::new();
     network.swallow(&broker(1));
     network.add(&broker(2), &handshake(Reply::Silence));
@@ -71,7 +71,7 @@ async fn servers_that_hang_are_given_up_in_time() {
     let error = connect(&network, "broker-1:9092,broker-2:9092")
         .await
         .unwrap_err();
-    // How long each was waited for last depends on the order, which is up to chance.
+    // The reported durations depend on the bootstrap order, which is random.
     let text = error.to_string();
     for said in [
         "broker-1:9092: connection timed out after ",
@@ -83,7 +83,7 @@ async fn servers_that_hang_are_given_up_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn servers_that_hang_cost_a_second_each_and_not_the_timeout() {
+async fn each_unresponsive_server_delays_bootstrap_by_one_second() {
     let cluster = Cluster::new(1);
     cluster.network.swallow(&ServerAddress::new("hangs", 1));
     cluster
@@ -99,7 +99,7 @@ async fn servers_that_hang_cost_a_second_each_and_not_the_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_time_that_is_over_before_it_began_still_names_a_server() {
+async fn zero_timeout_error_includes_the_server_address() {
     let network = FakeNetwork::new();
     network.swallow(&broker(1));
     let mut config = ClientConfig::new(Bootstrap::Brokers(vec![broker(1)]));
@@ -114,7 +114,7 @@ async fn a_time_that_is_over_before_it_began_still_names_a_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_comes_up_late_is_found() {
+async fn bootstrap_retries_a_server_that_starts_late() {
     let cluster = Cluster::new(1);
     let server = cluster.broker(1).clone();
     cluster.network.remove(&broker(1));
@@ -127,7 +127,7 @@ async fn a_server_that_comes_up_late_is_found() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_go_on_when_the_bootstrap_server_is_gone() {
+async fn requests_fail_over_when_the_bootstrap_server_is_down() {
     let cluster = Cluster::new(3);
     let admin = cluster.admin().await;
     cluster.network.remove(&broker(1));

@@ -1,4 +1,4 @@
-//! Calls that change a cluster, with what is special about each.
+//! Tests of admin calls that modify a cluster.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use klamm_protocol::messages::list_partition_reassignments::*;
 use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_created_grown_and_deleted() {
+async fn topics_are_created_expanded_and_deleted() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: CreateTopicsRequest| {
         let [first, second] = &request.topics[..] else {
@@ -194,7 +194,7 @@ async fn reassignments_are_started_cancelled_and_listed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_brokers_own_configuration_is_its_own() {
+async fn broker_config_requests_are_routed_to_that_broker() {
     let cluster = Cluster::new(2);
     for id in [1, 2] {
         cluster

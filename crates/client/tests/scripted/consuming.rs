@@ -17,7 +17,7 @@ use klamm_protocol::records::ControlType;
 use crate::fetching::{ReadLog, one};
 use crate::support::*;
 
-/// Two brokers, of which the first leads the one partition of topic `a`.
+/// Two brokers. Broker 1 leads the only partition of topic `a`.
 fn two_brokers() -> (Cluster, ReadLog) {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [1]);
@@ -41,7 +41,7 @@ async fn consumer(cluster: &Cluster, change: impl FnOnce(&mut ConsumerOptions)) 
     consumer
 }
 
-/// The values that come next.
+/// Polls once, and returns the record values.
 async fn values(consumer: &mut Consumer) -> Result<Vec<String>, ConsumeError> {
     let read = consumer.poll(60 * SECOND).await?;
     let records = read.iter().flat_map(|read| read.records());
@@ -52,7 +52,7 @@ async fn values(consumer: &mut Consumer) -> Result<Vec<String>, ConsumeError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_come_once_in_order_within_a_session() {
+async fn consumer_reads_records_once_and_in_order_with_a_fetch_session() {
     for version in [12, 11, 7] {
         let offers = modern_but(ApiKey::FETCH, VersionRange::new(0, version));
         let cluster = Cluster::offering(2, &offers);
@@ -77,7 +77,7 @@ async fn records_come_once_in_order_within_a_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn brokers_without_sessions_are_told_everything_each_time() {
+async fn consumer_sends_full_fetches_to_brokers_without_fetch_sessions() {
     let offers = modern_but(ApiKey::FETCH, VersionRange::new(0, 4));
     let cluster = Cluster::offering(1, &offers);
     cluster.add_topic("a", [1]);
@@ -85,7 +85,7 @@ async fn brokers_without_sessions_are_told_everything_each_time() {
     log.serve(&cluster);
     log.append(&["0"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;
-    // In this version an answer has no session id.
+    // A Fetch v4 response has no session id.
     let (kept, mut offset) = (log.clone(), 0);
     cluster.broker(1).on(
         move |_, request: FetchRequest| match kept.fetch(&mut offset, &request) {
@@ -107,7 +107,7 @@ fn without_session(answer: FetchResponse) -> FetchResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn aborted_transactions_and_markers_are_passed_over() {
+async fn consumer_skips_control_records_and_honours_the_isolation_level() {
     for (isolation, expected) in [
         (
             IsolationLevel::ReadCommitted,
@@ -139,7 +139,7 @@ async fn aborted_transactions_and_markers_are_passed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_moves_is_followed_without_metadata() {
+async fn consumer_follows_leader_hint_without_a_metadata_request() {
     let (cluster, log) = two_brokers();
     log.append(&["0"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;
@@ -166,7 +166,7 @@ async fn a_leader_that_moves_is_followed_without_metadata() {
     assert_eq!(cluster.broker(1).versions_of(ApiKey::METADATA).len(), asked);
 }
 
-/// Has broker 2 say where its log ends in every epoch.
+/// Makes broker 2 return `end_offset` for every OffsetForLeaderEpoch request.
 fn compares(cluster: &Cluster, end_offset: i64) {
     cluster
         .broker(2)
@@ -189,7 +189,7 @@ fn compares(cluster: &Cluster, end_offset: i64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_truncated_log_is_said() {
+async fn consumer_reports_log_truncation() {
     for (reset, expected) in [
         (OffsetReset::Earliest, Some(Offset(1))),
         (OffsetReset::None, None),
@@ -226,7 +226,7 @@ async fn a_truncated_log_is_said() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_is_lost_begins_again() {
+async fn consumer_starts_a_new_fetch_session_after_a_session_error() {
     for code in [
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
         ErrorCode::INVALID_FETCH_SESSION_EPOCH,
@@ -260,7 +260,7 @@ async fn a_session_that_is_lost_begins_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_out_of_range_are_said_or_reset() {
+async fn out_of_range_offset_follows_the_reset_policy() {
     for reset in [OffsetReset::None, OffsetReset::Earliest] {
         let (cluster, log) = two_brokers();
         log.append(&["0"], 0, None);
@@ -294,7 +294,7 @@ async fn offsets_out_of_range_are_said_or_reset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn places_are_looked_up() {
+async fn seek_resolves_timestamps_and_the_log_end() {
     let (cluster, log) = two_brokers();
     log.append(&["0", "1", "2"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;
@@ -310,7 +310,7 @@ async fn places_are_looked_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hangs_is_left() {
+async fn consumer_fails_over_from_an_unresponsive_leader() {
     let (cluster, log) = two_brokers();
     log.append(&["0"], 0, None);
     let moved = cluster.clone();

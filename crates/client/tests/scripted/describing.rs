@@ -1,4 +1,4 @@
-//! Calls that look at a cluster, with what is special about each.
+//! Tests of admin calls that describe a cluster.
 
 use klamm_client::{
     ApiKey, BrokerId, DescribeClusterOptions, DescribeTopicPartitionsOptions,
@@ -14,7 +14,7 @@ use klamm_protocol::messages::metadata::{
 use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_described_by_name_or_all() {
+async fn describe_topics_returns_named_or_all_topics() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [1, 2, -1]);
     cluster.add_topic("__consumer_offsets", [1]);
@@ -56,7 +56,7 @@ async fn topics_are_described_by_name_or_all() {
 
 #[tokio::test(start_paused = true)]
 async fn describing_a_topic_by_name_never_creates_it() {
-    // Before version 4 a broker creates what it is asked for, so that it is asked for all.
+    // Before Metadata v4, naming a topic can auto-create it, so the client requests all topics.
     let cluster = Cluster::offering(1, &modern_but(ApiKey::METADATA, VersionRange::new(0, 3)));
     cluster.broker(1).on(|version, request: MetadataRequest| {
         assert_eq!(version, 3);
@@ -96,7 +96,7 @@ async fn describing_a_topic_by_name_never_creates_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_are_described_page_by_page() {
+async fn describe_topic_partitions_follows_the_pagination_cursor() {
     let cluster = Cluster::new(1);
     let mut pages = Vec::new();
     cluster
@@ -145,7 +145,7 @@ async fn partitions_are_described_page_by_page() {
                     };
                     (vec![topic("b", &[1]), unknown], None)
                 }
-                _ => panic!("a page too many"),
+                _ => panic!("unexpected request after the last page"),
             };
             Reply::Answer(DescribeTopicPartitionsResponse {
                 topics,
@@ -172,7 +172,7 @@ async fn partitions_are_described_page_by_page() {
         (&Some(ids(&[2])), &Some(ids(&[3])))
     );
 
-    // No names are not all names.
+    // An empty list selects no topics, rather than all topics.
     let none = TopicSelection::Named(Vec::new());
     assert!(
         admin
@@ -184,7 +184,7 @@ async fn partitions_are_described_page_by_page() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cursor_that_stands_still_ends_the_pages() {
+async fn pagination_stops_if_the_cursor_does_not_advance() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -214,7 +214,7 @@ async fn a_cursor_that_stands_still_ends_the_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_is_described_with_fenced_brokers_where_the_server_can() {
+async fn describe_cluster_includes_fenced_brokers_if_supported() {
     let cluster = Cluster::new(1);
     let answer = |_, request: DescribeClusterRequest| {
         let broker = DescribeClusterBroker {

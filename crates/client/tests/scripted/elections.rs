@@ -20,13 +20,13 @@ const DONE: ErrorCode = ErrorCode::NONE;
 const NOT_NEEDED: ErrorCode = ErrorCode::ELECTION_NOT_NEEDED;
 
 #[tokio::test(start_paused = true)]
-async fn a_result_is_awaited_for_one_for_all_or_as_a_map() {
+async fn election_result_is_available_per_partition_and_in_aggregate() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
         .on(|version, request: ElectLeadersRequest| {
             assert_eq!((version, request.election_type), (2, 0));
-            // A tenth of the time, a second at most, is for the way back.
+            // A tenth of the timeout, at most one second, is reserved for the response.
             assert_eq!(request.timeout_ms, 29_000);
             let named = [
                 partition("a", 0),
@@ -81,7 +81,7 @@ async fn a_result_is_awaited_for_one_for_all_or_as_a_map() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_leaves_a_partition_out_is_no_success() {
+async fn partition_missing_from_the_response_is_an_error() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -97,7 +97,7 @@ async fn an_answer_that_leaves_a_partition_out_is_no_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_partitions_are_not_all_partitions() {
+async fn empty_partition_list_is_not_sent_as_null() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: ElectLeadersRequest| {
         assert_eq!(asked(&request), Some(Vec::new()));
@@ -108,7 +108,7 @@ async fn no_partitions_are_not_all_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_authorization_is_told_from_a_partitions_error() {
+async fn authorization_failure_is_distinguished_from_partition_errors() {
     let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     let mut texts = String::new();
     for version in [0, 2] {
@@ -136,7 +136,7 @@ async fn no_authorization_is_told_from_a_partitions_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_broker_passes_a_request_on() {
+async fn election_is_sent_to_the_connected_broker_for_forwarding() {
     let cluster = Cluster::new(3);
     cluster.metadata().controller_id = 2;
     cluster
@@ -149,7 +149,7 @@ async fn any_broker_passes_a_request_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_goes_to_the_controller_and_follows_it_where_brokers_pass_nothing_on() {
+async fn election_follows_the_controller_if_brokers_do_not_forward() {
     let cluster = Cluster::new(3);
     cluster.metadata().controller_id = 2;
     cluster
@@ -170,14 +170,14 @@ async fn a_request_goes_to_the_controller_and_follows_it_where_brokers_pass_noth
     let admin = cluster.admin().await;
     elect(&admin, &[("a", 0)]).all().await.unwrap();
     assert_eq!(asked(&cluster, ApiKey::ELECT_LEADERS), [1, 1, 1]);
-    // What was learned is kept.
+    // The controller id is cached.
     elect(&admin, &[("a", 0)]).all().await.unwrap();
     assert_eq!(asked(&cluster, ApiKey::ELECT_LEADERS), [1, 1, 2]);
     assert_eq!(asked(&cluster, ApiKey::METADATA).iter().sum::<usize>(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_way_to_the_controller_is_no_retry() {
+async fn redirect_to_the_controller_does_not_count_as_a_retry() {
     let cluster = Cluster::new(2);
     cluster.metadata().controller_id = 2;
     cluster
@@ -193,7 +193,7 @@ async fn the_way_to_the_controller_is_no_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_controller_is_waited_for() {
+async fn election_waits_for_an_active_controller() {
     let cluster = Cluster::new(1);
     let known = cluster.clone();
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -220,7 +220,7 @@ async fn no_controller_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn controllers_are_asked_which_of_them_is_active() {
+async fn active_controller_is_discovered_through_bootstrap_controllers() {
     let network = FakeNetwork::new();
     let active = std::sync::Arc::new(std::sync::atomic::AtomicI32::new(1));
     let controllers: Vec<_> = (1..=3)
@@ -244,7 +244,7 @@ async fn controllers_are_asked_which_of_them_is_active() {
             });
             let known = active.clone();
             server.on(move |_, _: ElectLeadersRequest| {
-                // The active controller has moved to 3, and 1 says so.
+                // Controller 3 has become active, so controller 1 returns NOT_CONTROLLER.
                 known.store(3, std::sync::atomic::Ordering::Relaxed);
                 Reply::Answer(match id {
                     3 => elected([("a", 0, DONE)]),
@@ -264,7 +264,7 @@ async fn controllers_are_asked_which_of_them_is_active() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_asked_for_again() {
+async fn election_is_retried_after_a_lost_response() {
     let cluster = Cluster::new(1);
     let mut asked = 0;
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -281,7 +281,7 @@ async fn a_lost_answer_is_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_decided_before_the_controller_ran_out_of_time_stands() {
+async fn partition_results_before_a_controller_timeout_are_kept() {
     let timed_out = ErrorCode::REQUEST_TIMED_OUT;
     let cluster = Cluster::new(1);
     let mut asked = 0;
@@ -296,7 +296,7 @@ async fn what_was_decided_before_the_controller_ran_out_of_time_stands() {
                 ("a", 1, DONE),
                 ("a", 2, NOT_NEEDED),
             ])),
-            // Never anything else again.
+            // Every later request times out.
             _ => Reply::Answer(first),
         }
     });
@@ -324,7 +324,7 @@ async fn what_was_decided_before_the_controller_ran_out_of_time_stands() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_that_passes() {
+async fn election_fails_at_its_deadline() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: ElectLeadersRequest| {
         assert_eq!(request.timeout_ms, 4_500);
@@ -342,7 +342,7 @@ async fn a_deadline_that_passes() {
     expect!["broker-1:9092: no response to ElectLeaders (43) version 2 within 5 s; the server may be overloaded; gave up after 5 s and 1 try; whether ElectLeaders (43) was applied is unknown"].assert_eq(&outcome(&result).await);
     assert_eq!(start.elapsed(), 5 * SECOND);
 
-    // A timeout of nothing is over before anything is sent.
+    // A zero timeout expires before the request is sent.
     let result = admin.elect_leaders(
         ElectionType::Preferred,
         ElectionScope::All,
@@ -355,7 +355,7 @@ async fn a_deadline_that_passes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_controller_that_refuses_is_quoted() {
+async fn top_level_controller_error_is_returned() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)

@@ -1,4 +1,4 @@
-//! What leaders give to consumers, for scripted brokers.
+//! Fetch and ListOffsets handlers for scripted brokers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use klamm_protocol::records::{BatchBuilder, BatchOptions, ControlType, NewRecord
 
 use crate::support::Cluster;
 
-/// The log of partition 0 of topic `a`, which all brokers share, and what they were asked.
+/// The log of partition `a-0`, shared by all brokers, and the Fetch requests received.
 #[derive(Clone, Default)]
 pub(crate) struct ReadLog(pub(crate) Arc<Mutex<State>>);
 
@@ -31,7 +31,7 @@ pub(crate) struct State {
 }
 
 impl ReadLog {
-    /// Appends values, as of a leader epoch, and perhaps of a producer's transaction.
+    /// Appends one batch in this leader epoch, optionally in a producer's transaction.
     pub(crate) fn append(&self, values: &[&str], epoch: i32, transaction_of: Option<i64>) {
         let mut state = self.0.lock().unwrap();
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -69,7 +69,7 @@ impl ReadLog {
         self.0.lock().unwrap().fetches.clone()
     }
 
-    /// Answers a Fetch: what is there after the offset asked for, or nothing after a while.
+    /// Returns the batches from the fetch offset on, or a delayed empty response if there are none.
     pub(crate) fn fetch(&self, offset: &mut i64, request: &FetchRequest) -> Reply<FetchResponse> {
         let mut state = self.0.lock().unwrap();
         let asked = request.topics.first();

@@ -13,8 +13,8 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use crate::support::*;
 
-/// A controller that refuses to make more than 10,000 changes at once. `needing` partitions need an
-/// election; those of them that are never named are partitions of the topic `late`.
+/// A controller that rejects a cluster-wide election of more than 10,000 partitions. `needing`
+/// partitions need an election; those that no request lists belong to the topic `late`.
 fn refusing(cluster: &Cluster, mut needing: usize) -> Arc<Mutex<Vec<Vec<TopicPartition>>>> {
     let batches = Arc::new(Mutex::new(Vec::new()));
     let seen = batches.clone();
@@ -32,7 +32,7 @@ fn refusing(cluster: &Cluster, mut needing: usize) -> Arc<Mutex<Vec<Vec<TopicPar
             };
             needing -= named.len();
             let results = named.iter().map(|partition| {
-                // One was elected by somebody else in the meantime.
+                // Another client has elected this partition's leader in the meantime.
                 let moved = (&*partition.topic, partition.partition.0) == ("b", 3);
                 let code = if moved {
                     ErrorCode::ELECTION_NOT_NEEDED
@@ -49,7 +49,7 @@ fn refusing(cluster: &Cluster, mut needing: usize) -> Arc<Mutex<Vec<Vec<TopicPar
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_too_large_for_one_request_gets_several() {
+async fn oversized_cluster_wide_election_is_split_into_several_requests() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [2; 7_000]);
     cluster.add_topic("b", [2; 5_001]);
@@ -64,16 +64,16 @@ async fn a_cluster_too_large_for_one_request_gets_several() {
     assert!(results.values().all(Result::is_ok));
     assert!(
         !results.contains_key(&partition("b", 3)),
-        "it needed no election"
+        "a partition that needs no election must be omitted"
     );
     let sizes: Vec<_> = batches.lock().unwrap().iter().map(Vec::len).collect();
-    // Two that the brokers did not know of are found in the end.
+    // A final cluster-wide request elects two partitions that the metadata did not list.
     let most = MAX_ELECTIONS_PER_REQUEST;
     assert_eq!(sizes, [most, most, 2_001, 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unclean_election_of_a_large_cluster_names_what_has_no_leader() {
+async fn split_unclean_election_lists_only_leaderless_partitions() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [2, -1, 1, -1]);
     let batches = refusing(&cluster, 10_001);
@@ -89,7 +89,7 @@ async fn an_unclean_election_of_a_large_cluster_names_what_has_no_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_list_is_asked_for_in_parts() {
+async fn long_partition_list_is_split_into_several_requests() {
     let cluster = Cluster::new(1);
     let batches = refusing(&cluster, 10_001);
     let admin = cluster.admin().await;
@@ -103,14 +103,14 @@ async fn a_long_list_is_asked_for_in_parts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_earlier_parts_elected_is_told_when_a_later_one_fails() {
+async fn split_election_keeps_earlier_results_when_a_later_request_fails() {
     let text = second_part_refused(ErrorCode::UNKNOWN_SERVER_ERROR).await;
     expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1); 5000 partitions had already been processed"].assert_eq(&text);
     let text = second_part_refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
     expect!["broker-1:9092: not authorized: ElectLeaders (43) failed with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions had already been processed"].assert_eq(&text);
 }
 
-/// What is said of an election in two parts whose second one is refused.
+/// Returns the error message of a split election whose second request fails with `code`.
 async fn second_part_refused(code: ErrorCode) -> String {
     let cluster = Cluster::new(1);
     cluster
@@ -137,7 +137,7 @@ async fn second_part_refused(code: ErrorCode) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_that_has_another_reason_stays_one() {
+async fn policy_violation_unrelated_to_request_size_is_returned() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -145,7 +145,7 @@ async fn a_refusal_that_has_another_reason_stays_one() {
     let admin = cluster.admin().await;
     let text = outcome(&elect(&admin, &[("a", 0)])).await;
     expect!["broker-1:9092: ElectLeaders (43) failed with POLICY_VIOLATION (44)"].assert_eq(&text);
-    // Nothing is off its preferred leader, and yet even the list of nothing is refused.
+    // Every partition has its preferred leader, and the retry with an empty list is also rejected.
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
     expect!["broker-1:9092: ElectLeaders (43) failed with POLICY_VIOLATION (44)"].assert_eq(&text);
     assert_eq!(
@@ -155,7 +155,7 @@ async fn a_refusal_that_has_another_reason_stays_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn controllers_alone_cannot_name_the_partitions() {
+async fn oversized_election_cannot_be_split_with_bootstrap_controllers() {
     let network = FakeNetwork::new();
     let controller = FakeServer::offering(&modern());
     controller.on(|_, _: DescribeClusterRequest| {

@@ -1,4 +1,4 @@
-//! What leaders keep of producers' batches, for scripted brokers.
+//! Produce handlers and partition logs for scripted brokers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,8 +14,8 @@ use klamm_protocol::records::{Batch, Batches, DecompressLimit};
 
 use crate::support::Cluster;
 
-/// The logs of one topic's partitions, which all brokers share. They take the batches of a producer
-/// in the order of its numbers only, and know its last five again, as Apache Kafka's do.
+/// The partition logs of one topic, shared by all brokers. As in Apache Kafka, they require
+/// consecutive sequence numbers and deduplicate a producer's last five batches.
 #[derive(Clone, Default)]
 pub(crate) struct Logs(Arc<Mutex<BTreeMap<i32, Log>>>);
 
@@ -23,7 +23,7 @@ pub(crate) struct Logs(Arc<Mutex<BTreeMap<i32, Log>>>);
 pub(crate) struct Log {
     pub(crate) values: Vec<String>,
     pub(crate) taken: Vec<Taken>,
-    /// What came, also what was refused: epoch and sequence.
+    /// The producer epoch and base sequence of every batch received, including rejected ones.
     pub(crate) seen: Vec<(i16, i32)>,
 }
 
@@ -48,7 +48,7 @@ impl Logs {
         self.logs().entry(partition).or_default().values.clone()
     }
 
-    /// Appends what a request has.
+    /// Appends the batches of a request, and returns the response.
     pub(crate) fn answer(&self, request: &ProduceRequest) -> ProduceResponse {
         answer(request, |partition, records| {
             self.append(partition, records)
@@ -59,7 +59,7 @@ impl Logs {
         self.logs().entry(partition).or_default().append(records)
     }
 
-    /// Has every broker of a cluster take what it gets, and give out producer id 7.
+    /// Makes every broker append produced batches and assign producer id 7.
     pub(crate) fn serve(&self, cluster: &Cluster) {
         for broker in &cluster.brokers {
             let logs = self.clone();
@@ -84,9 +84,12 @@ impl Log {
     fn append(&mut self, records: &Bytes) -> PartitionProduceResponse {
         let mut batches = Batches::new(records.clone());
         let Batch::V2(batch) = batches.next().unwrap().unwrap() else {
-            panic!("an old format");
+            panic!("expected a v2 record batch");
         };
-        assert!(batches.next().is_none(), "one batch a partition");
+        assert!(
+            batches.next().is_none(),
+            "expected exactly one batch per partition"
+        );
         batch.verify_crc().unwrap();
         let header = *batch.header();
         let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
@@ -122,7 +125,7 @@ impl Log {
     }
 }
 
-/// What is said of a partition.
+/// Builds the Produce response for one partition.
 pub(crate) fn response(code: ErrorCode, base_offset: i64) -> PartitionProduceResponse {
     PartitionProduceResponse {
         error_code: code.0,
@@ -131,7 +134,7 @@ pub(crate) fn response(code: ErrorCode, base_offset: i64) -> PartitionProduceRes
     }
 }
 
-/// An answer to a request, partition by partition.
+/// Builds a Produce response by calling `each` for every partition.
 pub(crate) fn answer(
     request: &ProduceRequest,
     mut each: impl FnMut(i32, &Bytes) -> PartitionProduceResponse,
@@ -155,7 +158,7 @@ pub(crate) fn answer(
     }
 }
 
-/// An answer that says the same of each partition.
+/// Builds a Produce response with the same error for every partition.
 pub(crate) fn refusal(request: &ProduceRequest, code: ErrorCode) -> ProduceResponse {
     answer(request, |_, _| response(code, -1))
 }

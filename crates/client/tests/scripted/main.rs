@@ -1,4 +1,4 @@
-//! The client against scripted servers in memory, on a paused clock: no test waits in real time.
+//! Client tests against scripted in-memory servers, with Tokio's clock paused.
 
 #![allow(
     clippy::unwrap_used,

@@ -36,7 +36,7 @@ async fn the_latest_common_version_is_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_later_server_is_asked_in_versions_known_here() {
+async fn newer_server_gets_the_latest_version_that_the_client_supports() {
     let mut offers = modern_but(ApiKey::METADATA, VersionRange::new(2, 99));
     offers.push((ApiKey(999), VersionRange::new(0, 5)));
     let cluster = Cluster::offering(1, &offers);
@@ -52,7 +52,7 @@ async fn a_later_server_is_asked_in_versions_known_here() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_server_says_which_version_it_knows() {
+async fn api_versions_is_retried_with_the_version_that_the_server_supports() {
     let cluster = Cluster::new(1);
     cluster.broker(1).offer(&modern(), VersionRange::new(0, 3));
     cluster.admin().await;
@@ -64,7 +64,7 @@ async fn an_older_server_says_which_version_it_knows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_refuses_without_a_list_is_asked_in_version_0() {
+async fn api_versions_falls_back_to_v0_if_the_error_lists_no_versions() {
     let cluster = Cluster::new(1);
     let api_keys = [(ApiKey::METADATA, 0, 12), (ApiKey::API_VERSIONS, 0, 0)].map(
         |(key, min_version, max_version)| ApiVersion {
@@ -97,7 +97,7 @@ async fn a_server_that_refuses_without_a_list_is_asked_in_version_0() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_closes_on_a_later_version_is_asked_again_in_version_0() {
+async fn api_versions_falls_back_to_v0_after_a_disconnect() {
     let cluster = Cluster::new(1);
     let metadata = ApiVersion {
         api_key: 3,
@@ -122,7 +122,7 @@ async fn a_server_that_closes_on_a_later_version_is_asked_again_in_version_0() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unclean_election_never_becomes_a_preferred_one() {
+async fn unclean_election_is_not_downgraded_to_preferred_on_v0() {
     let offers = modern_but(ApiKey::ELECT_LEADERS, VersionRange::new(0, 0));
     let cluster = Cluster::offering(1, &offers);
     cluster
@@ -145,7 +145,7 @@ async fn an_unclean_election_never_becomes_a_preferred_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_without_elections_is_told_plainly() {
+async fn unsupported_elect_leaders_api_is_reported() {
     let offers = modern_but(ApiKey::ELECT_LEADERS, VersionRange::NONE);
     let cluster = Cluster::offering(1, &offers);
     let admin = cluster.admin().await;
@@ -154,7 +154,7 @@ async fn a_server_without_elections_is_told_plainly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_controller_taken_for_a_broker_and_a_broker_for_a_controller() {
+async fn bootstrap_to_the_wrong_endpoint_type_is_reported() {
     let cluster = Cluster::new(1);
     let controller = modern_but(ApiKey::METADATA, VersionRange::NONE);
     cluster

@@ -1,4 +1,4 @@
-//! What a producer says of records that it gives up.
+//! Tests of the outcomes that a producer reports for failed records.
 
 use klamm_client::{ErrorCode, ProduceError, ProducerOptions, ProducerRecord};
 use klamm_net::testing::Reply;
@@ -8,8 +8,8 @@ use crate::log::{Logs, refusal};
 use crate::producing::producer;
 use crate::support::*;
 
-/// Gives a record to a broker whose every answer is made by `answers`, which is told the number of the
-/// request. Says what became of the record, and whether it is in the log.
+/// Produces a record to a broker that responds with `answers`, which receives the request number.
+/// Returns the delivery error, and whether the record is in the log.
 async fn sent(
     mut answers: impl FnMut(usize, &Logs, &ProduceRequest) -> Reply<ProduceResponse> + Send + 'static,
 ) -> (ProduceError, bool) {
@@ -33,10 +33,10 @@ async fn sent(
     (error, !logs.values(0).is_empty())
 }
 
-/// A leader that has written a batch may answer anything that comes of waiting for followers, and of
-/// no longer being the leader.
+/// A leader can return these errors after appending a batch, if replication fails or it loses
+/// leadership.
 #[tokio::test(start_paused = true)]
-async fn what_a_leader_may_have_written_is_not_said_to_be_gone() {
+async fn error_after_a_possible_append_reports_an_unknown_outcome() {
     for code in [
         ErrorCode::REQUEST_TIMED_OUT,
         ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
@@ -45,7 +45,7 @@ async fn what_a_leader_may_have_written_is_not_said_to_be_gone() {
         ErrorCode::KAFKA_STORAGE_ERROR,
         ErrorCode::LEADER_NOT_AVAILABLE,
     ] {
-        // What comes later does not take it back.
+        // A later definite error must not clear the unknown outcome.
         for later in [code, ErrorCode::NOT_ENOUGH_REPLICAS] {
             let (error, is_there) = sent(move |count, logs, request| {
                 if count > 1 {
@@ -62,7 +62,7 @@ async fn what_a_leader_may_have_written_is_not_said_to_be_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_does_not_speak_for_requests_before_it() {
+async fn rejected_retry_keeps_the_unknown_outcome_of_an_earlier_attempt() {
     let (error, is_there) = sent(|count, logs, request| {
         if count > 1 {
             return Reply::Answer(refusal(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED));
@@ -77,7 +77,7 @@ async fn a_refusal_does_not_speak_for_requests_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_leader_took_is_said_to_be_gone() {
+async fn error_before_append_reports_a_definite_failure() {
     for code in [
         ErrorCode::NOT_ENOUGH_REPLICAS,
         ErrorCode::CORRUPT_MESSAGE,
@@ -89,10 +89,10 @@ async fn what_no_leader_took_is_said_to_be_gone() {
     }
 }
 
-/// A leader takes any number from a producer that it does not know: a second batch that arrives where
-/// the first did not would be before it for good.
+/// A leader accepts any sequence number from an unknown producer. If the first batch were lost
+/// while the second was in flight, the two would be reordered.
 #[tokio::test(start_paused = true)]
-async fn the_first_batch_of_a_partition_is_waited_for() {
+async fn producer_pipelines_only_after_the_first_batch_is_acknowledged() {
     for (answered, sent) in [(0, 1), (1, 6)] {
         let cluster = Cluster::new(1);
         cluster.add_topic("a", [1, 1]);
@@ -113,7 +113,7 @@ async fn the_first_batch_of_a_partition_is_waited_for() {
             ..Default::default()
         };
         let producer = producer(&cluster, options).await;
-        // The connection is in use, for another partition.
+        // Use the connection for another partition first.
         for n in 0..2 {
             let record = ProducerRecord::new("a").partition(1).value(n.to_string());
             producer.send(record).await.unwrap().await.unwrap();
@@ -125,6 +125,9 @@ async fn the_first_batch_of_a_partition_is_waited_for() {
         }
         tokio::time::sleep(SECOND).await;
         let seen = logs.logs()[&0].seen.len();
-        assert_eq!(seen, sent, "{answered} acknowledged");
+        assert_eq!(
+            seen, sent,
+            "wrong number of batches sent after {answered} acknowledgements"
+        );
     }
 }

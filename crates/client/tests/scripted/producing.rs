@@ -21,7 +21,7 @@ pub(crate) async fn producer(cluster: &Cluster, options: ProducerOptions) -> Pro
         .unwrap()
 }
 
-/// Two brokers, of which the first leads the one partition of topic `a`.
+/// Two brokers. Broker 1 leads the only partition of topic `a`.
 fn two_brokers() -> (Cluster, Logs) {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [1]);
@@ -40,7 +40,7 @@ async fn send(producer: &Producer, value: impl ToString) -> Delivery {
     producer.send(record(value)).await.unwrap()
 }
 
-/// Has broker 2 lead partition 0 of the first topic, in an epoch.
+/// Makes broker 2 the leader of the first topic's partition 0, in this leader epoch.
 fn move_to_2(cluster: &Cluster, epoch: i32) {
     let partition = &mut cluster.metadata().topics[0].partitions[0];
     partition.leader_id = 2;
@@ -48,7 +48,7 @@ fn move_to_2(cluster: &Cluster, epoch: i32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_are_written_once_in_order_in_batches() {
+async fn producer_batches_records_and_writes_them_once_in_order() {
     for (id, compression) in (0..).zip(Compression::ALL) {
         let (cluster, logs) = two_brokers();
         cluster.metadata().topics[0].topic_id = Uuid::from_bytes([id; 16]);
@@ -74,7 +74,7 @@ async fn records_are_written_once_in_order_in_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_leads_to_the_same_numbers_again() {
+async fn retry_after_a_lost_response_reuses_sequence_numbers() {
     let (cluster, logs) = two_brokers();
     let (log, mut tries) = (logs.clone(), 0);
     cluster.broker(1).on(move |_, request: ProduceRequest| {
@@ -95,7 +95,7 @@ async fn a_lost_answer_leads_to_the_same_numbers_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_broker_has_already_counts_as_written() {
+async fn duplicate_sequence_number_error_counts_as_success() {
     let (cluster, _logs) = two_brokers();
     cluster.broker(1).on(|_, request: ProduceRequest| {
         Reply::Answer(refusal(&request, ErrorCode::DUPLICATE_SEQUENCE_NUMBER))
@@ -106,7 +106,7 @@ async fn what_the_broker_has_already_counts_as_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn numbers_that_will_never_come_are_left_behind_with_the_epoch() {
+async fn producer_bumps_its_epoch_after_a_rejected_batch() {
     let (cluster, logs) = two_brokers();
     let (log, mut tries) = (logs.clone(), 0);
     cluster.broker(1).on(move |_, request: ProduceRequest| {
@@ -131,7 +131,7 @@ async fn numbers_that_will_never_come_are_left_behind_with_the_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_forgot_the_producer_gets_the_next_epoch() {
+async fn producer_bumps_its_epoch_after_the_broker_loses_producer_state() {
     let (cluster, logs) = two_brokers();
     let producer = producer(&cluster, ProducerOptions::default()).await;
     send(&producer, "1").await.await.unwrap();
@@ -142,7 +142,7 @@ async fn a_broker_that_forgot_the_producer_gets_the_next_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_the_old_one_names_is_asked_at_once() {
+async fn producer_follows_leader_hint_without_backoff() {
     let (cluster, logs) = two_brokers();
     cluster.broker(1).on(|_, request: ProduceRequest| {
         let mut answer = answer(&request, |_, _| {
@@ -178,7 +178,7 @@ async fn a_leader_that_the_old_one_names_is_asked_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_is_found_by_metadata() {
+async fn producer_refreshes_metadata_after_a_leader_error() {
     for code in [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
         ErrorCode::FENCED_LEADER_EPOCH,
@@ -198,7 +198,7 @@ async fn a_new_leader_is_found_by_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hangs_or_is_gone_is_left() {
+async fn producer_fails_over_from_an_unresponsive_or_disconnected_leader() {
     for reply in [Reply::Silence, Reply::Close] {
         let (cluster, logs) = two_brokers();
         let (moved, reply) = (cluster.clone(), reply.clone());
@@ -239,7 +239,7 @@ async fn isolated_leader_with_stale_metadata_is_abandoned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_wait_for_room_and_then_fail() {
+async fn send_fails_after_max_block_ms_when_the_buffer_is_full() {
     let (cluster, _logs) = two_brokers();
     cluster.broker(1).on(|_, _: ProduceRequest| Reply::Silence);
     let options = ProducerOptions {
@@ -269,7 +269,7 @@ async fn records_wait_for_room_and_then_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_acknowledged_in_time_says_what_is_known() {
+async fn delivery_timeout_reports_an_unknown_outcome() {
     let (cluster, _logs) = two_brokers();
     cluster.broker(1).on(|_, _: ProduceRequest| Reply::Silence);
     cluster.broker(2).on(|_, _: ProduceRequest| Reply::Silence);
@@ -292,7 +292,7 @@ async fn what_is_not_acknowledged_in_time_says_what_is_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn brokers_that_ask_for_a_pause_get_it() {
+async fn producer_honours_throttle_time() {
     let (cluster, logs) = two_brokers();
     let log = logs.clone();
     cluster.broker(1).on(move |_, request: ProduceRequest| {
@@ -308,7 +308,7 @@ async fn brokers_that_ask_for_a_pause_get_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_that_are_too_large_are_halved() {
+async fn batch_is_split_on_message_too_large() {
     let (cluster, logs) = two_brokers();
     let log = logs.clone();
     cluster.broker(1).on(move |_, request: ProduceRequest| {
@@ -334,7 +334,7 @@ async fn batches_that_are_too_large_are_halved() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_brokers_are_served() {
+async fn producer_supports_old_broker_versions() {
     for (version, offset) in [(3, Some(Offset(0))), (7, Some(Offset(0)))] {
         let offers = modern_but(ApiKey::PRODUCE, VersionRange::new(0, version));
         let cluster = Cluster::offering(1, &offers);
@@ -365,7 +365,7 @@ async fn old_brokers_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_topics_and_partitions_are_said() {
+async fn send_fails_for_unknown_topics_and_partitions() {
     let (cluster, _logs) = two_brokers();
     cluster.add_topic("b", []);
     cluster.metadata().topics[1].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;

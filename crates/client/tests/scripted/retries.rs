@@ -31,7 +31,7 @@ fn created(code: ErrorCode) -> CreateTopicsResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pauses_between_tries_grow() {
+async fn retry_backoff_grows_exponentially() {
     let cluster = Cluster::new(1);
     let mut tries = Vec::new();
     let (times, seen) = std::sync::mpsc::channel();
@@ -60,7 +60,7 @@ async fn pauses_between_tries_grow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_are_counted() {
+async fn retries_stop_at_the_configured_limit() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -79,7 +79,7 @@ async fn retries_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_must_happen_once_is_not_sent_twice() {
+async fn non_idempotent_request_is_not_retried_if_its_outcome_is_unknown() {
     for reply in [
         Reply::Close,
         Reply::CloseMidAnswer(created(DONE)),
@@ -120,7 +120,7 @@ async fn what_must_happen_once_is_not_sent_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_whose_answer_cannot_be_read_may_have_happened() {
+async fn malformed_election_response_reports_an_unknown_outcome() {
     for reply in [
         Reply::WrongId(ElectLeadersResponse::default()),
         Reply::Raw(Bytes::from_static(b"\0\0\0\x05\0\0\0\x02\0")),
@@ -136,7 +136,7 @@ async fn an_election_whose_answer_cannot_be_read_may_have_happened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handshake_that_fails_leaves_nothing_unknown() {
+async fn failed_handshake_does_not_report_an_unknown_outcome() {
     for reply in [Reply::Close, Reply::Silence] {
         let cluster = Cluster::new(2);
         cluster.metadata().controller_id = 2;
@@ -169,7 +169,7 @@ async fn a_handshake_that_fails_leaves_nothing_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_must_happen_once_is_sent_again_where_it_did_not_happen() {
+async fn non_idempotent_request_is_retried_if_it_was_not_applied() {
     let cluster = Cluster::new(2);
     let moving = cluster.clone();
     cluster.broker(1).on(move |_, _: CreateTopicsRequest| {
@@ -180,7 +180,7 @@ async fn what_must_happen_once_is_sent_again_where_it_did_not_happen() {
         .broker(2)
         .on(|_, _: CreateTopicsRequest| Reply::Answer(created(DONE)));
     let admin = cluster.admin().await;
-    // Broker 2 comes up late: nothing is sent to it before.
+    // Broker 2 starts late, so the first attempts to reach it send no request.
     let (network, server) = (cluster.network.clone(), cluster.broker(2).clone());
     network.remove(&broker(2));
     tokio::spawn(async move {
@@ -200,7 +200,7 @@ async fn what_must_happen_once_is_sent_again_where_it_did_not_happen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_that_the_server_asks_for_is_kept_across_calls() {
+async fn throttle_time_applies_to_later_calls() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, _: ElectLeadersRequest| {
         Reply::Answer(ElectLeadersResponse {
@@ -213,10 +213,10 @@ async fn a_pause_that_the_server_asks_for_is_kept_across_calls() {
     elect(&admin, &[("a", 0)]).all().await.unwrap();
     assert!(
         start.elapsed() < SECOND,
-        "the answer itself is not held back"
+        "throttling must not delay the response that announces it"
     );
 
-    // A call that cannot wait says so, and does not go around it with another connection.
+    // A call with a shorter timeout fails, rather than bypassing the throttle on a new connection.
     let options = DescribeTopicsOptions {
         timeout: Some(2 * SECOND),
         ..Default::default()
@@ -237,7 +237,7 @@ async fn a_pause_that_the_server_asks_for_is_kept_across_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_restarts_is_connected_to_again() {
+async fn client_reconnects_after_a_broker_restart() {
     let cluster = Cluster::new(1);
     let mut asked = 0;
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -255,7 +255,7 @@ async fn a_broker_that_restarts_is_connected_to_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_stays_away_is_named_in_the_end() {
+async fn final_error_names_the_unreachable_broker() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -266,7 +266,7 @@ async fn a_broker_that_stays_away_is_named_in_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_stops_answering_is_left_after_the_request_timeout() {
+async fn client_reconnects_and_retries_after_the_request_timeout() {
     let cluster = Cluster::new(1);
     let mut asked = 0;
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -285,7 +285,7 @@ async fn a_server_that_stops_answering_is_left_after_the_request_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_at_the_same_time_share_a_connection() {
+async fn concurrent_calls_share_a_connection() {
     let cluster = Cluster::new(2);
     cluster.metadata().controller_id = 2;
     cluster

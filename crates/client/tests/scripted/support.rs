@@ -19,7 +19,7 @@ use klamm_protocol::messages::metadata::{
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// Brokers 1 to n at broker-1:9092 and so on. All know the same metadata.
+/// Brokers 1 to n, at `broker-1:9092` and so on, which share their metadata.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) network: FakeNetwork,
@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster whose brokers offer all that klamm knows.
+    /// A cluster whose brokers support every stable API version.
     pub(crate) fn new(brokers: i32) -> Self {
         Self::offering(brokers, &modern())
     }
@@ -71,7 +71,7 @@ impl Cluster {
         }
     }
 
-    /// Broker `id`, from 1.
+    /// Returns the broker with this id. Ids start at 1.
     pub(crate) fn broker(&self, id: usize) -> &FakeServer {
         &self.brokers[id - 1]
     }
@@ -126,7 +126,7 @@ pub(crate) fn modern() -> Vec<(ApiKey, VersionRange)> {
         .collect()
 }
 
-/// Like [`modern`], with other versions of one API; none where the range is empty.
+/// Like [`modern`], but overrides one API's versions. An empty range removes the API.
 pub(crate) fn modern_but(api: ApiKey, versions: VersionRange) -> Vec<(ApiKey, VersionRange)> {
     let mut offers = modern();
     offers.retain(|(key, _)| *key != api);
@@ -140,7 +140,7 @@ pub(crate) fn partition(topic: &str, index: i32) -> TopicPartition {
     TopicPartition::new(topic, index)
 }
 
-/// An answer with a code for each partition.
+/// Builds an ElectLeaders response with an error code for each partition.
 pub(crate) fn elected<'a>(
     results: impl IntoIterator<Item = (&'a str, i32, ErrorCode)>,
 ) -> ElectLeadersResponse {
@@ -164,7 +164,7 @@ pub(crate) fn elected<'a>(
     response
 }
 
-/// An answer with a code for the whole.
+/// Builds an ElectLeaders response with a top-level error.
 pub(crate) fn refused(code: ErrorCode) -> ElectLeadersResponse {
     ElectLeadersResponse {
         error_code: code.0,
@@ -231,7 +231,7 @@ pub(crate) async fn connect_to_controllers(
     Admin::connect_with(config, Arc::new(network.clone())).await
 }
 
-/// A text without when and after how many tries a call ended, which is up to chance.
+/// Removes the elapsed time and the attempt count, which depend on jitter, from an error message.
 pub(crate) fn without_tries(text: &str) -> String {
     let (before, rest) = text.split_once("gave up after").unwrap_or((text, ""));
     let (_, after) = rest.split_once(" tries").unwrap_or(("", rest));

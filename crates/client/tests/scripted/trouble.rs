@@ -9,9 +9,9 @@ use crate::log::{Logs, answer, response};
 use crate::producing::producer;
 use crate::support::*;
 
-/// Whatever fails for a passing reason, in any order, nothing is lost, doubled or out of order.
+/// No sequence of transient failures may lose, duplicate or reorder records.
 #[tokio::test(start_paused = true)]
-async fn trouble_of_every_kind_loses_and_doubles_nothing() {
+async fn random_transient_failures_neither_lose_nor_duplicate_records() {
     for seed in 0..30 {
         let cluster = Cluster::new(3);
         cluster.add_topic("a", [1, 2, 3]);

@@ -233,7 +233,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_do_not_grow_with_partitions() {
+async fn request_count_is_independent_of_partition_count() {
     let mut counts = Vec::new();
     for partitions in [1, 2_000] {
         let (cluster, start) = (healthy(&modern(), partitions), Instant::now());
@@ -251,7 +251,7 @@ async fn requests_do_not_grow_with_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_bootstrap_broker_is_overruled() {
+async fn newer_metadata_overrides_a_stale_bootstrap_broker() {
     for offers in [modern(), zookeeper_mode()] {
         let cluster = healthy(&offers, 1);
         freeze_metadata(&cluster, 1, 3_600 * SECOND);
@@ -271,7 +271,7 @@ async fn stale_bootstrap_broker_is_overruled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transient_disagreement_is_read_again() {
+async fn transient_metadata_disagreement_is_rechecked() {
     let cluster = healthy(&modern(), 1);
     freeze_metadata(&cluster, 1, 3 * SECOND);
     elect_second_replica(&cluster);
@@ -303,7 +303,7 @@ async fn broker_that_was_just_cut_off_from_the_controller_is_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_to_respond_is_judged_by_the_quorum() {
+async fn unresponsive_broker_is_classified_by_its_metadata_fetches() {
     let refuse: fn(&Cluster) = |it| it.network.remove(&broker(2));
     let filter: fn(&Cluster) = |it| it.network.swallow(&broker(2));
     let hang: fn(&Cluster) = |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Silence);
@@ -338,7 +338,7 @@ async fn failure_to_respond_is_judged_by_the_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarted_broker_that_does_not_listen_yet_is_not_counted_on() {
+async fn stop_is_unsafe_while_a_restarted_broker_is_not_listening() {
     let cluster = healthy(&modern(), 1);
     cluster.network.remove(&broker(2));
     let fence = async {
@@ -352,7 +352,7 @@ async fn restarted_broker_that_does_not_listen_yet_is_not_counted_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_rounds_do_not_make_a_broker_stale() {
+async fn slow_metadata_responses_do_not_mark_another_broker_stale() {
     let cluster = healthy(&modern(), 1);
     freeze_metadata(&cluster, 1, 8 * SECOND);
     elect_second_replica(&cluster);
@@ -365,7 +365,7 @@ async fn slow_rounds_do_not_make_a_broker_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_cluster_is_read_in_turns_that_silent_brokers_do_not_delay() {
+async fn metadata_concurrency_limit_ignores_unresponsive_brokers() {
     let cluster = Cluster::new(56);
     let arrivals = Arc::new(Mutex::new(Vec::new()));
     for (index, server) in cluster.brokers.iter().enumerate() {
@@ -436,7 +436,7 @@ async fn advertised_addresses_of_another_cluster_are_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_counts_only_if_it_reaches_the_leaders_earlier_offset() {
+async fn follower_is_healthy_only_if_it_reaches_the_leaders_earlier_offset() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 1, || 1_000);
     let hung = view(&cluster).await;
@@ -502,7 +502,7 @@ async fn only_unauthorized_topics_are_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_log_directory_list_is_not_evidence() {
+async fn empty_describe_log_dirs_response_leaves_a_stop_unverified() {
     let cluster = healthy(&modern(), 1);
     let denied = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
     cluster.broker(1).on(denied);
@@ -528,7 +528,7 @@ async fn min_isr_follows_each_brokers_configuration_and_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn denied_min_isr_names_the_permission() {
+async fn unauthorized_min_isr_lookup_reports_the_missing_permission() {
     let cluster = healthy(&modern(), 1);
     set_min_isr(&cluster, 1, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     let problems = view(&cluster).await.check_health().problems;
@@ -539,7 +539,7 @@ async fn denied_min_isr_names_the_permission() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn voter_that_has_just_stopped_does_not_count() {
+async fn recently_stopped_voter_does_not_count_towards_the_majority() {
     let cluster = healthy(&modern(), 1);
     set_quorum(&cluster, &[9]);
     let view = view(&cluster).await;
@@ -553,7 +553,7 @@ async fn voter_that_has_just_stopped_does_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_quorum_leaves_the_rest_of_the_view() {
+async fn view_includes_brokers_and_partitions_without_a_quorum() {
     let cluster = healthy(&modern(), 1);
     for server in &cluster.brokers {
         server.on(|_, _: DescribeQuorumRequest| Reply::Silence);

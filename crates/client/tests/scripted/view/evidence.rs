@@ -1,4 +1,4 @@
-//! Which broker is at fault, which broker responded, and whether a fenced broker runs.
+//! Tests of fault attribution, broker identity checks and the state of fenced brokers.
 
 use klamm_client::leadership::Recovery;
 use klamm_client::leadership::plan::{Cause, RecoveryObstacle};
@@ -9,7 +9,7 @@ use klamm_protocol::messages::fetch::{
 use super::*;
 use crate::support::partition;
 
-/// What a replica's end offset does. Its leader is at offset 1,000 or above.
+/// How a replica's end offset advances. Its leader is at offset 1,000 or above.
 #[derive(Clone, Copy)]
 enum End {
     Level,
@@ -61,7 +61,7 @@ fn faulty(id: i32, status: BrokerStatus) -> Cause {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_replication_is_attributed_by_its_evidence() {
+async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
     let lagging = |id| Cause::ReplicasLagging(BrokerId(id));
     let stalled = Cause::ReplicationStalled {
         leader: BrokerId(1),
@@ -97,7 +97,7 @@ async fn stalled_replication_is_attributed_by_its_evidence() {
             ],
             faulty(2, Slow),
         ),
-        // Replicas outside the ISR may take their time.
+        // Replicas outside the ISR are only reported as lagging.
         (&[(1, &[1], [Level, Crawling, Stuck])], lagging(2)),
         (&[(1, &[1, 3], [Level, Stuck, Level])], lagging(2)),
     ];
@@ -140,7 +140,7 @@ async fn throttled_replicas_are_not_hung() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_that_does_not_list_its_log_directories_is_not_counted_on() {
+async fn broker_that_hangs_on_describe_log_dirs_is_reported_as_slow() {
     let cluster = healthy(&modern(), 1);
     let hang = |_, _: DescribeLogDirsRequest| Reply::Silence;
     cluster.broker(2).on(hang);
@@ -150,7 +150,7 @@ async fn broker_that_does_not_list_its_log_directories_is_not_counted_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn response_of_another_broker_is_no_evidence() {
+async fn response_from_the_wrong_broker_does_not_verify_a_broker() {
     let alias: fn(&Cluster) = |it| it.network.add(&broker(2), it.broker(1));
     let shared: fn(&Cluster) = |it| it.metadata().brokers[1].host = broker(1).host().into();
     for (misdirect, may_describe, status) in [
@@ -198,7 +198,7 @@ async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery()
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttled_fetch_is_retried_and_then_names_the_quota() {
+async fn throttled_fetch_is_retried_and_then_fails_with_a_quota_error() {
     let quota = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     for (rejections, expected) in [(3, Ok(None)), (usize::MAX, Err(quota))] {
         let cluster = healthy(&modern(), 1);
