@@ -1,4 +1,7 @@
 //! The AlterClientQuotas handler.
+//!
+//! A repeated entity or a NaN quota gets INVALID_REQUEST, and changes nothing. Apache Kafka applies
+//! the first entry of a repeated entity despite its error, and stores NaN.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};

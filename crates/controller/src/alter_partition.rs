@@ -1,4 +1,8 @@
 //! The AlterPartition handler.
+//!
+//! Unlike in Apache Kafka, an invalid leader recovery state gets INVALID_REQUEST instead of making
+//! the controller resign. A repeated partition gets INVALID_UPDATE_VERSION, where Kafka applies
+//! both entries to the original state.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! The AlterUserScramCredentials handler.
+//!
+//! An empty salted password gets UNACCEPTABLE_CREDENTIAL, where Apache Kafka returns
+//! UNKNOWN_SERVER_ERROR.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! The AssignReplicasToDirs handler.
+//!
+//! Assigning a replica to an offline directory is one atomic change. Apache Kafka changes the
+//! directory and the ISR independently, so a reassignment that waits for the replica can complete.
 
 use std::collections::BTreeSet;
 

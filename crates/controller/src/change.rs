@@ -1,4 +1,12 @@
 //! Construction of partition change records.
+//!
+//! These records differ from Apache Kafka's:
+//!
+//! - The ELR is in ascending order instead of hash set order, so its order alone is never a change.
+//! - A partition that never had a known leader records no last known leader, where Kafka records
+//!   -1.
+//! - An unclean election always sets RECOVERING. Kafka keeps RECOVERED if the same change sets it,
+//!   and when a reassignment is cancelled uncleanly.
 
 use klamm_metadata::{
     LeaderRecoveryState, MetadataVersion, NO_LEADER_CHANGE, NO_RECOVERY_CHANGE, Partition, Place,

@@ -1,4 +1,13 @@
 //! Validates config changes and converts them to records.
+//!
+//! These cases differ from Apache Kafka:
+//!
+//! - An unknown operation, or APPEND without a value, gets INVALID_REQUEST for its resource. Kafka
+//!   fails the whole request with UNKNOWN_SERVER_ERROR.
+//! - A value that is too long for a record gets INVALID_CONFIG. Kafka counts characters instead of
+//!   bytes, and accepts some such values.
+//! - A cluster default of `min.insync.replicas` that is not a number counts as unset. Kafka's
+//!   controller resigns when it next unfences a broker.
 
 mod forwarding;
 mod requests;

@@ -1,4 +1,6 @@
 //! The ControllerRegistration handler.
+//!
+//! A repeated listener gets INVALID_REGISTRATION. In Apache Kafka the last one wins.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! The CreateAcls handler.
+//!
+//! An ACL with a filter value, such as ANY or MATCH, gets INVALID_REQUEST. Apache Kafka fails the
+//! whole request with UNKNOWN_SERVER_ERROR.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeSet;

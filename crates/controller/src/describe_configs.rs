@@ -1,4 +1,7 @@
 //! The DescribeConfigs handler.
+//!
+//! A repeated resource gets one result with the keys of all its entries. Apache Kafka returns one
+//! result per entry, and does not limit the number of resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 

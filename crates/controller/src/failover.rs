@@ -1,4 +1,8 @@
 //! Partition changes when a broker is fenced, unfenced or unregistered, or loses a directory.
+//!
+//! Apache Kafka's controller resigns in two cases that need no special handling here: a directory
+//! fails that held a deleted partition with an empty ISR, or `min.insync.replicas` changes while a
+//! partition has an ELR, and its topic and broker are then removed.
 
 use klamm_metadata::{Broker, Partition, Place};
 use klamm_protocol::data::metadata::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};

@@ -1,4 +1,15 @@
 //! The BrokerHeartbeat handler.
+//!
+//! These cases differ from Apache Kafka:
+//!
+//! - If a heartbeat reports a failed directory and requests a state change, the directory is
+//!   handled first, and the state change with the next heartbeat. Kafka applies both independently.
+//! - A fenced broker that requests shutdown causes no record. Kafka fences it again, which also
+//!   runs pending unclean elections.
+//! - A broker whose last directory fails leaves its ISRs, and its registration keeps the directory.
+//!   Kafka also writes a record that changes nothing.
+//! - When a broker's registration changes, its last heartbeat still counts for brokers that are
+//!   waiting to shut down. In Kafka they wait for its next one.
 
 use klamm_metadata::Broker;
 use klamm_protocol::data::metadata::BrokerRegistrationChangeRecord;

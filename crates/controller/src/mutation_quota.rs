@@ -3,6 +3,9 @@
 //!
 //! Each partition takes a token from a bucket that refills at the quota's rate. A topic is admitted
 //! whenever the bucket is not in debt, so it can have more partitions than the bucket holds.
+//!
+//! When there are too many buckets, the one that is furthest from its limit is forgotten. Apache
+//! Kafka keeps each until it has been idle for an hour.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

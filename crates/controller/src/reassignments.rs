@@ -1,4 +1,7 @@
 //! Starting, cancelling and listing partition reassignments (KIP-455).
+//!
+//! A repeated partition gets INVALID_REQUEST. Apache Kafka applies both entries to the original
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

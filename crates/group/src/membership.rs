@@ -1,5 +1,8 @@
 //! Dispatches membership requests by group type. Converts a group between the classic and consumer
 //! types when the protocols of its members require it.
+//!
+//! Unlike in Apache Kafka, if a static classic member replaces the last member that uses the
+//! consumer protocol, the downgrade waits until the group is stable.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! The context in which a group handles one event, such as a request or a timeout.
+//!
+//! A batch must fit in `max.message.bytes`. An oversized offset commit or classic assignment fails
+//! only its own request, and an oversized downgrade leaves the group a consumer group. Any other
+//! oversized write reloads the partition, which Apache Kafka does not do.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

@@ -159,7 +159,8 @@ pub enum Incident {
     #[error(
         "the log of leader {leader} (epoch {epoch}) diverges from the local log below the high \
          watermark {high_watermark} (the leader's epoch {} ends at offset {}): a voter has lost \
-         committed records; do not restart this node, and see \"Backups\" in docs/guides/quorum.md",
+         committed records; do not restart this node, and see \"Backups\" in \
+         docs/guides/quorum-recovery.md",
         to.epoch, to.offset
     )]
     CommittedRecordsDiverge {

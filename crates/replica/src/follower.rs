@@ -5,6 +5,8 @@
 //! offset. A follower that resumed there would join the ISR without them. It therefore *probes*
 //! first: it fetches at offset 0, which cannot admit it to the ISR ahead of any committed record,
 //! and restarts its log at the leader's log start offset.
+//!
+//! Unlike in Apache Kafka, a follower keeps its high watermark if a new leader reports a lower one.
 
 use bytes::Bytes;
 use klamm_protocol::data::clients::AbortedTxn;

@@ -1,4 +1,8 @@
 //! Leader state: ISR membership, the high watermark and delayed acknowledgements.
+//!
+//! A proposed ISR counts until its AlterPartition response arrives. Apache Kafka forgets the
+//! proposal when the metadata log repeats the ISR of an earlier response, although it may still be
+//! applied.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

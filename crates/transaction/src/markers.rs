@@ -1,4 +1,7 @@
 //! Delivers the markers of a prepared transaction to the leaders of its partitions.
+//!
+//! If a partition rejects a marker with INVALID_PRODUCER_EPOCH, the other partitions still get
+//! theirs. Apache Kafka stops sending that transaction's markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Follows docs/guides/quorum.md: replaces three Apache Kafka controllers with klamm and rolls back,
-//! under load on three Apache Kafka brokers and with mutual TLS on the controller listener.
+//! Follows docs/guides/quorum-migration.md: replaces three Apache Kafka controllers with klamm and
+//! rolls back, under load on three Apache Kafka brokers and with mutual TLS on the controller
+//! listener.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 #![allow(clippy::print_stdout, reason = "the test reports its steps")]

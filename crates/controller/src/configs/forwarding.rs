@@ -3,6 +3,10 @@
 //!
 //! Controllers do not validate broker configs, because their validity depends on the broker's
 //! static configuration file.
+//!
+//! A resource is refused if it has a null or invalid value, a key that is not dynamic, a per-broker
+//! key as a cluster default, a duplicate, or another broker's id. The request's other resources are
+//! still forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 

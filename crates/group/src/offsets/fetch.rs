@@ -1,4 +1,6 @@
 //! Handles OffsetFetch requests.
+//!
+//! Unlike in Apache Kafka, a group or partition that a request repeats is reported once.
 
 use std::collections::BTreeSet;
 

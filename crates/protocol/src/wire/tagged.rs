@@ -1,4 +1,8 @@
 //! Tagged fields (KIP-482).
+//!
+//! Decoding is stricter than in Apache Kafka: tags must be in ascending order without repeats, and
+//! a known field's size must match its contents. A known tag in a version that lacks it is kept as
+//! an unknown tag, where Kafka fails.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

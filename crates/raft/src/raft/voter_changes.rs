@@ -2,6 +2,11 @@
 //!
 //! A voter set takes effect when it is appended, and a majority of the new set commits it. Only one
 //! change is in progress at a time, so the majorities of the old and the new set always overlap.
+//!
+//! A new voter must be an observer that caught up within the fetch timeout, and must be reachable
+//! at the given endpoint. A removed leader commits its removal, and then resigns. The last voter
+//! cannot be removed. An UpdateRaftVoter from the leader itself is applied, which Apache Kafka
+//! fails to do.
 
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use klamm_protocol::messages::remove_raft_voter::{

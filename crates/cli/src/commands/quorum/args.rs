@@ -25,7 +25,7 @@ Exit status:
   2         invalid arguments or an unusable --config file
   128+N     interrupted by signal N
 
-Reference: docs/guides/quorum.md")]
+Reference: docs/reference/klamm-quorum.md")]
 pub(crate) struct QuorumArgs {
     #[command(subcommand)]
     pub(super) command: QuorumCommand,

@@ -1,4 +1,8 @@
 //! Batch validation during log recovery.
+//!
+//! The CRC does not cover a batch's base offset and leader epoch. Apache Kafka trusts them; here
+//! they are checked against the neighbouring batches, the leader epoch checkpoint and the recovery
+//! point.
 
 use klamm_protocol::Offset;
 use klamm_protocol::records::BatchHeader;

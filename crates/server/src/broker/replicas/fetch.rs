@@ -4,6 +4,10 @@
 //! means that a Fetch does not update the follower's last fetch time on an idle partition.
 //! `Replica::asked_again` updates that time just before the partition's next append, so the
 //! follower does not appear to lag.
+//!
+//! Unlike in Apache Kafka, a follower's Fetch that names an unknown leader epoch or topic waits for
+//! the metadata, and fails only when it times out. With a replica selector, a waiting Fetch also
+//! completes as soon as the high watermark advances.
 
 mod access;
 mod read_replica;

@@ -3,6 +3,13 @@
 //! A voter that forgets an acknowledged record can help to elect a leader that lacks it, and one
 //! that forgets its vote can help to elect two leaders. Recovery therefore repairs only what a
 //! crash explains, or what other files cover.
+//!
+//! - A torn write is truncated, and indexes and `leader-epoch-checkpoint` are rebuilt.
+//! - A damaged segment that the latest snapshot covers is deleted, with the earlier segments.
+//! - A missing snapshot is accepted if an older snapshot and the log cover it.
+//! - A missing or empty log directory counts as newly formatted only beside Apache Kafka's
+//!   `bootstrap.checkpoint`.
+//! - A `quorum-state` that is missing or has lost a vote is accepted only on a sole voter.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
@@ -124,7 +131,7 @@ impl Store {
             // must not be to discard the log.
             let problem = format!(
                 "{problem}, so this node could vote twice in an epoch. Keep the other files, and \
-                 follow \"Restoring quorum-state\" in docs/guides/quorum.md"
+                 follow \"Restoring quorum-state\" in docs/guides/quorum-recovery.md"
             );
             let file = self.dir.file(QuorumState::FILE_NAME);
             return Err(LogError::Unreadable { file, problem }.into());

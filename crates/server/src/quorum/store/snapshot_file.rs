@@ -1,4 +1,8 @@
 //! Reads and validates snapshot files.
+//!
+//! A node discards a fetched snapshot that is invalid, and tries again. A leader validates each
+//! snapshot that it serves, and replaces a damaged one once its log has a newer record. Retention
+//! skips damaged snapshots.
 
 use std::path::{Path, PathBuf};
 

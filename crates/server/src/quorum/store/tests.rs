@@ -249,8 +249,8 @@ fn missing_quorum_state_is_restored_as_documented() {
     let error = refusal(&dir, VOTER);
     assert!(error.contains("\"Restoring quorum-state\""), "{error}");
 
-    let page = include_str!("../../../../../docs/guides/quorum.md");
-    let (_, section) = page.split_once("### Restoring quorum-state").unwrap();
+    let page = include_str!("../../../../../docs/guides/quorum-recovery.md");
+    let (_, section) = page.split_once("## Restoring quorum-state").unwrap();
     let json = section.lines().find(|line| line.starts_with('{')).unwrap();
     dir.put(QuorumState::FILE_NAME, json.as_bytes());
     assert_eq!(open(&dir, VOTER).unwrap().log().end(), Offset(15));

@@ -1,4 +1,8 @@
 //! The fetch session cache, which lets requests and responses carry only changes (KIP-227).
+//!
+//! A session that holds an invalid topic name, or too many partitions, is evicted, and its client
+//! continues with full fetches. Followers take priority only with CLUSTER_ACTION on the cluster,
+//! and other clients cannot use or close their sessions.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
