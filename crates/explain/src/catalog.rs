@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_schema_parses_and_has_its_name() {
+    fn every_schema_parses_and_is_found_by_name() {
         for text in schemas::ALL {
             assert_eq!(
                 schema(text.name).map(|schema| schema.name.as_str()),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn header_versions_of_versions_that_do_not_exist() {
+    fn header_version_is_inferred_for_unknown_api_versions() {
         let header = Direction::Request.header_version(ApiKey::API_VERSIONS, 99);
         assert_eq!(header, 2);
         assert_eq!(

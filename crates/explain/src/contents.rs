@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_has_a_type() {
+    fn every_record_type_is_found_by_name() {
         let counts = Contents::TOPICS.map(|(contents, _)| contents.record_types().count());
         assert_eq!(counts, [27, 22, 1, 2, 4]);
         for kind in RecordType::all() {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_known_by_name_and_directory() {
+    fn internal_topics_are_detected_by_name_and_directory() {
         for (contents, topic) in Contents::TOPICS {
             assert_eq!(Contents::of_topic(topic), contents);
             assert_eq!(Contents::of_directory(&format!("{topic}-0")), contents);

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_in_its_forms() {
+    fn common_hex_notations_are_parsed() {
         for text in [
             "00 2b ff",
             "002bFF",
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_in_its_forms() {
+    fn standard_and_url_safe_base64_are_parsed() {
         for (text, bytes) in [
             ("", &b""[..]),
             ("Zg==", b"f"),

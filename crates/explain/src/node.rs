@@ -323,7 +323,7 @@ mod tests {
 
     /// The node limit assumes this size, excluding heap-allocated names and notes.
     #[test]
-    fn a_node_takes_no_more_than_the_limits_say() {
+    fn tree_node_takes_at_most_320_bytes() {
         assert!(size_of::<Node>() <= 320, "{}", size_of::<Node>());
     }
 }

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_secret_is_a_field_of_a_schema() {
+    fn every_secret_field_exists_in_its_schema() {
         for (message, owner, field) in SECRETS {
             let schema = crate::schema(message).unwrap();
             let found = [&schema.root]
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_told_from_other_configs() {
+    fn password_configs_are_recognized_as_secret() {
         // All keys of type `password` in Apache Kafka 4.4.0.
         for name in [
             "delegation.token.secret.key",

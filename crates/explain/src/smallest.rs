@@ -70,7 +70,7 @@ mod tests {
     use klamm_protocol::records::RecordBatch;
 
     #[test]
-    fn the_empty_batch_is_sound() {
+    fn empty_batch_constant_is_valid() {
         let batch = RecordBatch::parse(Bytes::from_static(&EMPTY_BATCH)).unwrap();
         batch.verify_crc().unwrap();
         let header = batch.header();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn elect_leaders_has_the_sizes_of_the_protocol_guide() {
+    fn smallest_elect_leaders_frames_have_the_documented_sizes() {
         let sizes = |version| {
             let api = ApiVersion {
                 key: ApiKey::ELECT_LEADERS,

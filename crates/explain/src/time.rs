@@ -16,7 +16,7 @@ mod tests {
     use super::utc;
 
     #[test]
-    fn dates() {
+    fn timestamps_are_formatted_as_utc_dates() {
         for (millis, text) in [
             (0, Some("1970-01-01T00:00:00.000Z")),
             (-1, Some("1969-12-31T23:59:59.999Z")),

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_found_in_the_middle() {
+    fn request_start_is_found_mid_stream() {
         let request = crate::smallest_frame(
             ApiVersion {
                 key: ApiKey::ELECT_LEADERS,

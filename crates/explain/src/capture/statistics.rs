@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_are_close() {
+    fn approximate_median_has_bounded_error() {
         for nanos in [0, 1, 63, 64, 65, 1_000, 123_456_789, u64::MAX / 3, u64::MAX] {
             let close = middle(bucket(nanos));
             assert!(close.abs_diff(nanos) <= nanos / 64, "{nanos}: {close}");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_in_order() {
+    fn histogram_buckets_are_monotonic() {
         let mut last = 0;
         for exponent in 0..64 {
             for nanos in [1u64 << exponent, (1 << exponent) + (1 << exponent >> 1)] {

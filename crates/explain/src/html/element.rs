@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn backticks_are_code() {
+    fn backticks_render_as_code_elements() {
         let mut html = Html::new();
         html.prose("set `a<b` to 1");
         assert_eq!(html.as_str(), "set <code>a&lt;b</code> to 1");

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn captures_say_what_they_are() {
+    fn capture_format_is_detected_by_magic_number() {
         for start in [
             [0xa1, 0xb2, 0xc3, 0xd4],
             [0xd4, 0xc3, 0xb2, 0xa1],
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_log_directory_are_known_by_name() {
+    fn log_directory_file_format_is_detected_by_name() {
         for (name, form) in [
             ("00000000000000000000.log", Form::Log),
             ("00000000000000000000.log.deleted", Form::Log),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_told_from_frames() {
+    fn record_batches_are_distinguished_from_frames() {
         let batch = crate::EMPTY_BATCH;
         assert_eq!(Form::tell(&batch, None), Form::Log);
         assert_eq!(Form::tell(&batch[..16], None), Form::Frames);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn names_differ() {
+    fn format_names_are_unique() {
         let names: std::collections::BTreeSet<_> = Form::ALL.map(Form::name).into();
         assert_eq!(names.len(), Form::ALL.len());
     }

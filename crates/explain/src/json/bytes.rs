@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_the_whole() {
+    fn chunked_hex_and_base64_match_the_input() {
         let bytes: Vec<u8> = (0..=255).cycle().take(2 * STEP + 2).collect();
         for len in (0..10).chain(STEP - 2..STEP + 3).chain([2 * STEP + 2]) {
             let bytes = &bytes[..len];

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_any_size_give_the_same_batches() {
+    fn batch_splitting_is_independent_of_chunk_size() {
         let segment = EMPTY_BATCH.repeat(3);
         for step in [1, 7, 61, 62, 1000] {
             let (pieces, tail) = cut(&segment, step);
@@ -214,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn every_end_is_told() {
+    fn truncated_zeroed_and_corrupt_tails_are_classified() {
         for step in [1, 1000] {
             for len in 1..EMPTY_BATCH.len() {
                 let segment = [&EMPTY_BATCH[..], &EMPTY_BATCH[..len]].concat();
                 let (pieces, tail) = cut(&segment, step);
                 assert_eq!(pieces.len(), 1);
-                // The offset is 0.
+                // The base offset is 0, so the first bytes of the batch are all zero.
                 let expected = if len <= 8 + 3 {
                     Tail::Zeros {
                         at: 61,
@@ -251,7 +251,7 @@ mod tests {
             broken[61 + 16] = 2;
             broken[61 + 8] = 0x7f;
             let Some(Tail::Broken { why, .. }) = cut(&broken, step).1 else {
-                panic!("a batch of 2 GB")
+                panic!("expected a 2 GB batch length to be reported as corrupt")
             };
             assert!(why.ends_with("the limit is 268435456"), "{why}");
         }

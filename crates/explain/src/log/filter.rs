@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_have_names() {
+    fn record_type_filter_accepts_names_case_insensitively() {
         let mut filter = Filter::default();
         for name in [
             "topicrecord",

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_end_where_zeros_begin() {
+    fn index_entries_end_at_zero_padding() {
         let mut bytes = vec![0, 0, 0, 5, 0, 0, 1, 0, 0, 0, 0, 9, 0, 0, 2, 0];
         bytes.extend([0; 24]);
         let mut entries = IndexEntries::new(IndexKind::Offset, 100, bytes.into());
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_entry_is_left() {
+    fn incomplete_index_entry_is_not_parsed() {
         for kind in [IndexKind::Offset, IndexKind::Time, IndexKind::Transaction] {
             let len = kind.entry_len();
             let bytes = vec![1; len + len - 1];

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_in_every_version_is_read_as_it_was_written() {
+    fn smallest_record_of_every_type_and_version_decodes() {
         let mut count = 0;
         for kind in RecordType::all() {
             assert!(kind.code < 128 && kind.value.valid_versions.max < 128);

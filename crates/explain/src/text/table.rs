@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn narrow_terminals_shorten_the_widest_text() {
+    fn narrow_terminal_truncates_the_widest_column() {
         let look = Look {
             colour: false,
             width: Some(44),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_do_not_count_as_width() {
+    fn colour_codes_do_not_affect_column_width() {
         let look = Look {
             colour: true,
             width: None,

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_leaves_its_place() {
+    fn control_and_bidirectional_characters_are_escaped() {
         for (text, shown) in [
             ("a\u{1b}[31mb", "a\\u{1b}[31mb"),
             ("a\u{202e}b", "a\\u{202e}b"),

@@ -4,7 +4,7 @@ use klamm_explain::{Place, about, schema};
 use klamm_protocol::{ErrorCode, schemas};
 
 #[test]
-fn everything_that_has_a_name_has_a_meaning() {
+fn every_message_field_and_error_has_a_description() {
     let mut missing = Vec::new();
     for text in schemas::ALL {
         let schema = schema(text.name).unwrap();
@@ -42,7 +42,7 @@ fn everything_that_has_a_name_has_a_meaning() {
 }
 
 #[test]
-fn every_row_is_used() {
+fn every_description_refers_to_an_existing_field_or_message() {
     let mut known = BTreeSet::new();
     for text in schemas::ALL {
         let schema = schema(text.name).unwrap();
@@ -56,12 +56,12 @@ fn every_row_is_used() {
     }
     let rows = include_str!("../../about/fields.tsv").lines().skip(1);
     for key in rows.map(|row| row.split('\t').next().unwrap()) {
-        assert!(known.contains(key), "{key} is no field");
+        assert!(known.contains(key), "unknown field {key}");
     }
     let messages = include_str!("../../about/messages.tsv").lines().skip(1);
     for name in messages.map(|row| row.split('\t').next().unwrap()) {
         let is_api =
             klamm_protocol::ApiKey::from_name(name).is_some_and(|key| key.name() == Some(name));
-        assert!(is_api || schema(name).is_some(), "{name} is no message");
+        assert!(is_api || schema(name).is_some(), "unknown message {name}");
     }
 }

@@ -1,4 +1,4 @@
-//! Captures: made here packet by packet, and recorded from real clients.
+//! Tests of synthetic packet captures, and of captures recorded from real clients.
 
 pub(crate) mod build;
 mod conversations;
@@ -10,7 +10,7 @@ mod versions;
 
 use klamm_explain::capture::{Capture, Event, FileError, Finding, Message, Options, Summary};
 
-/// What a capture was read as.
+/// The result of decoding a capture.
 #[derive(Debug, PartialEq)]
 struct Read {
     messages: Vec<Message>,
@@ -19,7 +19,7 @@ struct Read {
     end: Result<(), FileError>,
 }
 
-/// Reads a capture in pieces of `step` bytes.
+/// Decodes a capture in chunks of `step` bytes.
 fn read_in_steps(file: &[u8], step: usize, options: Options) -> Read {
     let mut capture = Capture::new(options);
     let (mut messages, mut findings) = (Vec::new(), Vec::new());
@@ -53,7 +53,7 @@ fn read(file: &[u8]) -> Read {
 }
 
 impl Read {
-    /// The bytes of every message, by connection and direction, without when they came.
+    /// Returns every message's bytes, sorted by connection and direction, without timestamps.
     fn said(&self) -> Vec<(usize, &'static str, Vec<u8>)> {
         let mut said: Vec<_> = self
             .messages

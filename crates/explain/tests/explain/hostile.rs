@@ -12,7 +12,7 @@ fn explain(frame: Bytes, api: ApiVersion, direction: Direction) -> klamm_explain
 }
 
 #[test]
-fn frames_cut_at_every_byte_show_what_is_there() {
+fn truncated_frames_are_partially_decoded() {
     for key in apis() {
         let version = key.coded_versions().max;
         let api = ApiVersion { key, version };
@@ -34,7 +34,7 @@ fn frames_cut_at_every_byte_show_what_is_there() {
 }
 
 #[test]
-fn changed_frames_never_panic() {
+fn corrupt_frames_never_panic() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {
@@ -83,7 +83,7 @@ fn random_bytes_never_panic() {
 }
 
 #[test]
-fn limits_end_the_tree_and_the_rest_is_one_node() {
+fn decoding_stops_at_the_node_limit() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 13,
@@ -104,8 +104,11 @@ fn limits_end_the_tree_and_the_rest_is_one_node() {
         assert_tiles(&tree, &format!("{nodes} nodes"));
         let mut count = 0;
         tree.root.visit(0, &mut |_, _| count += 1);
-        // The root and the rest are not counted.
-        assert!(count <= nodes + 2, "{count} of {nodes}");
+        // The limit excludes the root and the node for the undecoded bytes.
+        assert!(
+            count <= nodes + 2,
+            "{count} nodes exceed the limit of {nodes}"
+        );
         if nodes + 1 < needed {
             let problem = tree.problems.last().unwrap();
             assert_eq!(problem.severity, Severity::Stopped);
@@ -115,7 +118,7 @@ fn limits_end_the_tree_and_the_rest_is_one_node() {
 }
 
 #[test]
-fn a_count_that_cannot_be_is_named() {
+fn impossible_array_length_is_reported_with_its_field() {
     // ElectLeaders v0 with 2^31 - 1 topics.
     let mut frame = vec![0, 0, 0, 15, 0, 43, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
     frame.extend([0x7f, 0xff, 0xff, 0xff, 0]);
@@ -130,7 +133,7 @@ fn a_count_that_cannot_be_is_named() {
 }
 
 #[test]
-fn what_no_schema_knows_is_named() {
+fn unknown_api_key_or_version_is_reported() {
     let request = |key: i16, version: i16| {
         let mut frame = vec![0, 0, 0, 12];
         frame.extend(key.to_be_bytes());
@@ -151,20 +154,20 @@ fn what_no_schema_knows_is_named() {
     );
 }
 
-/// What is shown of many bytes is written piece by piece: in memory is not more than the bytes.
+/// JSON for a large input is streamed, so that it needs no more memory than the input.
 #[test]
-fn json_of_many_bytes_comes_in_small_pieces() {
+fn json_for_large_input_is_written_in_small_chunks() {
     struct Pieces(usize);
     impl std::fmt::Write for Pieces {
         fn write_str(&mut self, piece: &str) -> std::fmt::Result {
-            assert!(piece.len() <= 16 << 10, "a piece has {} bytes", piece.len());
+            assert!(piece.len() <= 16 << 10, "a chunk has {} bytes", piece.len());
             self.0 += piece.len();
             Ok(())
         }
     }
     const LEN: usize = 1 << 20;
     let garbage = Bytes::from(vec![0xff; LEN]);
-    // A token of SASL, and a field that is shown.
+    // A SASL token, and a field that is not redacted.
     let token = decode::token(garbage.clone(), Direction::Request, &Options::default());
     let shows = Options {
         show_secrets: true,

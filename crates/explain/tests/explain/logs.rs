@@ -9,7 +9,7 @@ use klamm_protocol::{ApiKey, ApiVersion, Bytes, Offset};
 
 use crate::support::{assert_tiles, seed};
 
-/// A segment with the smallest instance of every record that a topic may have, one a batch.
+/// Builds a segment with one batch for the smallest instance of each record type of a topic.
 fn segment(contents: Contents, compression: Compression) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (index, kind) in contents.record_types().enumerate() {
@@ -51,7 +51,7 @@ fn entries(segment: &[u8], contents: Contents) -> (Vec<(Batch, Entry)>, Option<T
 }
 
 #[test]
-fn every_record_of_every_topic_is_opened() {
+fn every_internal_topic_record_type_is_decoded() {
     for compression in [Compression::None, Compression::Zstd] {
         for (contents, topic) in Contents::TOPICS {
             let (found, tail) = entries(&segment(contents, compression), contents);
@@ -75,7 +75,7 @@ fn every_record_of_every_topic_is_opened() {
 }
 
 #[test]
-fn a_record_is_a_line() {
+fn each_record_renders_as_one_text_or_json_line() {
     let (found, _) = entries(
         &segment(Contents::Groups, Compression::None),
         Contents::Groups,
@@ -97,7 +97,7 @@ fn a_record_is_a_line() {
 }
 
 #[test]
-fn segments_cut_at_every_byte_show_what_is_there() {
+fn truncated_segments_are_partially_decoded() {
     let whole = segment(Contents::Transactions, Compression::None).repeat(2);
     let first = whole.len() / 2;
     for len in 0..=whole.len() {
@@ -121,7 +121,7 @@ fn segments_cut_at_every_byte_show_what_is_there() {
                 assert_tiles(&tree, &format!("cut at {len}"));
                 if let Ok(batch) = Batch::new(piece.bytes, Contents::Transactions, true) {
                     let result = batch.entries(&Options::default(), &mut |_| Ok::<(), ()>(()));
-                    assert_eq!(result, Ok(None), "cut at {len}");
+                    assert_eq!(result, Ok(None), "truncated to {len} bytes");
                 }
             }
         }
@@ -129,7 +129,7 @@ fn segments_cut_at_every_byte_show_what_is_there() {
 }
 
 #[test]
-fn changed_segments_never_panic() {
+fn corrupt_segments_never_panic() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for (contents, topic) in Contents::TOPICS {
@@ -155,7 +155,7 @@ fn changed_segments_never_panic() {
 }
 
 #[test]
-fn what_a_consumer_subscribed_to_is_opened() {
+fn consumer_subscription_in_join_group_is_decoded() {
     use klamm_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
     // Version 0: the topic "t", no user data.
     let metadata = [0, 0, 0, 0, 0, 1, 0, 1, b't', 0xff, 0xff, 0xff, 0xff];
@@ -197,7 +197,7 @@ fn what_a_consumer_subscribed_to_is_opened() {
 }
 
 #[test]
-fn the_response_inside_of_an_envelope_is_opened_where_its_request_is_known() {
+fn envelope_response_is_decoded_only_if_its_request_is_known() {
     use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
     let api = ApiVersion {
         key: ApiKey::ELECT_LEADERS,

@@ -1,16 +1,16 @@
-//! The explainer, held to the codec and to the schemas.
+//! Tests of `klamm-explain` against the codec and the schemas.
 //!
-//! - `about`: every field, message and error has a meaning
-//! - `captures`: pcap and pcapng files, made packet by packet and recorded from real clients
-//! - `model`: random instances of every message: the tree covers the bytes and has their values
-//! - `hostile`: cut and changed frames, limits
+//! - `about`: every field, message and error has a description
+//! - `captures`: synthetic and recorded pcap and pcapng files
+//! - `model`: trees of random messages cover every byte and have the right values
+//! - `hostile`: truncated and corrupt frames, and limits
 //! - `notations`: hex dumps and byte arrays
-//! - `pages`: the pages for a browser; `markup` reads them
-//! - `logs`: segments batch by batch, coordinators' records, bytes of consumers
-//! - `records`: batches, compressed or not, control records, messages of the older formats
-//! - `secrets`: what is left out unless it is asked for
-//! - `streams`: frames one after the other
-//! - `texts`: what people and programs see
+//! - `pages`: HTML pages, which `markup` parses
+//! - `logs`: log segments, coordinator records and consumer protocol payloads
+//! - `records`: record batches, compression, control records and legacy message sets
+//! - `secrets`: redaction
+//! - `streams`: sequences of frames
+//! - `texts`: text and JSON output (snapshots)
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 

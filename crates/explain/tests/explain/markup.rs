@@ -1,4 +1,4 @@
-//! A reader of HTML that takes nothing for granted.
+//! A strict HTML parser for tests.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ const VOID: &[&str] = &["br", "input", "link", "meta"];
 /// Elements whose text is not markup.
 const TEXTS: &[&str] = &["script", "style"];
 
-/// What tests look at.
+/// The ids, links and elements of a parsed page.
 #[derive(Debug, Default)]
 pub(crate) struct Markup {
     pub(crate) ids: BTreeSet<String>,
-    /// Every `href`, `src`, and the ids that ARIA names.
+    /// Every `href` and `src`, and the ids that ARIA attributes refer to.
     pub(crate) links: Vec<String>,
     pub(crate) elements: Vec<Element>,
 }
@@ -19,7 +19,7 @@ pub(crate) struct Markup {
 pub(crate) struct Element {
     pub(crate) tag: String,
     pub(crate) attributes: Vec<(String, String)>,
-    /// All text below it.
+    /// The text of the element and its descendants.
     pub(crate) text: String,
     pub(crate) depth: usize,
 }
@@ -32,7 +32,7 @@ impl Element {
 }
 
 impl Markup {
-    /// Reads HTML. Panics where it is not well formed, or an id comes twice.
+    /// Parses HTML. Panics if it is malformed or has a duplicate id.
     pub(crate) fn read(html: &str, place: &str) -> Self {
         let mut markup = Self::default();
         let mut open: Vec<usize> = Vec::new();
@@ -42,7 +42,7 @@ impl Markup {
             for index in &open {
                 markup.elements[*index].text.push_str(&text);
             }
-            let end = at + rest[at..].find('>').expect("a tag ends");
+            let end = at + rest[at..].find('>').expect("tag should be closed");
             let tag = &rest[at + 1..end];
             rest = &rest[end + 1..];
             if let Some(name) = tag.strip_prefix('/') {
@@ -53,7 +53,10 @@ impl Markup {
             let element = element(tag, open.len(), place);
             for (name, value) in &element.attributes {
                 match name.as_str() {
-                    "id" => assert!(markup.ids.insert(value.clone()), "{place}: id {value}"),
+                    "id" => assert!(
+                        markup.ids.insert(value.clone()),
+                        "{place}: duplicate id {value}"
+                    ),
                     "href" | "src" => markup.links.push(value.clone()),
                     "aria-labelledby" | "aria-describedby" | "for" => {
                         markup.links.push(format!("#{value}"));
@@ -68,7 +71,9 @@ impl Markup {
             let name = element.tag.clone();
             markup.elements.push(element);
             if TEXTS.contains(&name.as_str()) {
-                let end = rest.find(&format!("</{name}>")).expect("a script ends");
+                let end = rest
+                    .find(&format!("</{name}>"))
+                    .expect("script or style element should be closed");
                 let text = rest[..end].to_owned();
                 markup.elements.last_mut().unwrap().text = text;
                 rest = &rest[end + name.len() + 3..];
@@ -77,18 +82,18 @@ impl Markup {
             }
         }
         assert!(rest.trim().is_empty(), "{place}: {rest}");
-        assert!(open.is_empty(), "{place}: open elements");
+        assert!(open.is_empty(), "{place}: unclosed elements");
         markup
     }
 
-    /// The elements below another, all of them.
+    /// Returns all descendants of an element.
     pub(crate) fn below(&self, index: usize) -> impl Iterator<Item = (usize, &Element)> {
         let depth = self.elements[index].depth;
         let rest = self.elements.iter().enumerate().skip(index + 1);
         rest.take_while(move |(_, element)| element.depth > depth)
     }
 
-    /// The places of the elements with a tag and a class.
+    /// Returns the indexes of the elements with this tag and class.
     pub(crate) fn find(&self, tag: &str, class: &str) -> Vec<usize> {
         let is = |element: &Element| {
             let mut classes = element.attribute("class").split(' ');
@@ -113,7 +118,9 @@ fn element(tag: &str, depth: usize, place: &str) -> Element {
         let mut value = String::new();
         rest = &rest[end..];
         if let Some(quoted) = rest.strip_prefix("=\"") {
-            let end = quoted.find('"').expect("a quote ends");
+            let end = quoted
+                .find('"')
+                .expect("attribute value should have a closing quote");
             value = unescaped(&quoted[..end], place);
             rest = &quoted[end + 1..];
         }
@@ -133,11 +140,13 @@ fn element(tag: &str, depth: usize, place: &str) -> Element {
 }
 
 fn unescaped(text: &str, place: &str) -> String {
-    assert!(!text.contains('>'), "{place}: a lone > in {text:?}");
+    assert!(!text.contains('>'), "{place}: unescaped > in {text:?}");
     let mut parts = text.split('&');
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (name, rest) = part.split_once(';').expect("an escape ends");
+        let (name, rest) = part
+            .split_once(';')
+            .expect("character reference should end with a semicolon");
         out.push(match name {
             "amp" => '&',
             "lt" => '<',

@@ -14,7 +14,7 @@ fn options() -> Options {
 }
 
 #[test]
-fn trees_of_random_messages_cover_them_and_have_their_values() {
+fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {
@@ -22,7 +22,7 @@ fn trees_of_random_messages_cover_them_and_have_their_values() {
             for _ in 0..instances() {
                 let (value, bytes) = subject.random(version, &mut rng);
                 let place = format!("{} v{version}, KLAMM_SEED={seed}", subject.codec.name);
-                // What the codec writes is what is explained.
+                // The generated codec must encode the same bytes.
                 let again = subject.codec.transcode(&bytes, version).unwrap();
                 assert_eq!(again.bytes, bytes, "{place}");
                 let tree = decode::message(bytes, subject.schema, version, &options());
@@ -35,7 +35,8 @@ fn trees_of_random_messages_cover_them_and_have_their_values() {
                     &value,
                     &place,
                 );
-                // Random bytes are no batches and no requests; all else is sound.
+                // Only fields with nested encodings may have problems, because they hold random
+                // bytes.
                 for problem in &tree.problems {
                     let is_opened = [
                         "Records",
@@ -53,7 +54,7 @@ fn trees_of_random_messages_cover_them_and_have_their_values() {
 }
 
 #[test]
-fn smallest_frames_are_what_the_codec_writes() {
+fn smallest_frames_match_the_generated_codec() {
     let mut count = 0;
     let subjects = subjects();
     for key in apis() {
@@ -94,7 +95,7 @@ fn smallest_frames_are_what_the_codec_writes() {
 }
 
 #[test]
-fn a_body_alone_is_the_same_without_size_and_header() {
+fn body_is_decoded_without_size_prefix_and_header() {
     let key = klamm_protocol::ApiKey::ELECT_LEADERS;
     let api = ApiVersion { key, version: 2 };
     let frame = smallest_frame(api, Direction::Response).unwrap();
@@ -127,7 +128,7 @@ fn a_stream_is_split_into_frames() {
 }
 
 #[test]
-fn json_values_are_those_of_the_schema() {
+fn json_values_match_the_schema_model() {
     let mut rng = fastrand::Rng::with_seed(7);
     for subject in subjects() {
         for version in subject.codec.versions.iter() {

@@ -61,7 +61,7 @@ fn dump_with_a_missing_row_is_rejected() {
 }
 
 #[test]
-fn own_output_is_parsed() {
+fn explain_output_is_accepted_as_input() {
     let options = Options {
         show_secrets: true,
         ..Options::default()
@@ -78,7 +78,7 @@ fn own_output_is_parsed() {
 }
 
 #[test]
-fn packet_dumps_become_a_capture_or_a_payload() {
+fn packet_dumps_are_parsed_as_a_capture_or_a_payload() {
     for dump in dumps("packets") {
         let mut messages = Vec::new();
         let sink = |event| {
@@ -126,7 +126,7 @@ fn notations_of_common_languages_are_parsed() {
 }
 
 #[test]
-fn hex_grouped_by_field_is_not_taken_for_a_dump() {
+fn hex_grouped_by_field_is_not_mistaken_for_a_dump() {
     for text in [
         "00000010  00 12 00 00",
         "00000000 0000\n00000002 0005",

@@ -8,7 +8,7 @@ use klamm_protocol::{ApiKey, ApiVersion};
 
 use crate::markup::Markup;
 
-/// The most that a page may weigh, with all that it loads, in bytes.
+/// The maximum size of a page and its assets, in bytes.
 const HEAVIEST: usize = 200_000;
 
 const SITES: [Site; 2] = [Site { served: false }, Site { served: true }];
@@ -41,7 +41,7 @@ fn pages_are_well_formed_and_all_links_resolve() {
         }
         let apis = pages.keys().filter(|path| path.starts_with("apis/"));
         assert_eq!(apis.count(), 91);
-        // Whatever is searched for is on a page.
+        // Every entry of the search index refers to an existing page.
         let names = &assets.last().unwrap().content;
         let json = names.strip_prefix("const KLAMM_NAMES = ").unwrap();
         let json = json.strip_suffix(";\n").unwrap();
@@ -62,7 +62,7 @@ fn pages_are_well_formed_and_all_links_resolve() {
     }
 }
 
-/// Where a link of a page leads, from the first page's folder.
+/// Resolves a link on a page to a path relative to the site root.
 fn resolved(path: &str, link: &str) -> String {
     if link.is_empty() {
         return path.to_owned();
@@ -79,7 +79,7 @@ fn resolved(path: &str, link: &str) -> String {
 }
 
 #[test]
-fn no_page_is_heavy() {
+fn every_page_is_within_the_size_limit() {
     for site in SITES {
         let assets: usize = site.assets().iter().map(|asset| asset.content.len()).sum();
         for page in site.pages() {
@@ -90,17 +90,17 @@ fn no_page_is_heavy() {
 }
 
 #[test]
-fn pages_are_the_same_every_time() {
+fn page_rendering_is_deterministic() {
     let site = Site::default();
     for page in site.pages() {
         assert_eq!(site.render(page), site.render(page), "{}", page.path());
     }
 }
 
-/// In every version of every API: the bytes are the frame's, the fields without others below them
-/// cover them in order, and a byte has the class of its field.
+/// In every version of every API, the hex table matches the frame, the leaf fields cover it in
+/// order, and each byte has the CSS class of its field.
 #[test]
-fn bytes_and_fields_cover_each_other_in_every_version() {
+fn hex_table_and_field_table_agree_in_every_version() {
     let mut count = 0;
     for key in apis() {
         let version = key.stable_versions().max;
@@ -184,7 +184,7 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
 }
 
 #[test]
-fn a_page_alone_needs_nothing_else() {
+fn standalone_page_has_no_external_links() {
     let api = ApiVersion {
         key: ApiKey::ELECT_LEADERS,
         version: 1,

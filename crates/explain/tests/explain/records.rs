@@ -44,7 +44,7 @@ fn nodes<'a>(tree: &'a Tree, name: &str) -> Vec<&'a Node> {
 }
 
 #[test]
-fn batches_are_opened_with_every_compression() {
+fn batches_are_decoded_with_every_compression_codec() {
     for compression in Compression::ALL {
         let tree = explain([batch(compression, 3), batch(compression, 1)].concat());
         assert!(
@@ -96,7 +96,7 @@ fn batches_are_opened_with_every_compression() {
 }
 
 #[test]
-fn a_batch_cut_off_is_a_notice_and_shows_what_is_there() {
+fn truncated_trailing_batch_is_only_a_notice() {
     for compression in [Compression::None, Compression::Zstd] {
         let whole = batch(compression, 2);
         for len in 1..whole.len() {
@@ -109,7 +109,7 @@ fn a_batch_cut_off_is_a_notice_and_shows_what_is_there() {
 }
 
 #[test]
-fn every_changed_byte_is_a_problem() {
+fn every_corrupted_batch_byte_is_detected() {
     for compression in [Compression::None, Compression::Gzip] {
         let whole = batch(compression, 2);
         // Offset and leader epoch are not covered by the checksum.
@@ -117,13 +117,16 @@ fn every_changed_byte_is_a_problem() {
             let mut bytes = whole.to_vec();
             bytes[at] ^= 0x41;
             let tree = explain(bytes);
-            assert!(!tree.problems.is_empty(), "byte {at}");
+            assert!(
+                !tree.problems.is_empty(),
+                "corruption of byte {at} was not detected"
+            );
         }
     }
 }
 
 #[test]
-fn decompression_has_a_limit() {
+fn decompressed_size_is_limited() {
     let mut options = Options::default();
     options.limits.decompressed_bytes = 10;
     let tree = decode::records(
@@ -140,7 +143,7 @@ fn decompression_has_a_limit() {
 }
 
 #[test]
-fn control_records_are_opened() {
+fn control_records_are_decoded() {
     // The marker of a committed transaction: version 0, coordinator epoch 5.
     let record = [0, 0, 0, 8, 0, 0, 0, 1, 12, 0, 0, 0, 0, 0, 5, 0];
     let body = [&[(record.len() * 2) as u8][..], &record].concat();
@@ -161,7 +164,7 @@ fn control_records_are_opened() {
 }
 
 #[test]
-fn messages_of_the_older_formats_are_shown() {
+fn legacy_v0_and_v1_messages_are_decoded() {
     let message = |magic: u8| {
         let mut rest = vec![magic, 0];
         if magic == 1 {
@@ -188,7 +191,7 @@ fn messages_of_the_older_formats_are_shown() {
 }
 
 #[test]
-fn records_of_the_metadata_log_are_opened() {
+fn metadata_log_records_are_decoded() {
     // TopicRecord v0: "t", id 1.
     let mut value = vec![1, 2, 0, 2, b't'];
     value.extend(1u128.to_be_bytes());

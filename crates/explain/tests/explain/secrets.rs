@@ -36,7 +36,7 @@ fn sasl() -> Bytes {
 }
 
 #[test]
-fn tokens_of_sasl_are_left_out_unless_asked_for() {
+fn sasl_tokens_are_redacted_by_default() {
     let tree = decode::request(sasl(), &Options::default());
     assert_eq!(tree.subject.api.unwrap().key, ApiKey::SASL_AUTHENTICATE);
     assert!(!text_of(&tree.root).contains("hunter2"));
@@ -48,7 +48,7 @@ fn tokens_of_sasl_are_left_out_unless_asked_for() {
 }
 
 #[test]
-fn what_cannot_be_read_of_a_secret_is_left_out_too() {
+fn truncated_secret_is_still_redacted() {
     let whole = sasl();
     for len in 0..whole.len() {
         for size in [len, whole.len(), whole.len() + 3] {
@@ -57,7 +57,10 @@ fn what_cannot_be_read_of_a_secret_is_left_out_too() {
                 bytes[..4].copy_from_slice(&(size as u32).wrapping_sub(4).to_be_bytes());
             }
             let tree = decode::request(bytes.into(), &Options::default());
-            assert!(!text_of(&tree.root).contains("hunt"), "cut at {len}");
+            assert!(
+                !text_of(&tree.root).contains("hunt"),
+                "truncated to {len} bytes"
+            );
         }
     }
 }
@@ -94,7 +97,7 @@ fn values_of_unknown_broker_configs_are_masked() {
 }
 
 #[test]
-fn values_of_password_configs_are_left_out() {
+fn password_config_values_are_redacted() {
     let config = |name: &'static str, value: &'static str| AlterableConfig {
         name: name.into(),
         value: Some(value.into()),
@@ -121,7 +124,7 @@ fn values_of_password_configs_are_left_out() {
         !text.contains("hunter2") && text.contains("60000"),
         "{text}"
     );
-    // The same inside of an Envelope, as brokers forward it.
+    // The value is also redacted when a broker forwards the request in an Envelope.
     let envelope = klamm_protocol::messages::envelope::EnvelopeRequest {
         request_data: frame.slice(4..),
         ..Default::default()

@@ -27,10 +27,10 @@ fn titles(stream: Stream) -> Vec<String> {
         .collect()
 }
 
-/// The same rule as for captures (KIP-43): what follows SaslHandshake v0 is a token until a request
-/// comes, and is never shown.
+/// As in captures, the frames between SaslHandshake v0 and the next request are raw SASL tokens
+/// (KIP-43), and are redacted.
 #[test]
-fn tokens_follow_the_handshake() {
+fn frames_after_a_v0_sasl_handshake_request_are_redacted_tokens() {
     let secret = b"\0me\0hunter2";
     let request = |api| smallest_frame(api, Direction::Request).unwrap();
     let frames = [
@@ -56,13 +56,13 @@ fn tokens_follow_the_handshake() {
     }
     assert!(!shown.contains("hunter2"), "{shown}");
     assert!(!shown.contains("68756e74"), "{shown}");
-    // Without the handshake they are no tokens.
+    // Without a handshake, the same frame is an invalid request.
     let tree = decode::request(token(secret), &Options::default());
     assert!(!tree.is_sound());
 }
 
 #[test]
-fn tokens_follow_the_answer_to_the_handshake() {
+fn frames_after_a_v0_sasl_handshake_response_are_tokens() {
     let frames = [
         smallest_frame(HANDSHAKE, Direction::Response).unwrap(),
         token(b"r=nonce,s=salt,i=4096"),
@@ -77,10 +77,10 @@ fn tokens_follow_the_answer_to_the_handshake() {
     assert!(titles[1].starts_with("response: 25 bytes"), "{titles:?}");
 }
 
-/// A server that does not know the version of ApiVersions answers in version 0 (KIP-511), whether
-/// klamm knows it or not.
+/// A server responds to an unsupported ApiVersions version in version 0 (KIP-511), whether or not
+/// klamm supports the requested version.
 #[test]
-fn answers_to_api_versions_of_a_later_release() {
+fn unsupported_version_error_is_decoded_as_api_versions_v0() {
     let v0 = ApiVersion {
         key: ApiKey::API_VERSIONS,
         version: 0,

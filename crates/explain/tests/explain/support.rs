@@ -1,4 +1,4 @@
-//! Every message with its schema and codec, and what must hold of every tree.
+//! The schema and codec of every message, and assertions about decoded trees.
 
 use klamm_explain::{Node, Region, Role, Tree, Value, schema};
 use klamm_protocol::{Bytes, Codec, codecs};
@@ -33,7 +33,7 @@ impl Subject {
 /// The seed of the property tests: `KLAMM_SEED`, or 1 by default.
 pub(crate) fn seed() -> u64 {
     match std::env::var("KLAMM_SEED") {
-        Ok(seed) => seed.parse().expect("KLAMM_SEED is a number"),
+        Ok(seed) => seed.parse().expect("KLAMM_SEED should be an integer"),
         Err(_) => 1,
     }
 }
@@ -47,8 +47,8 @@ pub(crate) fn instances() -> usize {
     }
 }
 
-/// Nodes without children cover the bytes without gap or overlap, and so does every node's children
-/// the node; the same holds inside of compressed ones.
+/// Asserts that the leaves cover the input, and each node's children cover the node, without gaps
+/// or overlaps. This includes decompressed regions.
 pub(crate) fn assert_tiles(tree: &Tree, place: &str) {
     assert_eq!(
         (tree.root.offset, tree.root.len),
@@ -85,7 +85,7 @@ fn assert_covered(start: usize, end: usize, nodes: &[Node], place: &str) {
     assert_eq!(at, end, "{place}");
 }
 
-/// The nodes show the values of a struct, and no others.
+/// Asserts that the nodes have exactly the values of a struct.
 pub(crate) fn assert_struct(
     schema: &Schema,
     version: i16,
@@ -116,7 +116,7 @@ pub(crate) fn assert_struct(
         }
     }
     let (mut plain, mut tagged) = (plain.into_iter(), tagged.into_iter());
-    // Known tagged fields stand in the order of the tags, which may not be that of the schema.
+    // Tagged fields are encoded in tag order, which may differ from the schema's order.
     let mut tagged_values = Vec::new();
     for (field, value) in owner.fields.iter().zip(&value.fields) {
         if !field.versions.contains(version) {
@@ -128,14 +128,14 @@ pub(crate) fn assert_struct(
         }
         let node = plain
             .next()
-            .unwrap_or_else(|| panic!("{place}: no {}", field.name));
+            .unwrap_or_else(|| panic!("{place}: missing field {}", field.name));
         assert_field(schema, version, field, &field.ty, node, value, place);
     }
     assert!(plain.next().is_none(), "{place}");
     tagged_values.sort_by_key(|(tag, ..)| *tag);
     let mut next = tagged.next();
     for (_, field, value) in tagged_values {
-        // One at its default is left out.
+        // A tagged field with its default value is omitted.
         if let Some(node) = next.filter(|node| node.name == field.name) {
             assert_field(schema, version, field, &field.ty, node, value, place);
             next = tagged.next();

@@ -14,13 +14,13 @@ fn request() -> klamm_explain::Tree {
 }
 
 #[test]
-fn the_page_of_elect_leaders() {
+fn elect_leaders_page_matches_the_snapshot() {
     let page = text::page(ELECT_LEADERS, &Direction::BOTH, Look::default()).unwrap();
     expect_file!["../snapshots/elect-leaders.txt"].assert_eq(&page);
 }
 
 #[test]
-fn the_json_of_elect_leaders() {
+fn elect_leaders_json_matches_the_snapshot() {
     let lines: Vec<String> = Direction::BOTH
         .iter()
         .map(|direction| json::smallest(ELECT_LEADERS, *direction).unwrap())
@@ -40,7 +40,7 @@ fn the_json_of_elect_leaders() {
 }
 
 #[test]
-fn records_are_opened_on_the_page() {
+fn produce_page_decodes_the_record_batch() {
     let api = ApiVersion {
         key: ApiKey::PRODUCE,
         version: 13,
@@ -50,7 +50,7 @@ fn records_are_opened_on_the_page() {
 }
 
 #[test]
-fn versions_are_compared() {
+fn version_diff_lists_schema_changes() {
     let text = text::changes(
         ApiKey::ELECT_LEADERS,
         (0, 2),
@@ -88,7 +88,7 @@ fn versions_are_compared() {
 }
 
 #[test]
-fn colours_follow_the_parts() {
+fn hex_dump_is_coloured_by_frame_section() {
     let look = Look {
         colour: true,
         width: None,
@@ -102,7 +102,7 @@ fn colours_follow_the_parts() {
 }
 
 #[test]
-fn narrow_terminals_wrap_meanings() {
+fn field_descriptions_wrap_on_narrow_terminals() {
     let text = [120, 80].map(|width| {
         let look = Look {
             colour: false,
@@ -115,7 +115,7 @@ fn narrow_terminals_wrap_meanings() {
 }
 
 #[test]
-fn broken_frames_show_where_they_stop() {
+fn truncated_frame_shows_where_decoding_stopped() {
     let frame = smallest_frame(ELECT_LEADERS, Direction::Request).unwrap();
     let tree = decode::request(frame.slice(..20), &Options::default());
     let text = text::decoded(&tree, Look::default());
@@ -123,7 +123,7 @@ fn broken_frames_show_where_they_stop() {
 }
 
 #[test]
-fn errors_have_a_page() {
+fn error_code_is_described_by_number_or_name() {
     expect![[r#"
         ELECTION_NOT_NEEDED (84)
         The partition already has the requested leader.
@@ -140,7 +140,7 @@ fn errors_have_a_page() {
     assert_eq!(text::list(Look::default()).lines().count(), 96);
 }
 
-/// No text says `1 bytes`, or of one byte that it `are`.
+/// Asserts that no count of one has a plural noun or verb, such as `1 bytes`.
 fn assert_singular(text: &str) {
     let words: Vec<&str> = text
         .split_whitespace()
@@ -159,7 +159,7 @@ fn assert_singular(text: &str) {
 }
 
 #[test]
-fn one_of_something_is_no_plural() {
+fn output_uses_the_singular_for_a_count_of_one() {
     let limits = klamm_explain::Limits {
         nodes: 1,
         problems: 10,
@@ -183,7 +183,7 @@ fn one_of_something_is_no_plural() {
             assert_singular(&page.html.replace('<', " <").replace('>', "> "));
         }
     }
-    // Segments of one batch that says that it has one byte or one record, cut, and with one more byte.
+    // Single-batch segments that declare one byte or one record, truncated or with an extra byte.
     let mut batch = klamm_explain::EMPTY_BATCH.to_vec();
     batch[60] = 1;
     let mut short = batch.clone();

@@ -1,9 +1,9 @@
-//! Captures made packet by packet.
+//! Builders for synthetic packet captures.
 
 use klamm_explain::{Direction, smallest_frame};
 use klamm_protocol::{ApiKey, ApiVersion, Bytes};
 
-/// A TCP segment of IPv4 between 10.0.0.1 and 10.0.0.2.
+/// A TCP segment between 10.0.0.1 and 10.0.0.2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
     /// Whether the client sends it.
@@ -20,7 +20,7 @@ pub(crate) const FIN: u8 = 0x01;
 pub(crate) const ACK: u8 = 0x10;
 pub(crate) const SERVER_PORT: u16 = 9092;
 
-/// A connection that is being made.
+/// A builder for the segments of one TCP connection.
 pub(crate) struct Connection {
     client_port: u16,
     /// The next sequence number of client and server.
@@ -29,7 +29,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// A connection without a beginning.
+    /// Starts a connection whose TCP handshake was not captured.
     pub(crate) fn under_way(client_port: u16, next: [u32; 2]) -> Self {
         Self {
             client_port,
@@ -38,7 +38,7 @@ impl Connection {
         }
     }
 
-    /// A connection from its first packet on.
+    /// Starts a connection with its TCP handshake.
     pub(crate) fn open(client_port: u16, next: [u32; 2]) -> Self {
         let mut new = Self::under_way(client_port, next);
         new.push(true, SYN, Vec::new());
@@ -75,7 +75,7 @@ impl Connection {
         }
     }
 
-    /// Acknowledges what came, and sends nothing.
+    /// Sends an ACK without data.
     pub(crate) fn acknowledge(&mut self, is_from_client: bool) {
         self.push(is_from_client, ACK, Vec::new());
     }
@@ -86,7 +86,7 @@ impl Connection {
         self.send(false, &frame(api, Direction::Response, id), most);
     }
 
-    /// Says that one side sends no more.
+    /// Sends a FIN from one side.
     pub(crate) fn finish(&mut self, is_from_client: bool) {
         self.push(is_from_client, FIN | ACK, Vec::new());
         let next = &mut self.next[usize::from(!is_from_client)];
@@ -103,7 +103,7 @@ impl Connection {
 
 /// The smallest instance of a message, with a correlation id and, in a request, the client id `me`.
 pub(crate) fn frame(api: ApiVersion, direction: Direction, id: i32) -> Bytes {
-    let frame = smallest_frame(api, direction).expect("the version exists");
+    let frame = smallest_frame(api, direction).expect("API version should exist");
     let mut frame = frame.to_vec();
     if direction == Direction::Request {
         frame[8..12].copy_from_slice(&id.to_be_bytes());
@@ -125,7 +125,7 @@ pub(crate) fn latest(key: ApiKey) -> ApiVersion {
     }
 }
 
-/// APIs of all sorts, with errors or without.
+/// A representative set of APIs, with and without error codes.
 pub(crate) const APIS: [ApiKey; 6] = [
     ApiKey::API_VERSIONS,
     ApiKey::METADATA,
@@ -135,11 +135,11 @@ pub(crate) const APIS: [ApiKey; 6] = [
     ApiKey::DESCRIBE_CLUSTER,
 ];
 
-/// Connections that talk in turns.
+/// Builds the interleaved segments of several connections.
 pub(crate) fn conversations(connections: u16, exchanges: usize, most: usize) -> Vec<Segment> {
     let mut all = Vec::new();
     for index in 0..connections {
-        // The second connection's numbers wrap.
+        // The second connection's sequence numbers wrap around.
         let next = [u32::MAX - 100 * u32::from(index), 5_000];
         let mut connection = Connection::open(40_000 + index, next);
         for id in 0..exchanges {
@@ -159,7 +159,7 @@ pub(crate) fn conversations(connections: u16, exchanges: usize, most: usize) -> 
 }
 
 impl Segment {
-    /// The bytes of TCP, with its header.
+    /// Encodes the TCP header and payload.
     fn tcp(&self) -> Vec<u8> {
         let ports = if self.is_from_client {
             [self.client_port, SERVER_PORT]
@@ -175,7 +175,7 @@ impl Segment {
         tcp
     }
 
-    /// The packet of IPv4.
+    /// Encodes the segment as an IPv4 packet.
     pub(crate) fn ipv4(&self) -> Vec<u8> {
         let tcp = self.tcp();
         let mut ip = vec![0x45, 0];
@@ -190,7 +190,7 @@ impl Segment {
         ip
     }
 
-    /// The packet of IPv6, with a header of options in front of TCP.
+    /// Encodes the segment as an IPv6 packet with a hop-by-hop options header.
     pub(crate) fn ipv6(&self) -> Vec<u8> {
         let tcp = self.tcp();
         let mut ip = vec![0x60, 0, 0, 0];
@@ -211,7 +211,7 @@ impl Segment {
     }
 }
 
-/// A pcap file in this machine's usual form: microseconds, little-endian, Ethernet.
+/// Builds a little-endian pcap file with microsecond timestamps and Ethernet frames.
 pub(crate) fn pcap(segments: &[Segment]) -> Vec<u8> {
     let mut file = pcap_header(1);
     for (index, segment) in segments.iter().enumerate() {

@@ -37,9 +37,9 @@ fn responses_are_paired_with_requests() {
     );
 }
 
-/// The pass that a summary makes goes over random instances of every message to their last byte.
+/// The summary's scanner must consume random instances of every message to their last byte.
 #[test]
-fn every_message_is_passed_over_to_its_end() {
+fn scanner_consumes_every_message_type_completely() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let all = subjects();
@@ -78,7 +78,7 @@ fn every_message_is_passed_over_to_its_end() {
     }
 }
 
-/// Bytes of size and header in a smallest frame.
+/// Returns the length of the size prefix and header in a smallest frame.
 fn header_len(api: ApiVersion, direction: Direction) -> usize {
     let version = direction.header_version(api.key, api.version);
     match (direction, version) {
@@ -90,7 +90,7 @@ fn header_len(api: ApiVersion, direction: Direction) -> usize {
 }
 
 #[test]
-fn the_size_of_the_pieces_does_not_matter() {
+fn capture_decoding_is_independent_of_chunk_size() {
     let file = pcap(&conversations(2, 6, 100));
     let whole = read(&file);
     for step in [1, 2, 7, 100, 1000] {
@@ -101,16 +101,16 @@ fn the_size_of_the_pieces_does_not_matter() {
         assert_eq!(
             read_in_steps(&file, step, options),
             whole,
-            "steps of {step}"
+            "chunk size {step}"
         );
     }
 }
 
 #[test]
-fn connections_that_are_under_way() {
+fn capture_that_starts_mid_connection_is_decoded() {
     let mut connection = Connection::under_way(40_000, [77, 99]);
     let api = latest(ApiKey::METADATA);
-    // The end of a response, whose request nobody saw.
+    // The end of a response whose request was not captured.
     connection.send(false, &[0; 500], 200);
     for id in 5..15 {
         connection.exchange(api, id, 30);
@@ -122,7 +122,7 @@ fn connections_that_are_under_way() {
 }
 
 #[test]
-fn the_same_ports_again() {
+fn reused_ports_start_a_new_connection() {
     let mut segments = Vec::new();
     for start in [[10, 20], [1 << 30, 1 << 31], [11, 21]] {
         let mut connection = Connection::open(40_000, start);
@@ -136,7 +136,7 @@ fn the_same_ports_again() {
 }
 
 #[test]
-fn what_is_no_kafka() {
+fn non_kafka_traffic_is_classified_and_ignored() {
     for (client, carries) in [
         (
             &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],
@@ -157,7 +157,7 @@ fn what_is_no_kafka() {
 }
 
 #[test]
-fn unanswered_tokens_count_towards_the_in_flight_limit() {
+fn sasl_tokens_count_towards_the_in_flight_limit() {
     let handshake = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
         version: 0,
@@ -176,7 +176,7 @@ fn unanswered_tokens_count_towards_the_in_flight_limit() {
 }
 
 #[test]
-fn tokens_without_headers() {
+fn raw_sasl_tokens_after_a_v0_handshake_are_decoded_and_redacted() {
     let handshake = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
         version: 0,
@@ -194,7 +194,7 @@ fn tokens_without_headers() {
             connection.send(is_from_client, &frame, 3);
         }
     }
-    // PLAIN is answered with nothing.
+    // The response to a PLAIN token is empty.
     connection.send(true, b"\0\0\0\x08\0me\0pass", 1448);
     connection.send(false, &[0; 4], 1448);
     connection.exchange(latest(ApiKey::METADATA), 2, 1448);
@@ -221,7 +221,7 @@ fn tokens_without_headers() {
 }
 
 #[test]
-fn requests_that_nobody_answers() {
+fn missing_response_is_reported_unless_acks_is_0() {
     let mut connection = Connection::open(40_000, [1, 2]);
     // The smallest Produce request has acks=0.
     connection.send(
@@ -245,9 +245,9 @@ fn requests_that_nobody_answers() {
     assert!(shown.summary.is_sound());
 }
 
-/// FIN takes a sequence number, which the answers after it acknowledge.
+/// A FIN consumes a sequence number, which later responses acknowledge.
 #[test]
-fn answers_after_the_end_of_the_requests() {
+fn responses_after_the_clients_fin_are_decoded() {
     let api = latest(ApiKey::METADATA);
     let mut connection = Connection::open(40_000, [1, 2]);
     connection.send(true, &frame(api, Direction::Request, 1), 1448);
@@ -270,7 +270,7 @@ fn answers_after_the_end_of_the_requests() {
 }
 
 #[test]
-fn filters_choose_messages() {
+fn capture_filters_select_messages() {
     let file = pcap(&conversations(2, 12, 1448));
     let count = |filter: Filter| {
         let options = Options {
@@ -352,9 +352,9 @@ fn filters_choose_messages() {
     assert_eq!(read_in_steps(&file, 4096, options).summary.connections, []);
 }
 
-/// Segments that are of no use to anybody.
+/// A stray RST does not belong to any connection.
 #[test]
-fn a_reset_ends_nothing_that_is_not_there() {
+fn reset_of_an_unknown_connection_is_ignored() {
     let segment = Segment {
         flags: 0x04,
         ..conversations(1, 0, 1)[0].clone()
@@ -363,7 +363,7 @@ fn a_reset_ends_nothing_that_is_not_there() {
 }
 
 #[test]
-fn error_after_many_notices_makes_the_summary_unsound() {
+fn capture_summary_reports_failure_even_if_the_error_list_is_truncated() {
     let api = latest(ApiKey::METADATA);
     let mut connection = Connection::open(40_000, [1, 2]);
     connection.exchange(api, 0, 1448);

@@ -1,5 +1,4 @@
-//! Captures with packets that are missing, repeated, out of order or cut, and with bytes that are
-//! anything.
+//! Tests of captures with missing, duplicated, reordered, truncated or corrupt packets.
 
 use klamm_explain::Direction;
 use klamm_explain::capture::{FileError, What};
@@ -23,7 +22,7 @@ fn shuffled(segments: &[Segment], rng: &mut fastrand::Rng) -> Vec<Segment> {
 }
 
 #[test]
-fn order_and_repetition_do_not_matter() {
+fn reordered_and_retransmitted_segments_are_reassembled() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for round in 0..10 * instances() {
@@ -31,7 +30,7 @@ fn order_and_repetition_do_not_matter() {
         let segments = conversations(3, 12, rng.usize(1..300));
         let original = read(&pcap(&segments));
         let mut changed = shuffled(&segments, &mut rng);
-        // Repeated as it was, and as a sender does that cuts its data up anew.
+        // Retransmit some segments, possibly with different boundaries.
         for index in (6..changed.len()).rev() {
             if rng.u8(..) < 40 {
                 let mut again = changed[index].clone();
@@ -52,8 +51,7 @@ fn order_and_repetition_do_not_matter() {
     }
 }
 
-/// What is taken out is missing, neither more nor less, and every message of which nothing was taken
-/// is read.
+/// Exactly the removed bytes are reported as lost, and unaffected messages are still decoded.
 #[test]
 fn missing_packets_are_reported() {
     let seed = seed();
@@ -84,8 +82,8 @@ fn missing_packets_are_reported() {
             .sum();
         assert_eq!(found, gone, "{place}");
         assert_eq!(changed.summary.is_sound(), gone == 0, "{place}");
-        // Each piece breaks the messages that it has a part of; a message that then begins within a
-        // segment that is still there may be passed over with it.
+        // A lost segment breaks the messages that it overlaps. Resynchronization may also skip a
+        // message that starts in the middle of a captured segment.
         let whole = changed
             .messages
             .iter()
@@ -105,10 +103,10 @@ fn missing_packets_are_reported() {
     }
 }
 
-/// After a hole, bytes within a response may look like the head of another one, of any size, to any
-/// request that waits. Whatever they claim, the responses that are there are read.
+/// After a gap, payload bytes can resemble the header of a response to any pending request, with
+/// any size. The real responses that follow must still be decoded.
 #[test]
-fn what_only_looks_like_a_response_swallows_none() {
+fn false_response_header_after_a_gap_does_not_hide_later_responses() {
     let metadata = latest(ApiKey::METADATA);
     let decoy = |size: u32, id: i32| {
         let mut bytes = vec![0; 60];
@@ -141,14 +139,14 @@ fn what_only_looks_like_a_response_swallows_none() {
     }
 }
 
-/// After a hole, a response that takes many segments is read, whatever they begin with.
+/// After a gap, a response that spans many segments is decoded, whichever bytes they start with.
 #[test]
-fn what_looks_like_a_response_ends_no_other() {
+fn false_response_header_does_not_interrupt_a_segmented_response() {
     let metadata = latest(ApiKey::METADATA);
     let response = frame(metadata, Direction::Response, 2);
     for most in 8..=response.len() {
         let mut connection = Connection::open(40_000, [7, 9]);
-        // Small ids, as the numbers in a response are; none of them is answered but one.
+        // Small correlation ids resemble a response's fields. Only one request gets a response.
         for id in 0..=9 {
             connection.send(true, &frame(metadata, Direction::Request, id), 1000);
         }
@@ -156,16 +154,19 @@ fn what_looks_like_a_response_ends_no_other() {
         connection.segments.pop();
         connection.send(false, &response, most);
         let read = read(&pcap(&connection.segments));
-        let last = read.messages.last().expect("messages");
+        let last = read
+            .messages
+            .last()
+            .expect("capture should contain messages");
         assert_eq!(last.answers, Some(3), "{most}: {:#?}", read.findings);
         assert_eq!(last.bytes.as_ref(), Some(&response), "{most}");
     }
 }
 
-/// The last bytes before a capture ends are missing: whoever acknowledges something later shows that
-/// they were there, the side that got them as well as the one that sent them.
+/// The last bytes of a connection were not captured. A later ACK from either side shows that they
+/// were sent.
 #[test]
-fn what_is_missing_at_the_end_is_told_by_acknowledgements() {
+fn loss_at_the_end_of_a_capture_is_detected_from_tcp_acks() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 12,
@@ -175,7 +176,12 @@ fn what_is_missing_at_the_end_is_told_by_acknowledgements() {
         let mut connection = Connection::open(40_000, [7, u32::MAX - 20]);
         connection.exchange(api, 6, 1000);
         connection.send(true, &request, 1000);
-        let gone = connection.segments.pop().expect("the request").data.len();
+        let gone = connection
+            .segments
+            .pop()
+            .expect("request segment should exist")
+            .data
+            .len();
         assert_eq!(read(&pcap(&connection.segments)).lost(), 0);
         connection.acknowledge(is_from_client);
         let read = read(&pcap(&connection.segments));
@@ -183,10 +189,10 @@ fn what_is_missing_at_the_end_is_told_by_acknowledgements() {
     }
 }
 
-/// The last bytes of the last request are missing, and the server answers after the client's FIN: the
-/// number that the FIN takes is no byte, and a single byte is no FIN.
+/// The end of the last request is missing, and the server responds after the client's FIN. The
+/// FIN's sequence number must not count as a lost byte, nor a lost byte as a FIN.
 #[test]
-fn an_acknowledged_fin_is_not_a_byte() {
+fn fin_sequence_number_is_not_counted_as_a_lost_byte() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 12,
@@ -208,7 +214,7 @@ fn an_acknowledged_fin_is_not_a_byte() {
 }
 
 #[test]
-fn every_truncation_is_told() {
+fn truncated_pcap_is_reported_at_every_length() {
     let segments = conversations(2, 3, 120);
     let file = pcap(&segments);
     let whole = read(&file);
@@ -237,7 +243,7 @@ fn every_truncation_is_told() {
 }
 
 #[test]
-fn flipped_bits_break_nothing_else() {
+fn corrupt_capture_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let file = pcap(&conversations(3, 8, 200));
@@ -247,16 +253,16 @@ fn flipped_bits_break_nothing_else() {
             let at = rng.usize(..file.len());
             file[at] ^= 1 << rng.u8(..8);
         }
-        // It ends, and what it shows can be explained.
+        // Decoding terminates, and every message that it finds can be explained.
         for message in read(&file).messages {
             message.explain(&Default::default()).unwrap();
         }
     }
 }
 
-/// A connection may make others wait for bytes that never come; what waits is limited.
+/// Segments after a gap wait for bytes that may never arrive, so their buffer must be bounded.
 #[test]
-fn what_waits_is_limited() {
+fn reassembly_buffer_is_bounded() {
     let mut segments = conversations(1, 1, 1448);
     let gap = segments[0].clone();
     for index in 0..10_000u32 {
@@ -269,7 +275,7 @@ fn what_waits_is_limited() {
     }
     let file = pcap(&segments);
     let shown = read(&file);
-    // The first hole is given up long before the end.
+    // The first gap is reported as lost long before the capture ends.
     let last = shown.summary.packets.last.unwrap();
     let lost = shown
         .findings

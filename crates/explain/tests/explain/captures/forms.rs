@@ -1,4 +1,4 @@
-//! The forms of files, of link layers and of IP.
+//! Tests of capture file formats, link layers and IP variants.
 
 use klamm_explain::capture::{FileError, Message};
 
@@ -9,7 +9,7 @@ fn segments() -> Vec<Segment> {
     conversations(2, 4, 100)
 }
 
-/// The messages, but for the addresses of their connections.
+/// Asserts that the messages match the reference capture's, ignoring connection addresses.
 fn assert_same(shown: &Read, what: &str) {
     let expected = read(&pcap(&segments()));
     assert_eq!(shown.end, Ok(()), "{what}");
@@ -17,7 +17,7 @@ fn assert_same(shown: &Read, what: &str) {
     assert_eq!(plain(&shown.messages), plain(&expected.messages), "{what}");
 }
 
-/// Packets of a link layer carry what IP's do.
+/// Asserts that a capture with this link layer decodes to the reference messages.
 fn assert_link(name: &str, link_type: u32, packet: impl Fn(&Segment) -> Vec<u8>) {
     let mut file = pcap_header(link_type);
     for (index, segment) in segments().iter().enumerate() {
@@ -27,7 +27,7 @@ fn assert_link(name: &str, link_type: u32, packet: impl Fn(&Segment) -> Vec<u8>)
 }
 
 #[test]
-fn link_layers() {
+fn supported_link_layers_decode_to_the_same_messages() {
     let vlan = |segment: &Segment| {
         let tags = [0x88, 0xa8, 0, 1, 0x81, 0, 0, 2, 8, 0];
         [[0; 12].as_slice(), &tags, &segment.ipv4()].concat()
@@ -67,7 +67,7 @@ fn link_layers() {
 
 /// Padding, an offloaded length, fragments, other protocols.
 #[test]
-fn ip_as_it_comes() {
+fn ip_padding_offloading_and_fragments_are_handled() {
     let mut file = pcap_header(101);
     for (index, segment) in segments().iter().enumerate() {
         let mut packet = segment.ipv4();
@@ -91,7 +91,7 @@ fn ip_as_it_comes() {
     assert_eq!((packets.fragments, packets.other, packets.cut), (1, 1, 2));
 }
 
-/// A number in one byte order or the other.
+/// A byte order: big-endian if true.
 #[derive(Clone, Copy)]
 struct Order(bool);
 
@@ -144,7 +144,7 @@ impl Order {
 }
 
 #[test]
-fn both_orders_and_units_of_pcap() {
+fn pcap_is_read_in_both_byte_orders_and_timestamp_units() {
     for (order, nanos) in [(true, false), (false, true), (true, true)] {
         let order = Order(order);
         let magic = if nanos { 0xa1b2_3c4d } else { 0xa1b2_c3d4 };
@@ -168,7 +168,7 @@ fn pcapng(order: Order, resolution: u8, unit: u64) -> Vec<u8> {
     let mut file = order.section();
     file.extend(order.interface(101, resolution));
     file.extend(order.interface(1, resolution));
-    // A block that nobody knows.
+    // A block of an unknown type.
     file.extend(order.block(0xbad, b"whatever"));
     for (index, segment) in segments().iter().enumerate() {
         let units = unit + index as u64 * unit / 1000;
@@ -179,17 +179,17 @@ fn pcapng(order: Order, resolution: u8, unit: u64) -> Vec<u8> {
 }
 
 #[test]
-fn pcapng_in_both_orders() {
+fn pcapng_is_read_in_both_byte_orders() {
     for order in [Order(false), Order(true)] {
         for (resolution, unit) in [(6, 1_000_000), (9, 1_000_000_000), (3, 1_000)] {
             assert_same(&read(&pcapng(order, resolution, unit)), "pcapng");
         }
-        // A power of two: times are near.
+        // With a power-of-two resolution, the timestamps are only approximate.
         let shown = read(&pcapng(order, 0x80 | 20, 1 << 20));
         assert_eq!(shown.messages.len(), 16);
     }
-    // Sections of different orders, one after the other: the second has the same segments again,
-    // which bring nothing new.
+    // Two sections with different byte orders. The second repeats the same segments, so it adds no
+    // messages.
     let both = [
         pcapng(Order(false), 6, 1_000_000),
         pcapng(Order(true), 6, 1_000_000),
@@ -206,7 +206,7 @@ fn pcapng_in_both_orders() {
 }
 
 #[test]
-fn every_truncation_of_a_pcapng_file() {
+fn truncated_pcapng_is_reported_at_every_length() {
     let file = pcapng(Order(false), 6, 1_000_000);
     let whole = read(&file).messages;
     let mut ends = 0;
@@ -224,7 +224,7 @@ fn every_truncation_of_a_pcapng_file() {
 }
 
 #[test]
-fn files_that_make_no_sense() {
+fn malformed_capture_files_are_rejected() {
     let end = |file: &[u8]| read(file).end.unwrap_err().to_string();
     assert_eq!(end(b"something else"), "not a pcap or pcapng file");
     let mut file = pcap(&segments());

@@ -1,4 +1,4 @@
-//! The frames of real clients, cut and changed.
+//! Tests of truncated and corrupted frames from real clients.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,11 @@ fn messages() -> Vec<(Message, Bytes)> {
     let mut messages = recorded("java.pcap").messages;
     messages.extend(recorded("librdkafka.pcap").messages);
     messages.retain(|message| seen.insert((message.api, message.kind)));
-    assert!(messages.len() > 40, "{} messages", messages.len());
+    assert!(
+        messages.len() > 40,
+        "only {} messages were found",
+        messages.len()
+    );
     let bytes = |message: Message| (message.bytes.clone()).map(|bytes| (message, bytes));
     messages.into_iter().filter_map(bytes).collect()
 }
@@ -34,7 +38,7 @@ fn explain(message: &Message, bytes: Bytes) -> Tree {
 }
 
 #[test]
-fn frames_cut_at_every_byte_show_what_is_there() {
+fn truncated_frames_are_partially_decoded() {
     for (message, bytes) in messages() {
         for len in 0..bytes.len() {
             let place = format!("{:?} {:?} cut at {len}", message.api, message.kind);
@@ -46,7 +50,7 @@ fn frames_cut_at_every_byte_show_what_is_there() {
 }
 
 #[test]
-fn changed_frames_never_panic() {
+fn corrupt_frames_never_panic() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for (message, bytes) in messages() {

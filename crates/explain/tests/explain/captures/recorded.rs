@@ -1,4 +1,4 @@
-//! Captures of real clients and a real broker, which `interop/tests/captures/record` made.
+//! Captures of real clients and a real broker, recorded by `interop/tests/captures/record`.
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ fn assert_known(shown: &Read) {
 }
 
 #[test]
-fn the_java_client() {
+fn java_client_capture_matches_the_snapshot() {
     let shown = recorded("java.pcap");
     assert_known(&shown);
     let summary = text::summary(&shown.summary, Default::default());
@@ -43,7 +43,7 @@ fn the_java_client() {
 }
 
 #[test]
-fn librdkafka() {
+fn librdkafka_capture_matches_the_snapshot() {
     let shown = recorded("librdkafka.pcap");
     assert_known(&shown);
     let summary = text::summary(&shown.summary, Default::default());

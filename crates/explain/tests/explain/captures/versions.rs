@@ -10,9 +10,9 @@ fn one(connection: Connection) -> Read {
     read(&pcap(&connection.close()))
 }
 
-/// A request of ApiVersions in a version that nobody knows yet, and its answer in version 0 (KIP-511).
+/// The response to an ApiVersions request with an unsupported version uses version 0 (KIP-511).
 #[test]
-fn a_version_of_api_versions_that_nobody_knows() {
+fn unsupported_api_versions_response_is_decoded_as_v0() {
     let known = ApiKey::API_VERSIONS.coded_versions().max;
     for version in [known, known + 1, known + 4] {
         let mut request = smallest(latest(ApiKey::API_VERSIONS), Direction::Request, 7).to_vec();
@@ -43,10 +43,10 @@ fn a_version_of_api_versions_that_nobody_knows() {
     }
 }
 
-/// A server that knows more versions than klamm: what follows its error code is not known, and no
-/// fault.
+/// The server supports a newer version than klamm. The rest of its response cannot be decoded, but
+/// is not corrupt.
 #[test]
-fn an_answer_in_a_version_that_nobody_knows() {
+fn response_in_an_unknown_version_is_not_reported_as_corrupt() {
     let version = ApiKey::API_VERSIONS.coded_versions().max + 1;
     let mut connection = Connection::open(40_000, [1, 2]);
     let mut request = smallest(latest(ApiKey::API_VERSIONS), Direction::Request, 7).to_vec();
@@ -61,7 +61,7 @@ fn an_answer_in_a_version_that_nobody_knows() {
 }
 
 #[test]
-fn what_is_inside_of_an_envelope_is_opened_both_ways() {
+fn envelope_request_and_response_payloads_are_decoded() {
     let inner = latest(ApiKey::CREATE_DELEGATION_TOKEN);
     let inside = |direction| smallest(inner, direction, 3).slice(4..);
     let request = EnvelopeRequest {
@@ -96,7 +96,7 @@ fn what_is_inside_of_an_envelope_is_opened_both_ways() {
 }
 
 #[test]
-fn connection_that_starts_with_a_removed_version_is_kafka() {
+fn connection_that_starts_with_a_removed_api_version_is_detected_as_kafka() {
     for (key, version, header_version) in [
         (ApiKey::PRODUCE, 0, 1),
         (ApiKey::PRODUCE, 2, 1),

@@ -1,4 +1,5 @@
-//! Log directories of a real broker, which `interop/tests/storage/record` made: whole, cut and changed.
+//! Tests of intact, truncated and corrupted log directories of a real broker, recorded by
+//! `interop/tests/storage/record`.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -50,7 +51,7 @@ fn sorted(directory: &Path) -> Vec<PathBuf> {
 fn segments() -> Vec<File> {
     let mut files = files();
     files.retain(|file| matches!(file.form, Form::Log | Form::Snapshot));
-    assert!(files.len() > 8, "{} segments", files.len());
+    assert!(files.len() > 8, "only {} segments were found", files.len());
     files
 }
 
@@ -78,7 +79,7 @@ fn records(bytes: Bytes, contents: Contents, is_cut: bool) -> Vec<Entry> {
 }
 
 #[test]
-fn every_record_is_known() {
+fn every_recorded_record_decodes_without_problems() {
     let mut shown = String::new();
     for file in segments() {
         let (found, tail) = entries(&file.bytes, file.contents);
@@ -98,9 +99,9 @@ fn every_record_is_known() {
     expect_file!["../../snapshots/logs.txt"].assert_eq(&shown);
 }
 
-/// The records before the cut are those of the whole batch.
+/// The records before the truncation point must match those of the complete batch.
 #[test]
-fn batches_cut_at_every_byte_show_what_is_there() {
+fn truncated_batches_are_partially_decoded() {
     for file in segments() {
         for whole in batches(&file) {
             let all = records(whole.clone(), file.contents, false);
@@ -134,7 +135,7 @@ fn batches_cut_at_every_byte_show_what_is_there() {
 }
 
 #[test]
-fn changed_segments_never_panic() {
+fn corrupt_segments_never_panic() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for file in segments() {
@@ -158,9 +159,9 @@ fn changed_segments_never_panic() {
     }
 }
 
-/// The state of producers and the indexes, whole, cut and changed.
+/// Covers intact, truncated and corrupted producer snapshots, and truncated indexes.
 #[test]
-fn files_beside_segments() {
+fn damaged_producer_snapshots_and_indexes_are_detected() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut count = 0;
@@ -186,7 +187,7 @@ fn files_beside_segments() {
                 let mut entries = IndexEntries::new(kind, 0, bytes.slice(..len));
                 let read = entries.by_ref().count() * kind.entry_len();
                 assert_eq!(read + entries.rest().len(), len, "{place}");
-                // Zeros are room for entries; other bytes are not.
+                // Trailing zeros are preallocated space; other trailing bytes are corruption.
                 let is_whole = entries.rest().is_empty();
                 let has_room = entries.rest().iter().all(|byte| *byte == 0);
                 assert_eq!(is_whole, len % kind.entry_len() == 0, "{place}: {len}");
@@ -197,16 +198,16 @@ fn files_beside_segments() {
         }
         count += 1;
     }
-    assert!(count > 10, "{count} files");
+    assert!(count > 10, "only {count} files were checked");
 }
 
-/// Where nobody says which topic a segment is of, its records do.
+/// If the topic is not specified, it is inferred from the segment's records.
 #[test]
-fn contents_are_told_from_the_records() {
+fn internal_topic_is_inferred_from_the_records() {
     let mut told = 0;
     for file in segments() {
         let guess = Contents::guess(&file.bytes);
-        // A segment of control records alone tells nothing.
+        // A segment with only control records does not identify its topic.
         assert!(
             guess == file.contents || guess == Contents::Opaque,
             "{}: {guess:?}",
@@ -222,9 +223,9 @@ fn contents_are_told_from_the_records() {
     );
 }
 
-/// Every file of a log directory has a page, whose notices and soundness are those of the text.
+/// The HTML page of a file must report it as valid or corrupt, as the text output does.
 #[test]
-fn every_file_has_a_page() {
+fn every_log_directory_file_renders_as_html() {
     for file in files() {
         let name = file.place.rsplit_once('/').unwrap().1;
         let ask = klamm_explain::html::Ask {

@@ -1,4 +1,4 @@
-//! Every secret of every message and version, in every form in which klamm shows it.
+//! Tests that every secret field is redacted in every message version and output format.
 
 use std::io::Write;
 
@@ -15,10 +15,10 @@ use klamm_schema::{Schema, Struct, Type};
 
 use crate::captures::build::{Connection, frame as smallest, pcap};
 
-/// What must not be seen; as long as two rows of a layout, so that one of them has its beginning.
+/// The secret value. It spans two rows of a hex dump, so one row always contains its prefix.
 const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-";
 
-/// Messages with their secrets. `Value` is one where the name beside it is a password's.
+/// Messages and their secret fields. `Value` is secret if its config name is a password's.
 const MESSAGES: [(&str, &[&str]); 15] = [
     ("AlterConfigsRequest", &["Value"]),
     (
@@ -40,11 +40,12 @@ const MESSAGES: [(&str, &[&str]); 15] = [
         "UserScramCredentialRecord",
         &["Salt", "ServerKey", "StoredKey"],
     ),
-    // Without a request nobody knows what is inside.
+    // Without the request, the payload's type is unknown, so all of it is redacted.
     ("EnvelopeResponse", &["ResponseData"]),
 ];
 
-/// A message whose secrets are [`SECRET`], whose arrays have one element, and all else is empty.
+/// Encodes a message with [`SECRET`] in its secret fields, one element in each array, and empty
+/// values elsewhere.
 fn body(schema: &Schema, version: i16, secrets: &[&str]) -> Bytes {
     let value = structure(schema, &schema.root, secrets);
     value::encode(schema, version, &value).into()
@@ -88,7 +89,7 @@ fn framed(api: ApiVersion, direction: Direction, body: &[u8]) -> Bytes {
     whole.into()
 }
 
-/// Whether a text has the secret, as it is, as hexadecimal digits or as base64.
+/// Whether a text contains the secret in plain text, hex or base64.
 fn tells(text: &str) -> bool {
     let text: String = text.split_whitespace().collect();
     ["hunter", "68756e746572", "aHVudGVy"]
@@ -96,14 +97,14 @@ fn tells(text: &str) -> bool {
         .any(|secret| text.contains(secret))
 }
 
-/// Whether the text of a page has it, without what is markup.
+/// Whether a page contains the secret, with or without its markup.
 fn page_tells(html: &str) -> bool {
     let pieces = html.split('<').map(|piece| piece.split_once('>'));
     let text: String = pieces.flatten().map(|(_, text)| text).collect();
     tells(html) || tells(&text)
 }
 
-/// Text and JSON of a tree.
+/// Whether the text output and the JSON output of a tree contain the secret.
 fn tree_tells(tree: &Tree) -> [bool; 2] {
     [
         tells(&text::decoded(tree, Default::default())),
@@ -111,7 +112,7 @@ fn tree_tells(tree: &Tree) -> [bool; 2] {
     ]
 }
 
-/// Which of the forms of a tree, and of the bytes as a page, tell.
+/// Whether the text, JSON and HTML outputs contain the secret.
 fn all_tell(bytes: &Bytes, ask: &Ask, tree: &Tree) -> [bool; 3] {
     let [text, json] = tree_tells(tree);
     [text, json, page_tells(&page(bytes.clone(), ask).html)]
@@ -130,7 +131,7 @@ const DEFAULT: Options = Options {
     },
 };
 
-/// A frame alone, whole and cut at every byte.
+/// Checks redaction in one frame, complete and truncated to every length.
 fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str) {
     let explain = |bytes: Bytes, options: &Options| match direction {
         Direction::Request => decode::request(bytes, options),
@@ -149,11 +150,15 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
     }
     for len in 0..bytes.len() {
         let tree = explain(bytes.slice(..len), &DEFAULT);
-        assert_eq!(tree_tells(&tree), [false; 2], "{place}, cut at {len}");
+        assert_eq!(
+            tree_tells(&tree),
+            [false; 2],
+            "{place}, truncated to {len} bytes"
+        );
     }
 }
 
-/// A request and its response in a capture.
+/// Checks redaction in a capture of a request and its response.
 fn check_capture(request: &[u8], response: &[u8], place: &str) {
     let mut connection = Connection::open(40_000, [1, 2]);
     connection.send(true, request, 1448);
@@ -191,7 +196,7 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
 }
 
 #[test]
-fn of_requests_and_responses() {
+fn secrets_in_requests_and_responses_are_redacted() {
     let mut checked = 0;
     for (name, secrets) in MESSAGES {
         let schema = schema(name).unwrap();
@@ -210,7 +215,7 @@ fn of_requests_and_responses() {
                 continue;
             }
             let body = body(schema, version, secrets);
-            // What has no such field in this version has nothing to tell.
+            // Skip versions that have no secret field.
             if !tells(&String::from_utf8_lossy(&body)) {
                 continue;
             }
@@ -226,7 +231,7 @@ fn of_requests_and_responses() {
             if key == ApiKey::ENVELOPE {
                 continue;
             }
-            // The same as brokers forward it.
+            // Repeat the check for a request that a broker forwards in an Envelope.
             let outer = EnvelopeRequest {
                 request_data: request.slice(4..),
                 ..Default::default()
@@ -259,7 +264,7 @@ fn batch(value: &[u8], compression: Compression) -> Bytes {
     builder.finish().unwrap().into_bytes()
 }
 
-/// Lines of text and of JSON for the records of a log, and its trees.
+/// Whether a log's records and trees contain the secret, each as text and as JSON.
 fn log_tells(bytes: &Bytes, options: &Options) -> [bool; 4] {
     let mut cutter = Cutter::default();
     cutter.feed(bytes);
@@ -289,7 +294,7 @@ fn log_tells(bytes: &Bytes, options: &Options) -> [bool; 4] {
 }
 
 #[test]
-fn of_records_of_the_metadata_log() {
+fn secrets_in_metadata_records_are_redacted() {
     let mut checked = 0;
     for (name, secrets) in MESSAGES {
         let schema = schema(name).unwrap();
