@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_separators_and_quotes_are_named() {
+    fn address_list_error_points_out_wrong_separators_and_quotes() {
         for (text, advice) in [
             ("a:1 b:2", "commas"),
             ("a:1;b:2", "commas"),

@@ -25,7 +25,7 @@ fn connected(server: &FakeServer) -> Connection {
     Connection::on(Box::new(near), address(), ConnectionOptions::default())
 }
 
-/// A server that answers Metadata as `reply` says.
+/// A server that handles Metadata requests with `reply`.
 fn server(
     reply: impl FnMut(i16, MetadataRequest) -> Reply<MetadataResponse> + Send + 'static,
 ) -> FakeServer {
@@ -34,7 +34,7 @@ fn server(
     server
 }
 
-/// An answer that is told from others by its controller.
+/// A response that is identified by its controller id.
 fn answer(controller_id: i32) -> MetadataResponse {
     MetadataResponse {
         controller_id,
@@ -42,7 +42,7 @@ fn answer(controller_id: i32) -> MetadataResponse {
     }
 }
 
-/// A request that is told from others by its only topic.
+/// A request that is identified by its only topic.
 fn request(name: &str) -> MetadataRequest {
     let name = Some(SmallString::from(name));
     let topics = Some(vec![MetadataRequestTopic {
@@ -70,7 +70,7 @@ async fn call(connection: &Connection, topic: &str, within: Duration) -> Result<
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_sent_before_earlier_ones_are_answered() {
+async fn requests_are_pipelined() {
     let (near, far) = duplex(64 * 1024);
     let connection = Connection::on(Box::new(near), address(), ConnectionOptions::default());
     let serving = tokio::spawn(async move {
@@ -99,7 +99,7 @@ async fn requests_are_sent_before_earlier_ones_are_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_given_up_leaves_the_others_their_answers() {
+async fn timed_out_request_does_not_affect_later_responses() {
     let server = server(|_, request| match name(&request) {
         "slow" => Reply::After(2 * SECOND, answer(1)),
         _ => Reply::Answer(answer(2)),
@@ -115,7 +115,7 @@ async fn a_request_given_up_leaves_the_others_their_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_sent_while_the_server_asks_for_a_pause() {
+async fn requests_are_delayed_while_the_client_is_throttled() {
     let server = server(|_, request| match name(&request) {
         "costly" => Reply::Answer(MetadataResponse {
             throttle_time_ms: 5_000,
@@ -133,12 +133,12 @@ async fn nothing_is_sent_while_the_server_asks_for_a_pause() {
         .assert_eq(&error.to_string());
     assert_eq!(call(&connection, "patient", 10 * SECOND).await.unwrap(), 2);
     assert_eq!(start.elapsed().as_secs(), 5);
-    // What was given up in the meantime never left.
+    // The request that timed out while throttled was never sent.
     assert_eq!(server.requests().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_beyond_the_limit_wait_for_their_turn() {
+async fn requests_beyond_the_in_flight_limit_are_queued() {
     let server = server(|_, _| Reply::After(SECOND, answer(1)));
     let connection = connected(&server);
     let calls: Vec<_> = (0..MAX_IN_FLIGHT_REQUESTS + 10)
@@ -155,8 +155,8 @@ async fn requests_beyond_the_limit_wait_for_their_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_requests_and_answers_cross_without_blocking_each_other() {
-    // More than the stream holds, in both directions at once.
+async fn large_concurrent_requests_and_responses_do_not_deadlock() {
+    // The data exceeds the stream's buffer in both directions.
     let long = "x".repeat(30_000);
     let topics: Vec<_> = (0..20)
         .map(|_| MetadataResponseTopic {
@@ -183,7 +183,7 @@ async fn large_requests_and_answers_cross_without_blocking_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_handle_closes_the_stream() {
+async fn dropping_the_last_handle_closes_the_connection() {
     let (near, far) = duplex(1_000);
     let connection = Connection::on(Box::new(near), address(), ConnectionOptions::default());
     let clone = connection.clone();
@@ -191,13 +191,13 @@ async fn the_last_handle_closes_the_stream() {
     let mut frames = FrameReader::new(far, 1_000);
     assert!(
         timeout(SECOND, frames.next()).await.is_err(),
-        "a clone keeps it open"
+        "the connection must stay open while a clone exists"
     );
     drop(clone);
     assert_eq!(frames.next().await.unwrap(), None);
 }
 
-/// The error of a call that a server answers this way, and that the connection then stays closed.
+/// Asserts that `reply` fails all in-flight calls with this error and closes the connection.
 async fn failure(reply: Reply<MetadataResponse>, expected: Expect) {
     let server = server(move |_, _| reply.clone());
     let connection = connected(&server);
@@ -215,12 +215,12 @@ async fn failure(reply: Reply<MetadataResponse>, expected: Expect) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_closes() {
+async fn server_disconnect_fails_in_flight_requests() {
     failure(Reply::Close, expect!["kafka-1:9092: the server closed the connection while Metadata (3) version 12 was in flight; check the server's log"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_closes_mid_answer() {
+async fn disconnect_mid_response_fails_in_flight_requests() {
     failure(
         Reply::CloseMidAnswer(answer(1)),
         expect!["kafka-1:9092: the server closed the connection in the middle of a response; check the server's log"],
@@ -229,12 +229,12 @@ async fn a_server_that_closes_mid_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_mixes_answers_up() {
+async fn wrong_correlation_id_closes_the_connection() {
     failure(Reply::WrongId(answer(1)), expect!["kafka-1:9092: received correlation ID 7, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_speaks_http() {
+async fn http_response_is_detected_and_closes_the_connection() {
     let bytes = Bytes::from_static(b"HTTP/1.1 400 Bad Request\r\n\r\n");
     failure(
         Reply::Raw(bytes),
@@ -245,7 +245,7 @@ async fn a_server_that_speaks_http() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_sends_an_endless_frame() {
+async fn oversized_response_frame_closes_the_connection() {
     failure(
         Reply::Raw(Bytes::from_static(b"\x7f\xff\xff\xff")),
         expect!["kafka-1:9092: the server sent a frame of 2147483647 bytes, over the limit of 104857600; it may not be a Kafka server: check the address"],
@@ -254,7 +254,7 @@ async fn a_server_that_sends_an_endless_frame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_whose_answer_is_too_short() {
+async fn truncated_response_header_closes_the_connection() {
     failure(
         Reply::Raw(Bytes::from_static(b"\0\0\0\x01\0")),
         expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: needs 4 bytes where 1 are left; the server may not be a Kafka server: check the address"],
@@ -263,14 +263,14 @@ async fn a_server_whose_answer_is_too_short() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_cannot_be_read_ends_the_connection() {
-    // The correlation id is right, and 2^31 - 1 brokers are not there.
+async fn malformed_response_body_closes_the_connection() {
+    // The correlation id is correct, but the array of about 2^31 brokers has no elements.
     let bytes = Bytes::from_static(b"\0\0\0\x0e\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\x07");
     failure(Reply::Raw(bytes), expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: claims 2147483646 elements of at least 10 bytes where 0 bytes are left; the server may not be a Kafka server: check the address"]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_nobody_asked_for_ends_the_connection() {
+async fn unsolicited_response_closes_the_connection() {
     let (near, mut far) = duplex(1_000);
     let connection = Connection::on(Box::new(near), address(), ConnectionOptions::default());
     far.write_all(b"\0\0\0\x05hello").await.unwrap();
@@ -285,7 +285,7 @@ async fn an_answer_nobody_asked_for_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_version_cannot_carry_is_not_sent() {
+async fn request_that_cannot_be_encoded_is_not_sent() {
     let server = FakeServer::new();
     let connection = connected(&server);
     let request = MetadataRequest {
@@ -302,7 +302,7 @@ async fn what_a_version_cannot_carry_is_not_sent() {
 }
 
 #[tokio::test]
-async fn tcp_reaches_a_server_at_any_of_its_hosts_addresses() {
+async fn tcp_connector_accepts_an_ip_address_or_a_host_name() {
     let server = server(|_, _| Reply::Answer(answer(3)));
     let port = server.listen().await.port();
     for host in ["127.0.0.1", "localhost"] {
@@ -318,7 +318,7 @@ async fn tcp_reaches_a_server_at_any_of_its_hosts_addresses() {
 }
 
 #[tokio::test]
-async fn tcp_says_when_nobody_listens_and_when_a_name_is_unknown() {
+async fn tcp_connector_reports_refused_connections_and_unknown_hosts() {
     // A port that was free a moment ago.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -17,7 +17,7 @@ fn framed(bodies: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// A reader of a stream that carries these bytes, so many at a time, and then ends.
+/// A frame reader whose stream delivers `bytes`, at most `chunk` at a time, and then closes.
 fn reader(bytes: Vec<u8>, chunk: usize) -> FrameReader<DuplexStream> {
     let (near, mut far) = duplex(chunk);
     tokio::spawn(async move {
@@ -27,7 +27,7 @@ fn reader(bytes: Vec<u8>, chunk: usize) -> FrameReader<DuplexStream> {
 }
 
 #[tokio::test]
-async fn frames_come_out_as_they_went_in_whatever_the_chunks() {
+async fn frames_are_reassembled_from_chunks_of_any_size() {
     let long = vec![7; 100_000];
     let bodies: &[&[u8]] = &[b"a", b"bcd", &long, b"e", &long[..20_000]];
     for chunk in [1, 3, 4, 5, 1_000, 1 << 20] {
@@ -40,7 +40,7 @@ async fn frames_come_out_as_they_went_in_whatever_the_chunks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_that_is_given_up_loses_nothing() {
+async fn cancelled_read_loses_no_data() {
     let (near, mut far) = duplex(1_000);
     let mut frames = FrameReader::new(near, LIMIT);
     let bytes = framed(&[b"hello", b"world"]);
@@ -55,7 +55,7 @@ async fn a_read_that_is_given_up_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_length_alone_claims_no_memory() {
+async fn size_prefix_does_not_preallocate_the_frame() {
     let (near, mut far) = duplex(1 << 20);
     let mut frames = FrameReader::new(near, DEFAULT_MAX_FRAME_BYTES);
     far.write_all(&(DEFAULT_MAX_FRAME_BYTES as i32).to_be_bytes())
@@ -66,12 +66,15 @@ async fn a_length_alone_claims_no_memory() {
         let waits = tokio::time::timeout(Duration::from_millis(1), frames.next()).await;
         assert!(waits.is_err());
         let capacity = frames.buffer.capacity();
-        assert!(capacity <= most * 1024, "{capacity} bytes after {come}");
+        assert!(
+            capacity <= most * 1024,
+            "buffer capacity is {capacity} bytes after writing {come} more bytes"
+        );
     }
 }
 
 #[tokio::test]
-async fn what_is_no_frame_is_named() {
+async fn invalid_frames_and_other_protocols_are_diagnosed() {
     let mut texts = String::new();
     for bytes in [
         &b"\0\0\0\0"[..],
@@ -103,7 +106,7 @@ async fn what_is_no_frame_is_named() {
 }
 
 #[tokio::test]
-async fn segments_arrive_in_order_through_a_narrow_stream() {
+async fn buffer_segments_stay_in_order_across_partial_writes() {
     let parts: Vec<_> = (0..100u8)
         .map(|n| (n, Bytes::from(vec![n; 1_500])))
         .collect();

@@ -48,7 +48,7 @@ async fn slow_lookups_finish_and_serve_later_attempts() {
 }
 
 #[tokio::test]
-async fn last_addresses_survive_a_failure_but_not_an_unknown_name() {
+async fn cached_addresses_survive_a_dns_failure_but_not_an_unknown_host() {
     let (resolver, replies) = scripted(NEVER);
     let failure = || Err(io::Error::other("temporary failure"));
     for (reply, expected) in [
@@ -75,7 +75,7 @@ async fn prefetched_addresses_are_used_when_dns_hangs_later() {
 }
 
 #[tokio::test]
-async fn threads_and_hosts_are_bounded() {
+async fn resolver_threads_and_cached_hosts_are_bounded() {
     let (resolver, replies) = scripted(NEVER);
     let start = |number| resolver.start_lookup(&format!("host-{number}"));
     let hosts: Vec<Host> = (0..MAX_HOSTS)
@@ -97,7 +97,7 @@ async fn threads_and_hosts_are_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeout_during_a_lookup_names_dns() {
+async fn timeout_during_a_lookup_is_reported_as_a_dns_timeout() {
     let server = ServerAddress::new("hung.invalid", 9092);
     let (_pending, result) = watch::channel(None);
     let host = Host {
