@@ -80,7 +80,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn codes_have_names_and_unknown_ones_a_number() {
+    fn error_code_displays_its_name_or_number() {
         assert_eq!(
             ErrorCode::ELECTION_NOT_NEEDED.to_string(),
             "ELECTION_NOT_NEEDED (84)"

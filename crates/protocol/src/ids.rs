@@ -141,15 +141,15 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn uuid_text_is_kafkas() {
-        // Kafka's own constants: the metadata topic's id and the "lost" directory's are 1-valued.
+    fn uuid_formats_as_in_apache_kafka() {
+        // Kafka reserves the UUID with value 1, for example as the metadata topic's id.
         let one = Uuid::from_bytes(1u128.to_be_bytes());
         assert_eq!(one.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     }
 
     #[test]
-    fn uuid_text_comes_back() {
+    fn uuid_round_trips_through_text() {
         for value in [0, 1, u128::MAX, 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef] {
             let id = Uuid::from_bytes(u128::to_be_bytes(value));
             assert_eq!(id.to_string().parse(), Ok(id));

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_epoch_is_where_the_next_one_begins() {
+    fn epoch_end_offset_is_the_next_epochs_start_offset() {
         let epochs = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert_eq!(end(&epochs, -1), None);
         assert_eq!(end(&epochs, 0), Some((0, 10)));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_entry_drops_what_contradicts_it() {
+    fn assigning_an_epoch_removes_conflicting_entries() {
         let mut all = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert!(!all.assign(LeaderEpoch(7), Offset(35)));
         assert!(all.assign(LeaderEpoch(5), Offset(15)));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_go_take_their_epochs_with_them() {
+    fn truncation_and_deletion_remove_their_epoch_entries() {
         let mut all = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert_eq!(all.of(Offset(9)), None);
         assert_eq!(all.of(Offset(29)), Some(LeaderEpoch(4)));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::*;
 use crate::Offset;
 
-/// A record with everything that is its own, for comparisons.
+/// An owned copy of a record, for comparisons.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Owned {
     offset: i64,
@@ -78,7 +78,7 @@ fn owned(records: &Records) -> Result<Vec<Owned>, RecordsError> {
         .collect()
 }
 
-/// All records of a field of whole batches, every checksum compared.
+/// Reads every record of a sequence of complete batches, and verifies each CRC.
 fn read_all(field: Bytes) -> Result<Vec<Owned>, RecordsError> {
     let mut all = Vec::new();
     for batch in Batches::new(field) {
@@ -89,7 +89,7 @@ fn read_all(field: Bytes) -> Result<Vec<Owned>, RecordsError> {
     Ok(all)
 }
 
-/// Reads whatever can be read, as a careless reader would: without a look at checksums.
+/// Reads as much as possible, ignoring errors and CRC mismatches.
 fn read_anything(field: Bytes, limit: DecompressLimit) {
     for batch in Batches::new(field).flatten() {
         let _ = batch.verify_crc();

@@ -5,7 +5,8 @@ use std::vec::Vec;
 
 use super::*;
 
-/// Texts of every length about the limits, of ASCII and with a longer character at every place.
+/// Strings of every length around the inline limit: ASCII, and with a multi-byte character at each
+/// position.
 fn texts() -> Vec<String> {
     let mut texts = Vec::new();
     for len in 0..80usize {
@@ -21,7 +22,7 @@ fn texts() -> Vec<String> {
 }
 
 #[test]
-fn every_way_of_making_one_gives_the_same_string() {
+fn all_constructors_produce_equal_strings() {
     for text in texts() {
         let made = SmallString::from(text.as_str());
         assert_eq!(made.as_str(), text);
@@ -39,7 +40,7 @@ fn every_way_of_making_one_gives_the_same_string() {
 }
 
 #[test]
-fn what_follows_a_short_string_is_not_in_it() {
+fn set_short_ignores_bytes_after_the_string() {
     for text in texts() {
         for after in [
             &[][..],
@@ -61,7 +62,7 @@ fn what_follows_a_short_string_is_not_in_it() {
 }
 
 #[test]
-fn no_string_is_made_of_what_is_not_utf_8() {
+fn invalid_utf8_is_rejected() {
     for len in 1..80usize {
         for at in 0..len {
             let mut bytes = Vec::from_iter((0..len).map(|i| b'!' + i as u8 % 90));
@@ -78,7 +79,7 @@ fn no_string_is_made_of_what_is_not_utf_8() {
 }
 
 #[test]
-fn they_are_keys_as_strings_are() {
+fn ordering_and_hashing_match_str() {
     let texts = texts();
     let map: BTreeMap<SmallString, usize> = texts
         .iter()
@@ -96,7 +97,7 @@ fn they_are_keys_as_strings_are() {
 }
 
 #[test]
-fn they_are_shown_as_strings_are() {
+fn display_and_debug_match_str() {
     for text in ["", "orders", "say \"ä\"\n", &"long ".repeat(20)] {
         let made = SmallString::from(text);
         assert_eq!(made.to_string(), text);
@@ -109,7 +110,7 @@ fn they_are_shown_as_strings_are() {
 }
 
 #[test]
-fn an_option_takes_no_more() {
+fn option_of_small_string_has_no_size_overhead() {
     assert_eq!(size_of::<SmallString>(), 40);
     assert_eq!(size_of::<Option<SmallString>>(), 40);
 }

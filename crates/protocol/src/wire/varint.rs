@@ -59,7 +59,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn lengths_are_what_is_written_and_values_come_back() {
+    fn varints_round_trip_with_the_predicted_length() {
         for shift in 0..64 {
             for delta in [-1i64, 0, 1] {
                 let value = (1i64 << shift).wrapping_add(delta);

@@ -4,13 +4,13 @@ use klamm_protocol::{Bytes, Codec};
 
 use crate::support::subjects;
 
-/// What decoding may allocate at the same time, in bytes.
+/// The limit on peak allocation for decoding a frame of this size, in bytes.
 fn limit(frame: usize) -> u64 {
     64 * frame as u64 + 64 * 1024
 }
 
-/// The peak of decoding alone: `transcode` drops the value before it returns, but encodes in between,
-/// which takes no more than the value does.
+/// Asserts the allocation limit and returns the peak. `transcode` also re-encodes the value, which
+/// needs no more memory than the value itself.
 fn check(codec: &Codec, bytes: &Bytes, version: i16) -> u64 {
     let result = RefCell::new(None);
     let info = allocation_counter::measure(|| {
@@ -18,7 +18,7 @@ fn check(codec: &Codec, bytes: &Bytes, version: i16) -> u64 {
     });
     assert!(
         info.bytes_max <= limit(bytes.len()),
-        "{} version {version}: {} bytes for a frame of {}: {bytes:?}",
+        "{} version {version}: allocated {} bytes for a frame of {} bytes: {bytes:?}",
         codec.name,
         info.bytes_max,
         bytes.len()
@@ -46,19 +46,19 @@ fn decoding_allocates_within_the_limit() {
     }
 }
 
-/// The bytes that could make a decoder allocate most: long runs in which any byte may be taken for a
-/// count, of every element size and nesting.
+/// Worst-case inputs for allocation: long runs in which any byte can be read as an array length,
+/// for every element size and nesting depth.
 #[test]
-fn long_hostile_frames_allocate_within_the_limit() {
+fn large_malicious_frames_allocate_within_the_limit() {
     const LEN: usize = 256 * 1024;
     let mut frames: Vec<Vec<u8>> = Vec::new();
-    // A compact count of about 100,000 again and again; likewise as an int32, and small counts.
+    // A repeated array length of 100,000, as a varint and as an int32; then small lengths.
     frames.push([0xa0, 0x8d, 0x06].repeat(LEN / 3));
     frames.push([0, 1, 0x86, 0xa0].repeat(LEN / 4));
     for byte in [0u8, 1, 2, 3, 4, 0x7f] {
         frames.push(vec![byte; LEN]);
     }
-    // Every prefix of a few bytes before a count, so that the count falls on the field it is for.
+    // Vary the prefix length, so that the array length lines up with each array field.
     for lead in 0..24 {
         for zero in [0u8, 1, 2] {
             let mut frame = vec![zero; lead];
@@ -80,9 +80,9 @@ fn long_hostile_frames_allocate_within_the_limit() {
             }
         }
     }
-    // Otherwise no frame reached an array, and the test shows nothing.
+    // A lower peak means that no frame reached an array, which would make the test vacuous.
     assert!(
         peak > LEN as u64 * 8,
-        "the worst frame took only {peak} bytes"
+        "peak allocation was only {peak} bytes, so no frame reached an array"
     );
 }

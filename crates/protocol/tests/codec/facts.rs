@@ -3,7 +3,7 @@ use klamm_protocol::{ApiKey, ErrorCode, Listener, MessageKind, VersionRange};
 use crate::support::{facts, subjects};
 
 #[test]
-fn api_keys_versions_and_listeners_are_those_of_the_table() {
+fn api_keys_versions_and_listeners_match_apache_kafka() {
     let rows = facts("apis.tsv");
     assert_eq!(rows.len(), 95);
     assert_eq!(ApiKey::all().count(), 95);
@@ -51,13 +51,13 @@ fn api_keys_versions_and_listeners_are_those_of_the_table() {
 }
 
 #[test]
-fn an_unstable_version_is_coded_and_not_offered() {
+fn unstable_api_version_is_encodable_but_not_advertised() {
     assert_eq!(ApiKey::INIT_PRODUCER_ID.coded_versions().max, 6);
     assert_eq!(ApiKey::INIT_PRODUCER_ID.stable_versions().max, 5);
 }
 
 #[test]
-fn every_message_version_is_there() {
+fn every_request_and_response_version_has_a_codec() {
     let versions = |kind| -> usize {
         let subjects = subjects();
         let subjects = subjects.iter().filter(|subject| subject.codec.kind == kind);
@@ -71,7 +71,7 @@ fn every_message_version_is_there() {
 }
 
 #[test]
-fn error_codes_are_those_of_the_table() {
+fn error_codes_match_apache_kafka() {
     let rows = facts("errors.tsv");
     assert_eq!(rows.len(), ErrorCode::all().count());
     for row in rows {

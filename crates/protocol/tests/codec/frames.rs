@@ -9,7 +9,7 @@ use klamm_protocol::messages::fetch::{
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::{ApiKey, Bytes, EncodeError, Message, Request, SmallString, SmallVec, frame};
 
-/// Numbers 0, strings empty, each array one element.
+/// A request with zero numbers, empty strings and one element in each array.
 fn smallest_request() -> ElectLeadersRequest {
     ElectLeadersRequest {
         topic_partitions: Some(vec![TopicPartitions {
@@ -36,7 +36,7 @@ fn smallest_response() -> ElectLeadersResponse {
 }
 
 #[test]
-fn the_smallest_elect_leaders_frames_have_their_sizes() {
+fn smallest_elect_leaders_frames_have_the_expected_sizes() {
     let client = Some(SmallString::new());
     let sizes: Vec<(usize, usize)> = (0..=2)
         .map(|version| {
@@ -51,7 +51,7 @@ fn the_smallest_elect_leaders_frames_have_their_sizes() {
 }
 
 #[test]
-fn the_smallest_elect_leaders_request_is_these_bytes() {
+fn smallest_elect_leaders_request_has_the_expected_bytes() {
     let client = Some(SmallString::new());
     let frame = frame::encode_request(0, client.as_ref(), 2, &smallest_request()).unwrap();
     let bytes = frame.into_bytes();
@@ -67,7 +67,7 @@ fn the_smallest_elect_leaders_request_is_these_bytes() {
 }
 
 #[test]
-fn frames_come_back() {
+fn request_and_response_frames_round_trip() {
     for version in 0..=2 {
         let client = Some(SmallString::from_static("klamm"));
         let frame = frame::encode_request(7, client.as_ref(), version, &smallest_request());
@@ -92,7 +92,7 @@ fn frames_come_back() {
 }
 
 #[test]
-fn a_response_to_api_versions_has_the_first_header_in_every_version() {
+fn api_versions_response_always_uses_header_v0() {
     for version in ApiKey::API_VERSIONS.coded_versions().iter() {
         let response = ApiVersionsResponse::default();
         let frame = frame::encode_response::<ApiVersionsRequest>(1, version, &response).unwrap();
@@ -102,7 +102,7 @@ fn a_response_to_api_versions_has_the_first_header_in_every_version() {
 }
 
 #[test]
-fn long_records_are_shared_and_not_copied() {
+fn large_record_buffers_are_encoded_without_copying() {
     let records = Bytes::from(vec![7; 10_000]);
     let partition = PartitionProduceData {
         records: Some(records.clone()),
@@ -130,7 +130,7 @@ fn long_records_are_shared_and_not_copied() {
 }
 
 #[test]
-fn a_version_that_does_not_exist_is_an_error() {
+fn unsupported_message_version_is_an_error() {
     let error = frame::encode_request(1, None, 3, &FetchRequest::default()).unwrap_err();
     assert_eq!(error.to_string(), "FetchRequest has no version 3");
     let frame = Bytes::from_static(&[0, 43, 0, 3, 0, 0, 0, 0, 0xff, 0xff]);
@@ -138,7 +138,7 @@ fn a_version_that_does_not_exist_is_an_error() {
     assert_eq!(error.to_string(), "ElectLeadersRequest has no version 3");
 }
 
-/// Answers to Fetch with records of these lengths, two partitions a topic.
+/// Builds a Fetch response with records of these lengths, and two partitions per topic.
 fn fetched(lens: &[Option<usize>]) -> FetchResponse {
     let partition = |len: &Option<usize>| PartitionData {
         records: len.map(|len| (0..len).map(|at| at as u8).collect()),
@@ -155,7 +155,7 @@ fn fetched(lens: &[Option<usize>]) -> FetchResponse {
 }
 
 #[test]
-fn records_from_elsewhere_go_where_records_in_memory_do() {
+fn response_with_external_records_matches_the_in_memory_encoding() {
     let lens = [Some(0), Some(3), None, Some(1_500), Some(70_000), Some(127)];
     let response = fetched(&lens);
     for version in FetchRequest::VERSIONS.iter() {
@@ -168,7 +168,7 @@ fn records_from_elsewhere_go_where_records_in_memory_do() {
                 .zip(&written)
                 .map(|(place, len)| is_elsewhere(place).then_some(*len))
                 .collect();
-            // What is elsewhere is not in the response.
+            // Remove the records that are supplied externally.
             let mut rest = response.clone();
             let partitions = rest.responses.iter_mut().flat_map(|it| &mut it.partitions);
             let records = partitions.filter_map(|it| it.records.as_mut());
@@ -191,7 +191,7 @@ fn records_from_elsewhere_go_where_records_in_memory_do() {
 }
 
 #[test]
-fn records_are_elsewhere_in_as_many_fields_as_there_are() {
+fn external_record_lengths_must_match_the_number_of_records_fields() {
     let response = fetched(&[Some(0), Some(0), None]);
     for said in [0, 1, 3] {
         let elsewhere = vec![Some(5); said];
@@ -199,7 +199,7 @@ fn records_are_elsewhere_in_as_many_fields_as_there_are() {
         let fields = 2;
         assert_eq!(refused.err(), Some(EncodeError::Elsewhere { said, fields }));
     }
-    // A frame that is too long is refused before anything is read.
+    // An oversized frame is rejected before any records are read.
     let elsewhere = [Some(1 << 30), Some(1 << 30)];
     let refused = frame::encode_response_around::<FetchRequest>(7, 12, &response, &elsewhere);
     assert!(matches!(refused, Err(EncodeError::TooLong { .. })));

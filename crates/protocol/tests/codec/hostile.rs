@@ -5,7 +5,7 @@ use klamm_protocol::{Bytes, Message, TranscodeError, decode};
 use crate::support::{seed, subjects};
 
 #[test]
-fn a_message_cut_anywhere_is_an_error() {
+fn truncated_message_is_a_decode_error() {
     let mut rng = fastrand::Rng::with_seed(3);
     for subject in subjects() {
         for version in subject.codec.versions.iter() {
@@ -14,7 +14,7 @@ fn a_message_cut_anywhere_is_an_error() {
                 let result = subject.codec.transcode(&bytes.slice(..end), version);
                 assert!(
                     matches!(result, Err(TranscodeError::Decode(_))),
-                    "{} version {version} cut at {end} of {}: {result:?}",
+                    "{} version {version} truncated to {end} of {} bytes: {result:?}",
                     subject.codec.name,
                     bytes.len()
                 );
@@ -24,7 +24,7 @@ fn a_message_cut_anywhere_is_an_error() {
 }
 
 #[test]
-fn what_flipped_bits_decode_to_encodes_again() {
+fn corrupt_message_that_decodes_can_be_reencoded() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {
@@ -39,7 +39,7 @@ fn what_flipped_bits_decode_to_encodes_again() {
                     bytes[index] ^= 1 << rng.u32(..8);
                 }
                 let bytes = Bytes::from(bytes);
-                // An error is a fair answer; a value that cannot be written again is not.
+                // A decode error is acceptable, but a decoded value must be encodable.
                 match subject.codec.transcode(&bytes, version) {
                     Ok(once) => {
                         let twice = subject.codec.transcode(&once.bytes, version).unwrap();
@@ -63,7 +63,7 @@ fn error<M: Message>(bytes: &'static [u8], version: i16) -> String {
 }
 
 #[test]
-fn errors_say_what_is_wrong() {
+fn decode_errors_describe_their_cause() {
     assert_eq!(
         error::<ElectLeadersRequest>(&[0, 2], 2),
         "claims 1 elements of at least 3 bytes where 0 bytes are left"
@@ -98,7 +98,7 @@ fn errors_say_what_is_wrong() {
 }
 
 #[test]
-fn tags_out_of_order_and_of_a_wrong_size_are_errors() {
+fn out_of_order_or_wrongly_sized_tagged_fields_are_rejected() {
     let request = |tags: &[u8]| [&[0, 0, 0, 0, 0, 0][..], tags].concat();
     let error = |tags: &[u8]| {
         let bytes = Bytes::from(request(tags));

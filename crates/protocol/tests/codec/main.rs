@@ -1,11 +1,11 @@
-//! The codec, held to the schemas and to the tables of Apache Kafka 4.4.0.
+//! Tests of the codec against the schemas and tables of Apache Kafka 4.4.0.
 //!
-//! - `allocation`: what hostile bytes can make a decoder allocate.
-//! - `facts`: API keys, versions and header versions are those of the tables.
-//! - `frames`: requests and responses with their headers; the smallest ones have the sizes they should.
-//! - `hostile`: truncations, flips and impossible counts are errors.
-//! - `model`: random values of every message and version, against a plain encoder.
-//! - `rules`: what a version cannot carry, nulls, defaults, tagged fields.
+//! - `allocation`: limits on what a decoder allocates for malicious input.
+//! - `facts`: API keys, versions and header versions match Apache Kafka's.
+//! - `frames`: requests and responses with their headers, and the sizes of the smallest ones.
+//! - `hostile`: truncation, bit flips and impossible lengths are errors.
+//! - `model`: random values of every message and version, against a reference encoder.
+//! - `rules`: fields that a version lacks, nulls, defaults and tagged fields.
 
 #![expect(
     clippy::unwrap_used,

@@ -30,7 +30,7 @@ fn random_values_decode_and_encode_to_the_same_bytes() {
 }
 
 #[test]
-fn bytes_after_a_message_are_counted() {
+fn trailing_bytes_after_a_message_are_counted() {
     let mut rng = fastrand::Rng::with_seed(1);
     for subject in subjects() {
         let version = subject.codec.versions.max;

@@ -8,8 +8,8 @@ use klamm_protocol::wire::TaggedFields;
 use klamm_protocol::{Bytes, EncodeError, decode, encode};
 
 #[test]
-fn an_election_type_is_not_lost_in_version_0() {
-    // UNCLEAN towards a server that only knows preferred elections must not become one.
+fn unclean_election_type_cannot_be_encoded_in_v0() {
+    // Version 0 has no election type, so dropping the field would request a preferred election.
     let request = ElectLeadersRequest {
         election_type: 1,
         ..Default::default()
@@ -49,7 +49,7 @@ fn an_ignorable_field_is_dropped_where_a_version_lacks_it() {
 }
 
 #[test]
-fn null_is_refused_in_versions_where_it_is_not_allowed() {
+fn null_is_rejected_in_non_nullable_versions() {
     // A null topic list asks for every topic from version 1 on.
     let all = MetadataRequest {
         topics: None,
@@ -81,7 +81,7 @@ fn null_is_refused_in_versions_where_it_is_not_allowed() {
 }
 
 #[test]
-fn null_and_empty_stay_apart() {
+fn null_and_empty_arrays_are_distinct() {
     let reassignment = |replicas| AlterPartitionReassignmentsRequest {
         topics: vec![ReassignableTopic {
             name: "t".into(),
@@ -106,7 +106,7 @@ fn null_and_empty_stay_apart() {
 }
 
 #[test]
-fn unknown_tagged_fields_survive_and_are_refused_where_there_are_no_tags() {
+fn unknown_tagged_fields_round_trip_only_in_flexible_versions() {
     let mut tags = TaggedFields::EMPTY;
     tags.push(3, Bytes::from_static(b"kept"));
     tags.push(9, Bytes::new());
@@ -129,7 +129,7 @@ fn unknown_tagged_fields_survive_and_are_refused_where_there_are_no_tags() {
 }
 
 #[test]
-fn an_unknown_tag_may_not_be_a_known_one() {
+fn unknown_tags_must_be_ascending_and_not_collide_with_known_tags() {
     let mut tags = TaggedFields::EMPTY;
     // Tag 0 of FetchRequest is ClusterId from version 12 on.
     tags.push(0, Bytes::from_static(b"x"));
@@ -149,7 +149,7 @@ fn an_unknown_tag_may_not_be_a_known_one() {
 }
 
 #[test]
-fn a_string_over_the_limit_is_refused() {
+fn string_over_the_length_limit_is_rejected() {
     let long = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
             name: Some("x".repeat(32_768).into()),

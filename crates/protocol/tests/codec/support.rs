@@ -29,7 +29,7 @@ pub(crate) fn subjects() -> Vec<Subject> {
     assert_eq!(
         codecs.len(),
         schemas.len(),
-        "every schema with a version has a codec"
+        "every schema with a valid version must have a codec"
     );
     codecs
         .into_iter()
@@ -57,7 +57,7 @@ pub(crate) fn schemas() -> Vec<Schema> {
         .collect()
 }
 
-/// A table of the crate, as lines of fields; without the heading.
+/// Returns the rows of a TSV file in `facts/`, without its header.
 pub(crate) fn facts(name: &str) -> Vec<Vec<String>> {
     let text = std::fs::read_to_string(crate_dir().join("facts").join(name)).unwrap();
     let rows = text.lines().skip(1);
@@ -72,7 +72,7 @@ fn crate_dir() -> PathBuf {
 /// The seed of the property tests: `KLAMM_SEED`, or 1 by default.
 pub(crate) fn seed() -> u64 {
     match std::env::var("KLAMM_SEED") {
-        Ok(seed) => seed.parse().expect("KLAMM_SEED is a number"),
+        Ok(seed) => seed.parse().expect("KLAMM_SEED should be an integer"),
         Err(_) => 1,
     }
 }

@@ -1,4 +1,4 @@
-//! Batches of magic 2: walking over them, their headers, building and stamping.
+//! Tests of v2 record batches: iteration, headers, building and header updates.
 
 use super::*;
 use crate::LeaderEpoch;
@@ -24,7 +24,7 @@ fn built(options: BatchOptions, values: &[&[u8]]) -> RecordBatch {
 }
 
 #[test]
-fn batches_come_one_by_one_and_the_tail_is_no_error() {
+fn batch_iterator_stops_at_an_incomplete_tail_without_error() {
     let one = built(options(), &[b"a", b"b"]);
     let two = built(
         BatchOptions {
@@ -61,7 +61,7 @@ fn batches_come_one_by_one_and_the_tail_is_no_error() {
 }
 
 #[test]
-fn exactly_one_batch_is_parsed() {
+fn parse_requires_exactly_one_batch() {
     let batch = built(options(), &[b"a"]);
     let bytes = batch.bytes();
     assert_eq!(RecordBatch::parse(bytes.clone()), Ok(batch.clone()));
@@ -82,7 +82,7 @@ fn exactly_one_batch_is_parsed() {
 }
 
 #[test]
-fn a_wrong_length_or_magic_is_an_error_with_its_place() {
+fn invalid_batch_length_or_magic_is_reported_with_its_position() {
     let good = built(options(), &[b"a"]).into_bytes();
     let second = |at: usize, with: &[u8]| {
         let mut bytes = good.to_vec();
@@ -117,7 +117,7 @@ fn a_wrong_length_or_magic_is_an_error_with_its_place() {
 }
 
 #[test]
-fn views_share_the_batchs_bytes() {
+fn record_values_share_the_batch_buffer() {
     let batch = built(options(), &[b"value"]);
     let records = batch.records(DecompressLimit::DEFAULT).unwrap();
     assert_eq!(records.declared_count(), Some(1));
@@ -131,7 +131,7 @@ fn views_share_the_batchs_bytes() {
 }
 
 #[test]
-fn a_stamp_changes_what_it_names_and_keeps_the_checksum_right() {
+fn restamping_updates_offsets_and_timestamps_with_a_valid_crc() {
     for codec in CODECS {
         let batch = built(
             BatchOptions {
@@ -148,15 +148,11 @@ fn a_stamp_changes_what_it_names_and_keeps_the_checksum_right() {
         };
         let (shared, bytes) = (batch.clone(), batch.bytes().clone());
         let stamped = shared.restamped(&moved);
-        assert_eq!(
-            bytes,
-            batch.bytes(),
-            "bytes that others hold stay as they are"
-        );
+        assert_eq!(bytes, batch.bytes(), "a shared buffer must not be modified");
         assert_eq!(
             stamped.header().crc,
             crc,
-            "nothing that the CRC covers has changed"
+            "the CRC must not change when only fields outside it change"
         );
         assert_eq!(stamped.verify_crc(), Ok(()));
         let records = owned(&stamped.records(DecompressLimit::DEFAULT).unwrap()).unwrap();
@@ -180,7 +176,7 @@ fn a_stamp_changes_what_it_names_and_keeps_the_checksum_right() {
 }
 
 #[test]
-fn a_stamp_is_written_in_place_when_nothing_else_holds_the_bytes() {
+fn restamping_an_unshared_batch_does_not_copy() {
     let batch = built(options(), &[b"a"]);
     let at = batch.bytes().as_ptr();
     let stamp = Stamp {
@@ -191,7 +187,7 @@ fn a_stamp_is_written_in_place_when_nothing_else_holds_the_bytes() {
 }
 
 #[test]
-fn an_uncompressed_batch_takes_one_allocation() {
+fn building_an_uncompressed_batch_allocates_once() {
     let value = [7u8; 100];
     let info = allocation_counter::measure(|| {
         let mut builder = BatchBuilder::with_capacity(options(), 1090);
@@ -209,7 +205,7 @@ fn an_uncompressed_batch_takes_one_allocation() {
 }
 
 #[test]
-fn the_builder_refuses_what_a_batch_cannot_say() {
+fn batch_builder_rejects_invalid_offsets_and_options() {
     let record = NewRecord::default();
     let refused = |options: &BatchOptions, before: usize, offset: i64| {
         let mut builder = BatchBuilder::new(options.clone());
@@ -274,7 +270,7 @@ fn the_builder_refuses_what_a_batch_cannot_say() {
 }
 
 #[test]
-fn sequences_wrap_after_the_largest() {
+fn sequence_numbers_wrap_at_i32_max() {
     let mut header = *built(options(), &[b"a"]).header();
     assert_eq!(header.sequence(0), None);
     header.base_sequence = i32::MAX - 1;
@@ -284,7 +280,7 @@ fn sequences_wrap_after_the_largest() {
 
 #[cfg(not(feature = "compression"))]
 #[test]
-fn without_codecs_a_compressed_batch_is_a_clear_error() {
+fn compressed_batch_is_an_error_without_the_compression_feature() {
     let bytes = built(options(), &[b"a"]).into_bytes();
     for compression in &Compression::ALL[1..] {
         let mut bytes = bytes.to_vec();

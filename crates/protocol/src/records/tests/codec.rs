@@ -1,4 +1,4 @@
-//! The framings that codecs are found in, and the limits on what they may become.
+//! Tests of compression framing formats and decompression limits.
 
 #![cfg(feature = "compression")]
 
@@ -10,7 +10,7 @@ const SNAPPY: Compression = Compression::Snappy;
 const LZ4: Compression = Compression::Lz4;
 const ZSTD: Compression = Compression::Zstd;
 
-/// Text that compresses a little, zeros that compress a lot, noise that does not.
+/// Moderately compressible text, highly compressible zeros and incompressible noise.
 fn samples() -> Vec<Vec<u8>> {
     let mut rng = fastrand::Rng::with_seed(11);
     let mut samples = Vec::new();
@@ -23,7 +23,7 @@ fn samples() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn everything_comes_back_with_the_limit_at_its_size_and_not_below() {
+fn decompression_succeeds_at_the_size_limit_and_fails_above_it() {
     for compression in &Compression::ALL[1..] {
         for sample in samples() {
             let compressed = compress((*compression).into(), &sample, 0).unwrap();
@@ -41,7 +41,7 @@ fn everything_comes_back_with_the_limit_at_its_size_and_not_below() {
 }
 
 #[test]
-fn room_is_left_for_a_header() {
+fn compression_reserves_space_for_the_batch_header() {
     for compression in Compression::ALL {
         let out = compress(compression.into(), b"some bytes", 61).unwrap();
         assert_eq!(out[..61], [0; 61]);
@@ -56,7 +56,7 @@ fn room_is_left_for_a_header() {
 }
 
 #[test]
-fn snappy_is_written_in_javas_framing_and_read_in_every_one() {
+fn snappy_writes_xerial_framing_and_also_reads_raw_blocks() {
     let text = b"snappy, snappy, snappy".repeat(3000);
     let stream = compress(SNAPPY.into(), &text, 0).unwrap();
     assert_eq!(stream[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
@@ -71,9 +71,9 @@ fn snappy_is_written_in_javas_framing_and_read_in_every_one() {
     }
 }
 
-/// 0xffffffff bytes are claimed in five.
+/// The five-byte length prefix declares 0xffffffff bytes.
 #[test]
-fn a_snappy_block_that_claims_too_much_is_not_believed() {
+fn snappy_block_with_an_impossible_length_is_rejected() {
     let result = decompress(
         SNAPPY,
         2,
@@ -87,7 +87,7 @@ fn a_snappy_block_that_claims_too_much_is_not_believed() {
 }
 
 #[test]
-fn gzip_members_are_joined() {
+fn concatenated_gzip_members_are_decompressed() {
     let twice = compress(GZIP.into(), b"one ", 0).unwrap().repeat(2);
     assert_eq!(
         decompress(GZIP, 2, &twice, DecompressLimit::DEFAULT).unwrap(),
@@ -96,7 +96,7 @@ fn gzip_members_are_joined() {
 }
 
 #[test]
-fn zstd_frames_are_joined_and_need_not_say_their_size() {
+fn zstd_reads_concatenated_frames_and_frames_without_a_content_size() {
     let twice = compress(ZSTD.into(), b"one ", 0).unwrap().repeat(2);
     assert_eq!(
         decompress(ZSTD, 2, &twice, DecompressLimit::DEFAULT).unwrap(),
@@ -110,7 +110,8 @@ fn zstd_frames_are_joined_and_need_not_say_their_size() {
     );
 }
 
-/// `flags` without version bits, then what stands between the descriptor and the checksum.
+/// Builds an LZ4 frame. `flags` excludes the version bits, `more` holds the optional descriptor
+/// fields, and `after` follows the header checksum.
 fn lz4_frame(flags: u8, more: &[u8], after: &[u8]) -> Vec<u8> {
     let mut frame = b"\x04\x22\x4d\x18".to_vec();
     frame.extend([0x40 | flags, 0x40]);
@@ -121,7 +122,7 @@ fn lz4_frame(flags: u8, more: &[u8], after: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn lz4_headers_are_checked_from_format_1_on() {
+fn lz4_header_checksum_is_ignored_only_for_magic_0() {
     let good = lz4_frame(0x20, b"", b"\x03\0\0\x80abc\0\0\0\0");
     assert_eq!(good[..7], compress(LZ4.into(), b"", 0).unwrap()[..7]);
     let mut bad = good.clone();
@@ -134,7 +135,7 @@ fn lz4_headers_are_checked_from_format_1_on() {
 }
 
 #[test]
-fn lz4_frames_of_every_kind_are_read() {
+fn lz4_supports_block_checksums_and_linked_blocks() {
     let read = |bytes: &[u8]| decompress(LZ4, 2, bytes, DecompressLimit::DEFAULT);
     // A content size, and a checksum after the block.
     let sum = twox_hash::XxHash32::oneshot(0, b"abc").to_le_bytes();
@@ -145,7 +146,7 @@ fn lz4_frames_of_every_kind_are_read() {
     );
     after[7] ^= 1;
     assert!(read(&lz4_frame(0x38, &3u64.to_le_bytes(), &after)).is_err());
-    // Linked blocks: the second copies four bytes from four back.
+    // Linked blocks: the second copies four bytes from the first.
     let linked = b"\x04\0\0\x80abcd\x05\0\0\0\x00\x04\0\x10e\0\0\0\0";
     assert_eq!(read(&lz4_frame(0, b"", linked)).unwrap(), b"abcdabcde");
     for (flags, more, after) in [

@@ -1,4 +1,4 @@
-//! Whatever comes in: no panic, no memory out of proportion, and no change goes unnoticed.
+//! Malformed input must not cause a panic or excessive allocation, and corruption must be detected.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -37,7 +37,7 @@ fn batch(compression: Compression) -> RecordBatch {
     builder.finish().unwrap()
 }
 
-/// A field of every format and codec.
+/// One encoded records field for every message format and compression codec.
 fn fields() -> Vec<Bytes> {
     let messages = [b"one", b"two"].map(|value| Message {
         timestamp: 5,
@@ -54,7 +54,7 @@ fn fields() -> Vec<Bytes> {
     fields
 }
 
-/// The batch with a body cut short or changed, its header made to fit.
+/// Replaces the body of a batch, and updates its length and CRC to match.
 fn with_body(batch: &RecordBatch, body: &[u8]) -> Bytes {
     let mut header = *batch.header();
     header.batch_length = (49 + body.len()) as i32;
@@ -63,7 +63,7 @@ fn with_body(batch: &RecordBatch, body: &[u8]) -> Bytes {
 }
 
 #[test]
-fn every_cut_is_survived() {
+fn truncated_batches_never_panic() {
     for field in fields() {
         for cut in 0..field.len() {
             read_anything(field.slice(..cut), LIMIT);
@@ -74,14 +74,18 @@ fn every_cut_is_survived() {
         for cut in 0..batch.body().len() {
             let field = with_body(&batch, &batch.body()[..cut]);
             read_anything(field.clone(), LIMIT);
-            // A gzip or LZ4 trailer may be missing unnoticed by none of the codecs.
-            assert!(read_all(field).is_err(), "{compression} cut to {cut}");
+            // Every codec must detect the truncation, even if only a gzip or LZ4 trailer is
+            // missing.
+            assert!(
+                read_all(field).is_err(),
+                "{compression} body truncated to {cut} bytes was accepted"
+            );
         }
     }
 }
 
 #[test]
-fn the_checksum_finds_every_flipped_bit() {
+fn crc_detects_every_bit_flip() {
     for field in fields() {
         for bit in 0..8 * field.len() {
             let mut flipped = field.to_vec();
@@ -92,16 +96,19 @@ fn the_checksum_finds_every_flipped_bit() {
             let found = batches
                 .by_ref()
                 .any(|batch| batch.and_then(|b| b.verify_crc()).is_err());
-            // Offset, length and leader epoch are outside of what it covers. A changed length shows
-            // as an incomplete tail, or as a wrong checksum of fewer bytes.
+            // The CRC does not cover the offset, length and leader epoch. A changed length appears
+            // as an incomplete tail or a CRC mismatch.
             let outside = bit / 8 < 16 || batches.incomplete_tail().is_some();
-            assert!(found || outside || field[16] < 2, "bit {bit}");
+            assert!(
+                found || outside || field[16] < 2,
+                "flip of bit {bit} was not detected"
+            );
         }
     }
 }
 
 #[test]
-fn bit_flips_inside_of_a_right_checksum_are_survived() {
+fn corrupt_body_with_a_valid_crc_is_read_in_bounded_memory() {
     for compression in CODECS {
         let batch = batch(compression);
         let body = batch.body();
@@ -113,14 +120,14 @@ fn bit_flips_inside_of_a_right_checksum_are_survived() {
             let most = 64 * field.len() + (64 << 10) + LIMIT.0;
             assert!(
                 measured.bytes_max as usize <= most,
-                "{compression} bit {bit}"
+                "{compression}: allocation limit exceeded after flipping bit {bit}"
             );
         }
     }
 }
 
 #[test]
-fn wrong_counts_and_lengths_are_named() {
+fn wrong_record_count_or_length_is_reported() {
     let batch = batch(Compression::None);
     let body = batch.body();
     let counted = |record_count| {
@@ -167,7 +174,7 @@ fn wrong_counts_and_lengths_are_named() {
 }
 
 #[test]
-fn an_unknown_codec_is_named() {
+fn unknown_compression_codec_is_reported() {
     let mut bytes = batch(Compression::None).bytes().to_vec();
     for code in 5..8 {
         bytes[22] = code;
@@ -178,10 +185,10 @@ fn an_unknown_codec_is_named() {
     }
 }
 
-/// Few bytes that claim or become many.
+/// A small batch that decompresses to 20 MiB.
 #[cfg(feature = "compression")]
 #[test]
-fn a_bomb_stops_at_the_limit() {
+fn decompression_bomb_stops_at_the_limit() {
     let zeros = vec![0; 20 << 20];
     for compression in &CODECS[1..] {
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -206,7 +213,7 @@ fn a_bomb_stops_at_the_limit() {
                 }
             );
         });
-        // Growing holds an old and a new buffer for a moment.
+        // A growing buffer briefly holds both its old and its new allocation.
         assert!(
             measured.bytes_max as usize <= 2 * LIMIT.0 + (64 << 10),
             "{compression}"
@@ -214,13 +221,13 @@ fn a_bomb_stops_at_the_limit() {
     }
 }
 
-/// The densest field that there can be: what reading it takes depends on no claim in it.
+/// Memory use must not depend on a length that the gzip header declares.
 #[test]
 #[cfg(feature = "compression")]
-fn a_gzip_header_allocates_nothing_for_what_it_claims() {
+fn declared_gzip_extra_field_length_is_not_allocated() {
     let batch = batch(Compression::Gzip);
     let mut body = batch.body().to_vec();
-    // An extra field of 65,535 bytes, of which none are there.
+    // Declare an extra field of 65,535 bytes without including it.
     body[3] |= 4;
     body.splice(10..10, [0xff, 0xff]);
     let field = with_body(&batch, &body);
@@ -233,7 +240,7 @@ fn a_gzip_header_allocates_nothing_for_what_it_claims() {
 }
 
 #[test]
-fn reading_uncompressed_records_allocates_next_to_nothing() {
+fn reading_uncompressed_records_allocates_less_than_1_kib() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for _ in 0..10_000 {
         builder.append(&NewRecord::default()).unwrap();
@@ -266,9 +273,9 @@ proptest! {
     })]
 
     #[test]
-    fn any_bytes_are_survived(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {
+    fn arbitrary_bytes_never_panic(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {
         read_anything(bytes.clone().into(), LIMIT);
-        // The same as one batch, whose length and magic are right.
+        // Repeat with a valid batch length and magic.
         let mut bytes = bytes;
         if bytes.len() >= 61 {
             let len = bytes.len() as i32 - 12;
@@ -279,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn any_compressed_body_is_survived(
+    fn arbitrary_compressed_body_never_panics(
         body in vec(any::<u8>(), 0..300),
         keep in 0..40usize,
         index in 0..CODECS.len(),

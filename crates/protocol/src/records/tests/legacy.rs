@@ -1,4 +1,4 @@
-//! Message sets, written by a small model of the formats 0 and 1.
+//! Tests of v0 and v1 message sets, written by a small reference encoder.
 
 use super::super::codec;
 use super::*;
@@ -38,7 +38,7 @@ fn message(magic: i8, attributes: u8, offset: i64, message: &Message<'_>) -> Vec
     out
 }
 
-/// A set from offset `base` on; a compressed one is one message.
+/// Encodes a message set that starts at offset `base`. A compressed set is one wrapper message.
 pub(super) fn message_set(
     magic: i8,
     compression: Compression,
@@ -87,14 +87,14 @@ pub(super) fn message_set(
 fn compressed(magic: i8, compression: Compression, inner: &[u8]) -> Vec<u8> {
     let mut value = codec::compress(compression.into(), inner, 0).unwrap();
     if (magic, compression) == (0, Compression::Lz4) {
-        // Kafka's checksum of a frame header in format 0 is wrong: it covers the magic as well.
+        // With magic 0, Kafka's LZ4 header checksum wrongly includes the frame's magic number.
         value[6] = value[6].wrapping_add(1);
     }
     value
 }
 
 #[cfg(feature = "compression")]
-/// A compressed message around bytes, with an outer offset.
+/// Builds a gzip wrapper message around `inner`, with this outer offset.
 fn wrapper(magic: i8, offset: i64, inner: &[u8]) -> Bytes {
     let value = compressed(magic, Compression::Gzip, inner);
     let code = Compression::Gzip.code();
@@ -102,23 +102,23 @@ fn wrapper(magic: i8, offset: i64, inner: &[u8]) -> Bytes {
 }
 
 #[test]
-fn checksums_are_compared() {
+fn legacy_message_crc_is_verified() {
     let field = message_set(1, Compression::None, 3, None, &[Message::value(b"x")]);
     for bit in 8 * 12..8 * field.len() {
         let mut flipped = field.to_vec();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        // A flip in the magic byte makes it another format, or none.
+        // A flip in the magic byte selects another format or an invalid one.
         let batch = Batches::new(flipped.into()).next();
         assert!(
             batch.is_none_or(|b| b.and_then(|b| b.verify_crc()).is_err()),
-            "bit {bit}"
+            "flip of bit {bit} was not detected"
         );
     }
 }
 
 #[cfg(feature = "compression")]
 #[test]
-fn inner_checksums_are_compared() {
+fn crc_of_each_inner_message_is_verified() {
     let mut inner = message(1, 0, 0, &Message::value(b"x"));
     inner.extend(message(1, 0, 1, &Message::value(b"y")));
     *inner.last_mut().unwrap() ^= 1;
@@ -143,7 +143,7 @@ fn inner_checksums_are_compared() {
 
 #[cfg(feature = "compression")]
 #[test]
-fn relative_offsets_end_at_the_outer_one() {
+fn inner_offsets_are_resolved_from_the_wrapper_offset() {
     let inner = |offsets: &[i64]| -> Vec<u8> {
         offsets
             .iter()
@@ -177,7 +177,7 @@ fn relative_offsets_end_at_the_outer_one() {
 
 #[cfg(feature = "compression")]
 #[test]
-fn broken_wrappers_are_errors() {
+fn malformed_wrapper_messages_are_rejected() {
     let x = message(1, 0, 0, &Message::value(b"x"));
     let none = Err(RecordsError::NoInnerMessage { offset: Offset(4) });
     assert_eq!(read_all(wrapper(1, 4, b"")), none);
@@ -206,7 +206,7 @@ fn broken_wrappers_are_errors() {
         least: 14,
     };
     assert_eq!(read_all(wrapper(1, 4, &short)), Err(error));
-    // A whole message and the start of one: Apache's readers stop there.
+    // Apache Kafka ignores an incomplete message after a complete one.
     let cut = [&x[..], &x[..20]].concat();
     assert_eq!(
         read_all(wrapper(1, 4, &cut)).map(|records| records.len()),
@@ -215,7 +215,7 @@ fn broken_wrappers_are_errors() {
 }
 
 #[test]
-fn fields_that_do_not_fill_the_message_are_errors() {
+fn inconsistent_key_and_value_lengths_are_rejected() {
     let good = message(
         1,
         0,

@@ -1,4 +1,4 @@
-//! Random batches and message sets come back as they were.
+//! Round-trip tests of random record batches and message sets.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -15,7 +15,7 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Records with growing offsets, as gaps.
+/// Generates records, each with the offset gap before it.
 fn records() -> impl Strategy<Value = Vec<(u8, Owned)>> {
     let header = (vec(any::<u8>(), 0..10), option::of(vec(any::<u8>(), 0..10)));
     let record = (
@@ -77,7 +77,7 @@ proptest! {
     })]
 
     #[test]
-    fn a_batch_comes_back(records in records(), (mut options, past) in options()) {
+    fn record_batch_round_trips(records in records(), (mut options, past) in options()) {
         let mut offset = options.base_offset.0 - 1;
         let mut expected = Vec::new();
         for (gap, mut record) in records {
@@ -112,7 +112,7 @@ proptest! {
         }
         prop_assert_eq!(read_all(batch.bytes().clone()).unwrap(), &expected[..]);
 
-        // Taken apart and put together again it says the same.
+        // Rebuilding the batch from its decoded records preserves them.
         let mut builder = BatchBuilder::new(like);
         for record in &batch.records(DecompressLimit::DEFAULT).unwrap() {
             builder.append_record(&record.unwrap()).unwrap();
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn the_size_is_known_before(records in records(), (options, _) in options()) {
+    fn builder_predicts_the_batch_size(records in records(), (options, _) in options()) {
         let mut builder = BatchBuilder::new(options);
         for (_, record) in &records {
             let headers: Vec<_> = record
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn a_message_set_comes_back(
+    fn message_set_round_trips(
         records in vec((any::<i64>(), option::of(bytes()), option::of(bytes())), 1..10),
         base in 0..i64::MAX / 2,
         magic in 0..2i8,

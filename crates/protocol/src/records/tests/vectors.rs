@@ -1,5 +1,5 @@
-//! What Apache's Java client writes is read, and written again byte for byte where it is not
-//! compressed.
+//! Tests against batches written by Apache Kafka's Java client. Uncompressed batches must re-encode
+//! byte for byte.
 
 use std::string::String;
 
@@ -13,7 +13,7 @@ fn vector(name: &str) -> Bytes {
     let line = include_str!("kafka-clients-4.4.0.txt")
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
-        .unwrap_or_else(|| panic!("no vector {name}"));
+        .unwrap_or_else(|| panic!("missing test vector {name}"));
     let digits: Vec<_> = line
         .chars()
         .map(|c| c.to_digit(16).unwrap() as u8)
@@ -60,7 +60,7 @@ fn v2_options() -> BatchOptions {
 }
 
 #[test]
-fn batches_of_every_codec_are_read() {
+fn java_client_batches_are_read_with_every_codec() {
     for codec in CODECS {
         for (suffix, append_time) in [("", None), ("-append", Some(1_700_000_009_999))] {
             let batch = one_batch(&std::format!("v2-{codec}{suffix}"));
@@ -95,7 +95,7 @@ fn batches_of_every_codec_are_read() {
 }
 
 #[test]
-fn what_is_not_compressed_is_written_as_java_writes_it() {
+fn uncompressed_batches_match_the_java_client_byte_for_byte() {
     for (name, append_time) in [
         ("v2-none", None),
         ("v2-none-append", Some(1_700_000_009_999)),
@@ -116,7 +116,7 @@ fn what_is_not_compressed_is_written_as_java_writes_it() {
 }
 
 #[test]
-fn message_sets_are_read() {
+fn java_client_message_sets_are_read() {
     for codec in CODECS
         .into_iter()
         .filter(|codec| *codec != Compression::Zstd)
@@ -126,7 +126,7 @@ fn message_sets_are_read() {
             let field = vector(&std::format!("{name}-{codec}{suffix}"));
             for batch in Batches::new(field.clone()) {
                 let Batch::Legacy(batch) = batch.unwrap() else {
-                    panic!("{name} is no message")
+                    panic!("{name} should be a legacy message set")
                 };
                 assert_eq!((batch.magic(), batch.compression()), (magic, Ok(codec)));
             }
@@ -150,10 +150,10 @@ fn message_sets_are_read() {
     }
 }
 
-/// The frame asks for a window of 128 MiB.
+/// The frame declares a window size of 128 MiB.
 #[cfg(feature = "compression")]
 #[test]
-fn zstd_of_the_highest_level_is_read_in_little_memory() {
+fn zstd_level_22_batch_is_read_within_a_small_limit() {
     let batch = one_batch("zstd22");
     let records = batch.records(DecompressLimit(1000)).unwrap();
     assert_eq!(
@@ -233,7 +233,7 @@ fn compacted_batches_keep_their_offset_range() {
         builder.append_record(&record.unwrap()).unwrap();
     }
     let ours = builder.finish().unwrap();
-    // Where deflate decides otherwise than Java's, the length and the CRC differ.
+    // The deflate output may differ from Java's, and so may the length and the CRC.
     let same = |header: &BatchHeader| BatchHeader {
         crc: 0,
         batch_length: 0,
@@ -244,7 +244,7 @@ fn compacted_batches_keep_their_offset_range() {
 }
 
 #[test]
-fn control_types_have_apaches_names() {
+fn control_type_names_match_apache_kafka() {
     let names: Vec<_> = (0..8)
         .map(|code| std::string::ToString::to_string(&ControlType::from_code(code)))
         .collect();

@@ -6,7 +6,7 @@ use super::*;
 use crate::SmallVec;
 use crate::wire::{Reader, Segments};
 
-/// What `write` writes after `before` bytes, without those.
+/// Calls `write` after `before` padding bytes, and returns its output without the padding.
 fn written<'m>(
     before: usize,
     write: impl FnOnce(&mut Writer<'_, 'm>),
@@ -20,11 +20,11 @@ fn written<'m>(
     Ok(bytes.slice(before..))
 }
 
-/// Positions from which the end of the block is far, near, or just reached.
+/// Start positions that are far from, near and exactly at the end of the writer's block.
 const BEFORE: [usize; 7] = [0, 1, BLOCK - 64, BLOCK - 39, BLOCK - 4, BLOCK - 1, BLOCK];
 
 #[test]
-fn strings_of_every_length_come_back() {
+fn strings_of_every_length_round_trip() {
     for (compact, before) in [true, false]
         .into_iter()
         .flat_map(|c| BEFORE.map(|b| (c, b)))
@@ -51,7 +51,7 @@ fn strings_of_every_length_come_back() {
 }
 
 #[test]
-fn strings_end_at_the_same_length_in_both_directions() {
+fn reader_and_writer_enforce_the_same_string_length_limit() {
     for (len, is_fine) in [(32_767, true), (32_768, false)] {
         let text = "x".repeat(len);
         let string = SmallString::from(text.as_str());
@@ -73,7 +73,7 @@ fn strings_end_at_the_same_length_in_both_directions() {
 }
 
 #[test]
-fn integers_of_every_count_come_back() {
+fn int32_arrays_of_every_length_round_trip() {
     for (compact, before) in [true, false]
         .into_iter()
         .flat_map(|c| BEFORE.map(|b| (c, b)))
@@ -104,7 +104,7 @@ fn integers_of_every_count_come_back() {
     }
 }
 
-/// A reader behind the count of an array.
+/// Returns a reader positioned after an array's length prefix.
 fn reader_of(bytes: &Bytes, compact: bool, count: usize) -> Reader<'_> {
     let mut reader = Reader::new(bytes);
     assert_eq!(reader.required_len("values", compact), Ok(count));
@@ -112,13 +112,13 @@ fn reader_of(bytes: &Bytes, compact: bool, count: usize) -> Reader<'_> {
 }
 
 #[test]
-fn a_tagged_field_has_its_size_before_it() {
+fn tagged_field_is_prefixed_with_its_size() {
     for before in BEFORE {
         for len in [0, 1, 100, 127, 128, 900, 1_020, 16_383, 16_384, 40_000] {
             let data = Bytes::from(vec![0x5a; len]);
             let segments = Segments::write(|mut writer| {
                 (0..before).for_each(|_| writer.i8(7));
-                // Long as it may be, nothing in a tagged field is shared.
+                // A tagged field is always copied, regardless of its size.
                 let mut writer = writer.tagged(300, |mut writer| {
                     writer.bytes("field", true, &data);
                     writer
@@ -145,7 +145,7 @@ fn a_tagged_field_has_its_size_before_it() {
 }
 
 #[test]
-fn segments_share_what_is_long_and_keep_the_order() {
+fn large_buffers_are_shared_without_copying_and_stay_in_order() {
     let long = Bytes::from(vec![1; Sink::SHARE_MIN]);
     let short = Bytes::from(vec![2; Sink::SHARE_MIN - 1]);
     let parts = [&long, &short, &long];
@@ -173,7 +173,7 @@ fn segments_share_what_is_long_and_keep_the_order() {
 }
 
 #[test]
-fn a_frame_says_how_long_it_is_with_what_is_shared() {
+fn frame_size_prefix_includes_shared_buffers() {
     let long = Bytes::from(vec![1; Sink::SHARE_MIN]);
     for short in [0, 1, BLOCK - 5, BLOCK - 4, BLOCK, 10 * BLOCK] {
         for shared in [0, 1, 20] {
@@ -191,7 +191,7 @@ fn a_frame_says_how_long_it_is_with_what_is_shared() {
 }
 
 #[test]
-fn a_guess_of_what_comes_changes_nothing() {
+fn capacity_hint_does_not_change_the_encoded_length() {
     for count in [0, 1, 100, usize::MAX] {
         let bytes = Segments::write_joined(|mut writer| {
             let start = writer.position();
@@ -205,7 +205,7 @@ fn a_guess_of_what_comes_changes_nothing() {
 }
 
 #[test]
-fn only_the_first_refusal_is_said() {
+fn only_the_first_encode_error_is_returned() {
     let result = written(0, |writer| {
         writer.refuse(EncodeError::Tag(1));
         writer.i64(1);
