@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_long_flags_and_topic_names_are_rewritten() {
+    fn only_single_dash_long_flags_and_dashed_topic_names_are_normalized() {
         for (input, expected) in [
             ("k", "k"),
             ("k elect -help -partition=0", "k elect --help --partition=0"),

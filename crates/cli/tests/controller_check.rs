@@ -73,7 +73,9 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
     let bytes = fs::read(path).unwrap_or_default();
     let mut found = BTreeMap::from([(path.to_owned(), (modified, bytes))]);
     for entry in fs::read_dir(path).into_iter().flatten() {
-        found.extend(tree(&entry.expect("an entry").path()));
+        found.extend(tree(
+            &entry.expect("directory entry should be readable").path(),
+        ));
     }
     found
 }
@@ -246,7 +248,7 @@ fn sasl(protocol: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_login_to_a_voter_and_stored_trust_config_are_problems() {
+async fn check_reports_failed_voter_login_and_conflicting_stored_jaas_config() {
     let mut cluster = start(idle(), &sasl("SASL_PLAINTEXT")).await;
     let report = check(&cluster, "").await;
     assert_rows(
@@ -319,7 +321,7 @@ async fn custom_principal_builder_of_a_plaintext_listener_is_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_directory_and_unresolvable_http_host_are_problems() {
+async fn check_rejects_a_broker_directory_and_an_unresolvable_http_host() {
     let cluster = start(idle(), "").await;
     let report = check(&cluster, "--override klamm.http.listener=no..host:9101").await;
     assert_rows(&report["problems"], &[("address", "does not resolve")]);

@@ -114,7 +114,7 @@ async fn html_flag_writes_a_timeline_page() {
         assert!(page.contains(printed), "{page}");
     }
     // An interrupted drill leaves no file.
-    std::fs::remove_file(&path).expect("the page");
+    std::fs::remove_file(&path).expect("page should be removable");
     let (child, mut progress) = start_drill(&format!("drill --calm 600s {html}"));
     progress.expect("records/s").await;
     interrupt(&child);

@@ -15,7 +15,7 @@ async fn server_exits_on_signal_while_slow_clients_are_connected() {
             .next_line()
             .await
             .expect("output should be readable")
-            .expect("a line");
+            .expect("server should print its URL");
         let address = url
             .strip_prefix("http://")
             .and_then(|url| url.strip_suffix('/'))

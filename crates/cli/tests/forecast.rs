@@ -8,7 +8,7 @@ use klamm_protocol::ErrorCode;
 /// Every combination of leader, ISR, ELR, last known ELR, live brokers and offline replicas, for up
 /// to three replicas, with and without the ELR feature.
 #[test]
-fn forecast_matches_the_controller_in_every_state() {
+fn election_forecast_matches_the_controller_in_every_state() {
     let assignment = [2, 3, 1].map(BrokerId);
     for size in 1..=assignment.len() {
         let replicas = &assignment[..size];

@@ -136,7 +136,7 @@ async fn watch_resumes_after_an_error() {
             .next_line()
             .await
             .expect("output should be readable")
-            .expect("an error");
+            .expect("watch should report an error");
         if !is_stale_warning(&line) {
             break line;
         }

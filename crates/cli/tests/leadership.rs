@@ -428,7 +428,7 @@ async fn drain_and_restore_skip_concurrently_reassigned_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unusable_plans_and_arguments_change_nothing() {
+async fn invalid_plans_and_arguments_leave_the_cluster_unchanged() {
     let f = Fixture::new(EVEN).await;
     f.run("drain 1 --plan @p").await;
     let drained = f.partitions().await;
@@ -707,7 +707,7 @@ async fn restore_distinguishes_hidden_topics_from_deleted_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_prompt_describes_the_wait() {
+async fn restore_prompt_mentions_waiting_for_an_offline_broker() {
     let mut f = Fixture::new(&[&[3, 1, 2]]).await;
     f.run("drain 3 --plan @p").await;
     f.kill(3).await;

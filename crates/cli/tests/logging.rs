@@ -50,7 +50,9 @@ fn up(flags: &str, stdout: Stdio, stderr: Stdio) -> Child {
 async fn create_topic(output: impl tokio::io::AsyncRead + Unpin, before_address: &str) {
     let mut lines = BufReader::new(output).lines();
     let servers = loop {
-        let line = timeout(TIMEOUT, lines.next_line()).await.expect("output");
+        let line = timeout(TIMEOUT, lines.next_line())
+            .await
+            .expect("klamm should log before the timeout");
         let line = line
             .expect("output should be UTF-8")
             .expect("klamm is running");

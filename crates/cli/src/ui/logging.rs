@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_and_fields_cannot_forge_lines() {
+    fn log_messages_and_fields_cannot_inject_log_lines() {
         let queue = Arc::new(LogQueue::new(1000));
         let subscriber = tracing_subscriber::fmt().with_writer(Arc::clone(&queue));
         let text = "\x1b[31m\x07\u{9b}\u{202e}\u{2066}\u{2028}\r\nFORGED\n";

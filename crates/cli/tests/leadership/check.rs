@@ -246,7 +246,7 @@ async fn check_that_has_failed_must_pass_for_the_settling_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn risks_do_not_fail_the_check() {
+async fn risk_warnings_do_not_fail_the_health_check() {
     let f = Fixture::new(&[&[1, 2]]).await;
     f.expect("check", 0, "topic t needs all 2 replicas").await;
     f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)

@@ -199,7 +199,7 @@ async fn transfer_of_an_offline_partition_suggests_recover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forecast_shows_the_replica_lists_that_will_be_rejected() {
+async fn dry_run_predicts_reassignments_that_the_controller_will_reject() {
     let mut f = Fixture::new(&[&[1, 2], &[1, 3]]).await;
     let mut view = read_view(&f.admin, Default::default()).await.unwrap();
     let cordoned = view.brokers.get_mut(&BrokerId(3)).unwrap();

@@ -420,7 +420,7 @@ async fn commands_after_recovery(min_isr: &str) -> String {
 }
 
 #[tokio::test]
-async fn report_has_the_commands_that_make_a_partition_usable() {
+async fn recovery_report_lists_follow_up_admin_commands() {
     let (one, two) = tokio::join!(commands_after_recovery("1"), commands_after_recovery("2"));
     expect![[r#"
         kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
@@ -458,7 +458,7 @@ async fn strict_recovery_verifies_the_cluster_in_each_wave() {
 }
 
 #[tokio::test]
-async fn wait_covers_a_leader_that_is_not_fenced_yet() {
+async fn recover_waits_for_a_dead_leader_that_is_not_fenced_yet() {
     let properties = [
         ("klamm.broker.connection.loss.grace.ms", "0"),
         ("broker.session.timeout.ms", "6000"),

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn details_come_from_metadata() {
+    fn preferred_election_failure_is_explained_from_metadata() {
         let cluster = cluster(
             &[1, 2],
             &[("a", 0, 1, &[3, 1], &[1]), ("a", 1, 1, &[2, 1], &[1])],

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn tall_report_fits_and_keeps_its_totals() {
+    fn report_is_truncated_to_terminal_height_but_keeps_its_totals() {
         let report = "row\n".repeat(50) + "\nwrapped\ntotals\n";
         for height in 0..=55 {
             let screen = screen("header", &report, 80, height);

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn offline_partition_keeps_its_new_replicas() {
+    fn cancellation_is_skipped_for_an_offline_partition() {
         // Without eligible leader replicas, the last leader stays in the ISR.
         let (view, row) = running((&[3], &[]), (-1, &[4]), &[]);
         let outcome = forecast(&view, &row);

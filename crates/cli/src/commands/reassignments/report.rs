@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_in_sync_replica_is_shown_as_complete() {
+    fn reassignment_progress_is_complete_only_for_an_in_sync_replica() {
         let shown = |bytes, in_sync, total| {
             let (broker, in_sync) = (4, Some(in_sync));
             copied(

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_that_never_had_a_leader_has_no_duration() {
+    fn leaderless_duration_is_omitted_if_there_never_was_a_leader() {
         let state = WatchState::default();
         state.update(snapshot(0, &[1], &[(1, 1, 3), (-1, 0, 3)]));
         let text = render(state, Look::default());
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn rate_covers_the_last_second() {
+    fn throughput_and_latency_are_computed_over_the_last_second() {
         let load = Arc::new(Counts::default());
         let mut live = Live::default();
         live.follow_load(Arc::clone(&load));

@@ -274,7 +274,7 @@ mod tests {
     const TIMES: usize = 2_000;
 
     #[test]
-    fn subscription_starts_right_after_its_snapshot() {
+    fn subscriber_misses_no_event_after_its_initial_snapshot() {
         let state = Arc::new(WatchState::default());
         let listening = Arc::new(());
         let poller = std::thread::spawn({
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_leaderless_from_the_kill() {
+    fn leaderless_time_starts_when_the_broker_is_killed() {
         let ms = Duration::from_millis;
         let state = WatchState::default();
         state.update(snapshot(10, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));

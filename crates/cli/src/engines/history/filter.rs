@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_absolute_or_relative() {
+    fn absolute_and_relative_times_are_parsed() {
         let now = "2026-03-03T00:00Z".parse().unwrap();
         for text in ["2026-03-01", "2026-03-01T01:00+01:00", "2d", "48h ago"] {
             let time = parse_time(text, now).unwrap();

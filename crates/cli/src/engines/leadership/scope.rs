@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn log_dir_selects_its_partitions_including_later_ones() {
+    fn log_dir_filter_includes_partitions_added_after_planning() {
         let before = view([&[0], &[1]]);
         let mut scope = Scope::new(&before, &[], &[], &Output::detect()).unwrap();
         scope

@@ -100,7 +100,7 @@ fn fencing(broker_id: i32, fenced: i8) -> Record {
 }
 
 #[test]
-fn following_broker_event_explains_a_failover() {
+fn failover_is_attributed_to_the_next_broker_metadata_record() {
     let log_dirs = vec![Uuid::from_bytes([9; 16])];
     for (event, cause) in [
         (fencing(1, FENCE), BrokerFenced),
@@ -126,7 +126,7 @@ fn following_broker_event_explains_a_failover() {
 }
 
 #[test]
-fn fencing_after_a_controlled_shutdown_is_not_the_cause() {
+fn failover_is_attributed_to_controlled_shutdown_not_later_fencing() {
     let shutdown = record!(BrokerRegistrationChangeRecord {
         broker_id: 1,
         in_controlled_shutdown: 1
@@ -136,7 +136,7 @@ fn fencing_after_a_controlled_shutdown_is_not_the_cause() {
 }
 
 #[test]
-fn cause_is_unknown_without_adjacent_evidence() {
+fn failover_cause_is_unknown_without_an_adjacent_broker_record() {
     for records in [
         &[elect(2, &[2])][..],
         &[elect(2, &[2]), fencing(3, FENCE)],
@@ -185,7 +185,7 @@ fn reassignment_to_a_replica_that_just_caught_up_is_clean() {
 }
 
 #[test]
-fn deletion_is_a_change_but_an_epoch_bump_is_not() {
+fn history_lists_topic_deletion_but_not_a_leader_epoch_bump() {
     let records = [
         elect(1, &[1]),
         record!(RemoveTopicRecord { topic_id: TOPIC_ID }),
@@ -208,7 +208,7 @@ fn transaction_name_identifies_a_hung_broker() {
 }
 
 #[test]
-fn only_completed_transactions_count() {
+fn history_includes_only_committed_metadata_transactions() {
     for (last, expected) in [
         (record!(EndTransactionRecord {}), &[BrokerFenced][..]),
         (record!(AbortTransactionRecord {}), &[]),
@@ -223,7 +223,7 @@ fn only_completed_transactions_count() {
 }
 
 #[test]
-fn filters_select_changes() {
+fn history_is_filtered_by_topic_partition_broker_and_time() {
     let records = [
         elect(2, &[2, 3]),
         elect(3, &[1, 3]),
@@ -286,7 +286,7 @@ fn isr_changes_are_listed_on_request() {
 }
 
 #[test]
-fn cause_filter_and_limit_use_the_final_cause() {
+fn cause_filter_and_limit_apply_after_cause_attribution() {
     let records = [
         elect(2, &[2]),
         fencing(1, FENCE),
