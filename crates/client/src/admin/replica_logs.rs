@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn search_needs_no_current_leader_epoch() {
+    fn last_epoch_is_found_without_the_current_leader_epoch() {
         assert_eq!(search(&[(0, 0), (3, 10)], 0..20, -1), (Some(3), 31));
     }
 }

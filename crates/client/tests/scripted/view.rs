@@ -280,7 +280,7 @@ async fn transient_metadata_disagreement_is_rechecked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_that_is_always_one_election_behind_is_not_stale() {
+async fn continuous_elections_do_not_mark_a_broker_stale() {
     let cluster = healthy(&modern(), 1);
     for id in 1..=3 {
         let shared = cluster.clone();
@@ -459,7 +459,7 @@ async fn follower_is_healthy_only_if_it_reaches_the_leaders_earlier_offset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn truncated_leader_does_not_make_its_follower_hung() {
+async fn leader_log_truncation_does_not_mark_its_follower_hung() {
     let cluster = healthy(&modern(), 1);
     let mut ends = [20].into_iter();
     set_end_offset(&cluster, 1, move || ends.next().unwrap_or(10));
@@ -467,7 +467,7 @@ async fn truncated_leader_does_not_make_its_follower_hung() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_unauthorized_topics_are_hidden() {
+async fn only_unauthorized_topics_are_reported_as_hidden() {
     let cluster = healthy(&modern(), 1);
     set_logs(&cluster, 3, &["deleted", "secret"]);
     for server in &cluster.brokers {
