@@ -33,6 +33,7 @@ mod guard;
 mod merge;
 mod plan;
 mod planners;
+mod reassignment;
 mod recovery;
 mod risks;
 mod roll;

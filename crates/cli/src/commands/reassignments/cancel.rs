@@ -7,10 +7,10 @@ use klamm_client::leadership::{Poller, observe, read_min_isr};
 use klamm_client::{
     Admin, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicSelection,
 };
-use klamm_plan::{BrokerId, Cluster, Unverified, View};
+use klamm_plan::{Cluster, Unverified, View};
 use serde::Serialize;
 
-use super::progress::{Progress, fault};
+use super::progress::Progress;
 use crate::connect::client_problem;
 use crate::engines::leadership::not_authorized;
 use crate::ui::duration::Shown;
@@ -55,44 +55,11 @@ pub(super) async fn read_min_isrs(admin: &Admin, view: &mut View, rows: &[Progre
     }
 }
 
-/// Decides whether a reassignment can be cancelled safely.
-///
-/// A cancellation deletes the new replicas even if they have the best surviving logs. Kafka refuses
-/// that only if unclean elections are disabled, and only once the other brokers have left the ISR.
-/// If they are enabled, cancelling also runs one on an offline partition.
+/// Decides whether a reassignment of `view` can be cancelled safely.
 pub(super) fn forecast(view: &View, row: &Progress) -> Outcome {
-    let Some(partition) = view.cluster.partition(&row.topic, row.partition) else {
-        return Outcome::Skipped(
-            "this user cannot describe the topic, so its ISR is unknown".into(),
-        );
-    };
-    let is_new = |id: &BrokerId| row.adding.iter().any(|new| new.broker == id.0);
-    let is_kept = |id: &BrokerId| !is_new(id) && partition.reported_isr.contains(id);
-    let kept = partition.replicas.iter().copied().filter(is_kept);
-    let faults: Vec<_> = kept.map(|id| fault(view, partition, id)).collect();
-    let working = faults.iter().filter(|fault| fault.is_none()).count();
-    let original = partition.replicas.iter().filter(|id| !is_new(id)).count();
-    let min_isr = view.cluster.topics[row.topic.as_str()]
-        .min_isr
-        .min(original);
-    let hazard = match &faults[..] {
-        [] => "no original replica is in sync, so cancelling could lose records".to_owned(),
-        _ if partition.is_offline() => {
-            "the partition is offline, so cancelling could lose records; run 'klamm recover'".into()
-        }
-        // The first of these replicas succeeds a leader that is removed.
-        [Some(fault), ..] if partition.leader.as_ref().is_some_and(is_new) => {
-            format!("{fault}, and would become the leader")
-        }
-        [Some(fault), ..] if working == 0 => {
-            format!("{fault}, and only new replicas may have a working copy of its records")
-        }
-        _ if working < min_isr && partition.reported_isr.iter().any(is_new) => {
-            format!("without the new replicas, the partition would be under min ISR {min_isr}")
-        }
-        _ => return Outcome::Pending,
-    };
-    Outcome::Skipped(hazard)
+    let id = (row.topic.as_str().into(), row.partition);
+    let hazard = view.reassignments[&id].cancellation_hazard(view, &id);
+    hazard.map_or(Outcome::Pending, Outcome::Skipped)
 }
 
 /// Cancels the pending reassignments in `rows`. Their outcomes are up to date even if the call
@@ -191,40 +158,4 @@ fn is_reverted(cluster: &Cluster, row: &Progress) -> bool {
             now.replicas.len() == original.len()
                 && now.replicas.iter().all(|id| original.contains(&id.0))
         })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::progress::tests::running;
-    use super::*;
-
-    #[test]
-    fn cancellation_never_removes_the_last_working_in_sync_replica() {
-        let hazard = |state, hung| {
-            let (view, row) = running((&[3, 4], &[]), state, hung);
-            match forecast(&view, &row) {
-                Outcome::Skipped(hazard) => hazard,
-                _ => String::new(),
-            }
-        };
-        assert_eq!(hazard((1, &[1]), &[]), "");
-        assert_eq!(hazard((1, &[1, 2, 3]), &[1]), "");
-        assert_eq!(hazard((3, &[1, 2, 3]), &[2]), "");
-        assert!(hazard((3, &[3]), &[]).contains("could lose records"));
-        assert!(hazard((-1, &[]), &[]).contains("could lose records"));
-        assert!(hazard((3, &[1, 2, 3]), &[1]).contains("would become the leader"));
-        assert!(hazard((1, &[1, 3]), &[1]).contains("only new replicas"));
-        assert!(hazard((1, &[1]), &[1]).contains("only new replicas"));
-    }
-
-    #[test]
-    fn cancellation_is_skipped_for_an_offline_partition() {
-        // Without eligible leader replicas, the last leader stays in the ISR.
-        let (view, row) = running((&[3], &[]), (-1, &[4]), &[]);
-        let outcome = forecast(&view, &row);
-        assert!(
-            matches!(&outcome, Outcome::Skipped(hazard) if hazard.contains("klamm recover")),
-            "{outcome:?}"
-        );
-    }
 }

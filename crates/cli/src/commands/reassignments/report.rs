@@ -7,7 +7,9 @@ use super::progress::{NewReplica, Progress};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
+use crate::ui::table::{
+    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, word,
+};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -55,7 +57,8 @@ impl Report {
                 self.state(row),
             ]);
         }
-        format!("{}\n{}", table.render(look), self.summary(look))
+        let table = first_rows(table.render(look), look);
+        format!("{table}\n{}", self.summary(look))
     }
 
     fn state(&self, row: &Progress) -> Cell {

@@ -1,0 +1,76 @@
+//! Why a running reassignment cannot finish, and whether it is safe to cancel.
+
+use klamm_protocol::BrokerId;
+
+use crate::{Partition, PartitionId, Reassignment, View};
+
+impl Reassignment {
+    /// Says why this reassignment of partition `id` cannot finish, if `view` shows a reason.
+    ///
+    /// The controller waits for the new replicas to join the ISR, and for all target replicas if
+    /// the replication factor shrinks.
+    pub fn obstacle(&self, view: &View, (topic, index): &PartitionId) -> Option<String> {
+        let partition = view.cluster.partition(topic, *index)?;
+        if partition.is_offline() {
+            return Some("the partition is offline".to_owned());
+        }
+        let is_awaited = |id: &BrokerId| {
+            let is_needed = self.adding.contains(id) || self.adding.len() < self.removing.len();
+            is_needed && !self.removing.contains(id) && !partition.reported_isr.contains(id)
+        };
+        let awaited = partition.replicas.iter().copied().filter(is_awaited);
+        (partition.leader.into_iter().chain(awaited)).find_map(|id| fault(view, partition, id))
+    }
+
+    /// Says why cancelling this reassignment of partition `id` is unsafe, if it is. If a new replica
+    /// is in sync, `view` must have the topic's min ISR.
+    ///
+    /// A cancellation deletes the new replicas even if they have the best surviving logs. Kafka
+    /// refuses that only if unclean elections are disabled, and only once the other brokers have
+    /// left the ISR. If they are enabled, cancelling also runs one on an offline partition.
+    pub fn cancellation_hazard(&self, view: &View, (topic, index): &PartitionId) -> Option<String> {
+        let Some(partition) = view.cluster.partition(topic, *index) else {
+            return Some("this user cannot describe the topic, so its ISR is unknown".into());
+        };
+        let is_new = |id: &BrokerId| self.adding.contains(id);
+        let original = partition.replicas.iter().copied().filter(|id| !is_new(id));
+        let min_isr = (view.cluster.topics[topic].min_isr).min(original.clone().count());
+        let in_sync = original.filter(|id| partition.reported_isr.contains(id));
+        let faults: Vec<_> = in_sync.map(|id| fault(view, partition, id)).collect();
+        let working = faults.iter().filter(|fault| fault.is_none()).count();
+        Some(match &faults[..] {
+            [] => "no original replica is in sync, so cancelling could lose records".into(),
+            _ if partition.is_offline() => {
+                "the partition is offline, so cancelling could lose records; run 'klamm recover'"
+                    .into()
+            }
+            // The first of these replicas succeeds a leader that is removed.
+            [Some(fault), ..] if partition.leader.as_ref().is_some_and(is_new) => {
+                format!("{fault}, and would become the leader")
+            }
+            [Some(fault), ..] if working == 0 => {
+                format!("{fault}, and only new replicas may have a working copy of its records")
+            }
+            _ if working < min_isr && partition.reported_isr.iter().any(is_new) => {
+                format!("without the new replicas, the partition would be under min ISR {min_isr}")
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Explains why a replica can neither copy nor serve the partition, if so.
+fn fault(view: &View, partition: &Partition, broker: BrokerId) -> Option<String> {
+    match view.status(broker) {
+        // A broker that lacks this client's listener is unlisted, but remains in the ISR.
+        None if partition.reported_isr.contains(&broker) && !partition.is_offline() => None,
+        None => Some(format!("broker {broker} is down")),
+        Some(status) if !status.is_usable() => {
+            Some(format!("broker {broker} is {}", status.name()))
+        }
+        Some(_) if partition.offline.contains(&broker) => {
+            Some(format!("the log directory on broker {broker} is offline"))
+        }
+        Some(_) => None,
+    }
+}
