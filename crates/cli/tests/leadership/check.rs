@@ -47,8 +47,8 @@ async fn hung_disk_fails_the_check() {
     expect![[r#"
         broker 3 is hung
           its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
-          next step: run 'klamm drain 3 --plan drain-3.json'; if 'klamm check --stop 3' then passes, kill
-          it, and check its disks and inter-broker listener
+          next step: run 'klamm drain 3 --plan drain-3.json', which can lose its latest acks=1 writes; if
+          'klamm check --stop 3' then passes, kill it, and check its disks and inter-broker listener
 
         BROKER  STATE       LEADS  OUT OF SYNC  LAG
              1  responding      1            0    0

@@ -1,6 +1,6 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind, View};
 use serde::Serialize;
 
 /// A cause, as the report presents it.
@@ -15,8 +15,13 @@ pub(super) struct Diagnosis {
 
 impl Diagnosis {
     /// `kinds` are those of the cause's problems. With `is_forecast`, they exist only after a stop.
-    pub(super) fn new(cause: &Cause, kinds: &[FindingKind], is_forecast: bool) -> Self {
-        let (name, node, summary, next) = describe(cause);
+    pub(super) fn new(
+        view: &View,
+        cause: &Cause,
+        kinds: &[FindingKind],
+        is_forecast: bool,
+    ) -> Self {
+        let (name, node, summary, next) = describe(view, cause);
         let mut next_steps = vec![next];
         let will_return = matches!(cause, Cause::MissingListener | Cause::BrokerStarting(_));
         if kinds.contains(&FindingKind::Offline) && !is_forecast && !will_return {
@@ -34,7 +39,7 @@ impl Diagnosis {
 }
 
 /// Returns the cause's name, node, summary and next step.
-fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
+fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
     let general = |name, summary: &str, next: &str| (name, None, summary.into(), next.into());
     match *cause {
         Cause::NoQuorum => general(
@@ -65,10 +70,7 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
         ),
         Cause::BrokerFaulty(id, status) => {
             let (name, next) = match status {
-                BrokerStatus::Hung => (
-                    "broker_hung",
-                    drain_and_stop(id, "kill it, and check its disks and inter-broker listener"),
-                ),
+                BrokerStatus::Hung => ("broker_hung", hung_advice(view, id)),
                 // Stopping a slow broker would make an overload worse.
                 BrokerStatus::Slow => (
                     "broker_slow",
@@ -108,7 +110,11 @@ fn describe(cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
             "log_dir_failed",
             Some(id),
             format!("a log directory of broker {id} has failed"),
-            drain_and_stop(id, "stop it, and repair the disk"),
+            format!(
+                "{}; {}",
+                drain(id),
+                if_safe(id, "stop it, and repair the disk")
+            ),
         ),
         Cause::ReplicasLagging(id) => (
             "replicas_lagging",
@@ -155,7 +161,39 @@ fn drain(id: BrokerId) -> String {
     format!("run 'klamm drain {id} --plan drain-{id}.json'")
 }
 
-fn drain_and_stop(id: BrokerId, repair: &str) -> String {
-    let drain = drain(id);
-    format!("{drain}; if 'klamm check --stop {id}' then passes, {repair}")
+fn if_safe(id: BrokerId, action: &str) -> String {
+    format!("if 'klamm check --stop {id}' then passes, {action}")
+}
+
+fn hung_advice(view: &View, id: BrokerId) -> String {
+    let check = "check its disks and inter-broker listener";
+    // No drain can then make `check --stop` pass.
+    let then = match view.cluster.partitions().any(|(_, _, it)| it.isr == [id]) {
+        true => format!(
+            "it is the only in-sync replica of some partitions, so do not kill it: {check}, or \
+             restart it gracefully, which takes them offline until it returns"
+        ),
+        false => if_safe(id, &format!("kill it, and {check}")),
+    };
+    format!(
+        "{}, which can lose its latest acks=1 writes; {then}",
+        drain(id)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::testing::cluster;
+
+    #[test]
+    fn hung_broker_is_killed_only_if_a_follower_can_replace_it() {
+        for (isr, advice) in [
+            (&[1, 2][..], "kill it, and"),
+            (&[1], "restart it gracefully"),
+        ] {
+            let view = View::new(cluster(&[1, 2], &[("t", 0, 1, &[1, 2], isr)]));
+            assert!(hung_advice(&view, BrokerId(1)).contains(advice));
+        }
+    }
 }

@@ -80,7 +80,7 @@ impl Report {
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
         let causes = kinds.iter();
-        let causes = causes.map(|(cause, it)| Diagnosis::new(cause, it, !stop.is_empty()));
+        let causes = causes.map(|(cause, it)| Diagnosis::new(view, cause, it, !stop.is_empty()));
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
         let risks = stop.is_empty().then(|| view.risks()).into_iter().flatten();
         let risks = risks.map(|risk| RiskRow {
