@@ -12,7 +12,7 @@ use std::fs;
 use std::time::Duration;
 
 use expect_test::expect;
-use klamm_client::leadership::{Election, Executor, read_cluster};
+use klamm_client::leadership::{Election, Executor, ViewOptions, read_view};
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
     ServerAddress, TopicPartition,
@@ -52,6 +52,11 @@ struct Fixture {
 
 fn ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
+}
+
+async fn usable_cluster(admin: &Admin) -> Cluster {
+    let view = read_view(admin, ViewOptions::METADATA).await.unwrap();
+    view.for_moves().cluster
 }
 
 fn config(servers: &str) -> ClientConfig {
@@ -117,7 +122,7 @@ impl Fixture {
         for server in self.cluster.bootstrap_servers().split(',') {
             let admin = Admin::connect(config(server)).await.unwrap();
             eventually(&format!("the metadata of {server}"), async || {
-                let cluster = read_cluster(&admin).await.unwrap();
+                let cluster = usable_cluster(&admin).await;
                 condition(&cluster).then_some(()).ok_or(cluster)
             })
             .await;
@@ -147,7 +152,7 @@ impl Fixture {
     }
 
     async fn partitions(&self) -> Vec<Partition> {
-        read_cluster(&self.admin).await.unwrap().topics["t"]
+        usable_cluster(&self.admin).await.topics["t"]
             .partitions
             .clone()
     }

@@ -26,6 +26,9 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Decisions need [`read_view`], which verifies the metadata. For display, [`observe()`] reads one
+//! broker's metadata, and [`observe_merged`] that of all brokers.
 
 mod election;
 mod execute;
@@ -55,11 +58,9 @@ pub use recovery::{
     compare_replicas,
 };
 pub use roll::{Roll, RollEvent, RollOptions};
-#[allow(deprecated, reason = "a released function")]
-pub use view::probe_brokers;
-pub use view::{
-    ViewOptions, confirm_quorum, observe_merged, read_cluster, read_min_isr, read_quorum, read_view,
-};
+#[allow(deprecated, reason = "released functions")]
+pub use view::compat::{probe_brokers, read_cluster, read_quorum};
+pub use view::{ViewOptions, confirm_quorum, observe_merged, read_min_isr, read_view};
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 

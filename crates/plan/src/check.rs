@@ -111,13 +111,16 @@ pub(crate) fn regression_except(
     if let Some(&id) = before.brokers.keys().find(is_lost) {
         return Some(broker_down(id));
     }
-    after.partitions().find_map(|(name, topic, new)| {
-        let old = before.partition(name, new.index)?;
+    let is_worse = |old: &Partition, new: &Partition| {
         let dropped_out =
             |id| new.replicas.contains(id) && !new.isr.contains(id) && !ignored.contains(id);
-        let is_worse =
-            (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out);
-        is_worse.then(|| check_partition(after, name, topic, new, &BTreeSet::new()))?
+        (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out)
+    };
+    after.topics.iter().find_map(|(name, topic)| {
+        let earlier = before.topics.get(name)?;
+        let mut worse = (topic.partitions.iter())
+            .filter(|new| (earlier.partition(new.index)).is_some_and(|old| is_worse(old, new)));
+        worse.find_map(|new| check_partition(after, name, topic, new, &BTreeSet::new()))
     })
 }
 

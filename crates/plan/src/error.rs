@@ -64,4 +64,10 @@ pub enum PlanError {
         /// The first problem that its stop would cause.
         reason: String,
     },
+    /// A stored rolling restart has finished, and lacks these of the selected nodes.
+    #[error(
+        "the plan file records a finished roll; delete it to restart all selected nodes, or name only {}",
+        id_list(.0)
+    )]
+    FinishedRoll(Vec<BrokerId>),
 }

@@ -33,7 +33,8 @@ pub struct RollNode {
     pub is_broker: bool,
     /// Whether the node is a voter of the controller quorum.
     pub is_controller: bool,
-    /// The advertised host. Kafka reports that of a controller only since 3.9.
+    /// The advertised host, unless it is invalid or leads to another server. Kafka reports that of
+    /// a controller only since 3.9.
     pub host: Option<String>,
     /// A broker's rack.
     pub rack: Option<String>,
@@ -70,7 +71,8 @@ struct StoredId(i32);
 impl RollPlan {
     /// Plans to restart the `named` nodes, or all brokers if there are none, and with `controllers`
     /// also all voters. The nodes of a `stored` plan keep their progress; only its pending ones are
-    /// left out if others are named.
+    /// left out if others are named. A finished plan is not extended if that would skip a selected
+    /// node, because it is probably left over from an earlier roll.
     pub fn new(
         view: &View,
         named: &BTreeSet<BrokerId>,
@@ -85,8 +87,13 @@ impl RollPlan {
         nodes.retain(|node| named.is_empty() || node.state != RollState::Pending);
         let mut selected = if named.is_empty() { &brokers } else { named }.clone();
         selected.extend(voters.iter().filter(|_| controllers));
+        let count = selected.len();
         selected.retain(|&id| nodes.iter().all(|node| node.id != id));
         view.cluster.require_brokers(selected.difference(&voters))?;
+        let is_finished = |plan: &Self| plan.nodes.iter().all(|it| it.state == RollState::Finished);
+        if stored.is_some_and(is_finished) && (1..count).contains(&selected.len()) {
+            return Err(PlanError::FinishedRoll(selected.into_iter().collect()));
+        }
         let rack_of = |id| view.cluster.brokers.get(&id)?.as_ref();
         nodes.extend(selected.into_iter().map(|id| RollNode {
             id,

@@ -57,6 +57,8 @@ pub struct BrokerState {
     /// The only leader behind which a hung broker stands still, if nothing shows that this leader
     /// works. Either broker, or the network between them, can then be at fault.
     pub suspect: Option<BrokerId>,
+    /// Whether the broker's advertised address leads, or may lead, to another server.
+    pub is_misdirected: bool,
 }
 
 /// Whether a broker that the metadata lists as live really works.

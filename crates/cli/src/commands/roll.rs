@@ -10,13 +10,13 @@ use std::time::Duration;
 use clap::Args;
 use klamm_client::leadership::{LeadershipError, Roll, RollFile, RollOptions};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Controllers, PlanError, RollState};
+use klamm_plan::{Controllers, PlanError, RollNode, RollState};
 
 use report::{Progress, Report};
 
 use crate::connect::{ConnectionArgs, Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{
-    execution_problem, open_problem, save_problem, warn_if_unmatched,
+    conclude, execution_problem, open_problem, save_problem, warn_if_unmatched,
 };
 use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
@@ -25,6 +25,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::number::{between, node_id};
 use crate::ui::output::{Format, Output, show};
 use crate::ui::patterns::TopicArg;
+use crate::ui::table::plural;
 use crate::ui::unverified::StrictArgs;
 
 const UNCHANGED: &str = "no node was restarted";
@@ -134,12 +135,21 @@ async fn roll(
     else {
         return show(&forecast.render(args.output, out.look()), out).map(|()| Exit::Done);
     };
-    if (roll.nodes().iter()).all(|node| node.state == RollState::Finished) {
+    let is_finished = |node: &&RollNode| node.state == RollState::Finished;
+    if let finished @ 1.. = roll.nodes().iter().filter(is_finished).count() {
+        let recorded = match finished == roll.nodes().len() {
+            true => "a finished roll".to_owned(),
+            false => format!(
+                "the restart of {}, which is not repeated",
+                plural(finished, "node")
+            ),
+        };
         let path = path.display();
         out.warn(&format!(
-            "{path} records a finished roll; delete it to roll again"
+            "{path} records {recorded}; delete it to roll again"
         ));
-    } else if !steps.is_empty() && !args.yes && out.can_ask() {
+    }
+    if !steps.is_empty() && !args.yes && out.can_ask() {
         out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
         let confirmed = interrupt.race(out.confirm("Continue?")).await;
         if !confirmed.map_err(interrupted)? {
@@ -155,21 +165,25 @@ async fn roll(
     report.interrupted = result.is_err();
     let shown = show(&report.render(args.output, out.look()), out);
     let (what, repeat) = ("the roll is incomplete", "repeat this command to continue");
-    let stopped = match result {
-        Ok(Ok(())) => return shown.map(|()| Exit::Done),
+    let result = match result {
+        Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
             let next = format!("make sure that node {node} runs, run 'klamm check', then {repeat}");
             let what = format!("the roll stopped at node {node}");
-            Problem::failure(what).because(cause).next(next)
+            Err(Problem::failure(what).because(cause).next(next))
         }
-        Ok(Err(LeadershipError::Journal(error))) => save_problem(path, &error),
-        Ok(Err(error)) => execution_problem(what, repeat, error),
-        Err(by) => Problem::interrupted(by, what).next(repeat),
+        Ok(Err(LeadershipError::Journal(error))) => Err(save_problem(path, &error)),
+        Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
+        Err(by) => {
+            let restarting = roll
+                .nodes()
+                .iter()
+                .filter(|it| it.state == RollState::Restarting);
+            let checks = restarting.map(|it| format!("make sure that node {} runs, then ", it.id));
+            Err(Problem::interrupted(by, what).next(String::from_iter(checks) + repeat))
+        }
     };
-    if let Err(problem) = shown {
-        out.problem(&problem);
-    }
-    Err(stopped)
+    conclude(result, shown, out)
 }
 
 async fn plan<'a>(

@@ -17,6 +17,8 @@ pub(crate) use scope::{Scope, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 
 use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::output::Output;
 use crate::ui::patterns::{TopicArg, any_matches};
 
 /// Returns a copy of the cluster metadata with only the topics that match `--topic`. Fails if a
@@ -36,6 +38,22 @@ pub(crate) fn select(cluster: &Cluster, topics: &[TopicArg]) -> Result<Cluster, 
 pub(crate) fn no_topic_matches(arg: &TopicArg) -> Problem {
     Problem::failure(format!("no topic matches {arg}"))
         .next("list topics with 'klamm leaders --partitions'")
+}
+
+/// Combines the result of a run with that of writing its report. If both failed, the run decides
+/// the exit status, and the other problem is printed first.
+pub(crate) fn conclude(
+    run: Result<Exit, Problem>,
+    written: Result<(), Problem>,
+    out: &Output,
+) -> Result<Exit, Problem> {
+    match (run, written) {
+        (Err(stopped), Err(problem)) => {
+            out.problem(&problem);
+            Err(stopped)
+        }
+        (run, written) => written.and(run),
+    }
 }
 
 /// Explains an error that stopped a command while it changed the cluster.

@@ -101,7 +101,7 @@ async fn stale_bootstrap_broker_is_not_trusted() {
     };
     // Read the verified view until the client stops routing requests through stale broker 3.
     eventually("broker 3 to fall behind", async || {
-        let cluster = read_cluster(&f.admin).await.unwrap();
+        let cluster = usable_cluster(&f.admin).await;
         cluster.partition("t", 0).unwrap().isr == ids(&[1, 2])
     })
     .await;

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use klamm_client::TopicSelection;
-use klamm_client::leadership::{Outcome, observe, read_view};
+use klamm_client::leadership::{Outcome, observe};
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
 use klamm_plan::{BrokerStatus, Obstacle};
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
@@ -65,7 +65,7 @@ async fn no_command_elects_a_dead_broker_before_it_is_fenced() {
     let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]], NO_FENCING).await;
     f.run("drain 1 --plan @p").await;
     f.reassign(2, &[1, 3, 2]).await;
-    let snapshot = read_cluster(&f.admin).await.unwrap();
+    let snapshot = usable_cluster(&f.admin).await;
     let before = f.leaders_at(3).await;
     f.cluster.kill_broker(BrokerId(1)).await.unwrap();
 

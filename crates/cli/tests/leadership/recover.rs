@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use expect_test::expect;
-use klamm_client::leadership::read_cluster;
 use klamm_client::{Acks, BrokerId, Producer, ProducerOptions, ProducerRecord, ServerAddress};
 use klamm_metadata::{Operation, ResourceType};
 use klamm_plan::RecoveryJournal;
@@ -18,7 +17,7 @@ use klamm_server::EmbeddedCluster;
 use klamm_testkit::{Client, eventually};
 use serde_json::{Value, json};
 
-use super::{Fixture, ids};
+use super::{Fixture, ids, usable_cluster};
 use crate::support::{ENTER, Terminal, finish, klamm};
 
 const ORDERS: &[&[i32]] = &[&[1, 2, 3], &[2, 1, 3], &[1, 3, 2], &[1, 2, 3]];
@@ -160,7 +159,7 @@ impl Fixture {
 
     /// Recreates the state of a run that was killed after reordering a partition's replicas.
     async fn abandon(&self, journal: &mut RecoveryJournal, partition: i32, order: &[i32]) {
-        let cluster = read_cluster(&self.admin).await.unwrap();
+        let cluster = usable_cluster(&self.admin).await;
         journal.record(&cluster, &("t".into(), partition), &ids(order));
         fs::write(self.expand("@journal"), journal.to_json()).unwrap();
         self.reassign(partition, order).await;
@@ -269,14 +268,16 @@ async fn replicas_are_read_again_after_the_confirmation() {
     f.assert_state([-1, -1, -1, 2], ORDERS).await;
 
     // The last leader returns during the wait, and is elected cleanly.
-    let command = format!("{RECOVER} --yes --wait 2m");
+    let command = format!("{RECOVER} --yes --wait 2m --output plain");
     let child = f.start_until(&command, "waiting for replicas").await;
     f.cluster.start_broker(BrokerId(1)).await.unwrap();
     let finished = finish(child).await;
     assert!(
-        finished.code == Some(0) && finished.stdout.contains("3 no longer offline"),
+        finished.code == Some(0) && finished.stderr.contains("3 no longer offline"),
         "{finished}"
     );
+    // klamm cannot distinguish that from an unclean election of the last known leader.
+    assert_eq!(finished.stdout.matches("usable=-").count(), 3, "{finished}");
     f.assert_state([1, 1, 1, 2], ORDERS).await;
 }
 
@@ -360,6 +361,41 @@ async fn recovery_to_a_chosen_broker_reports_group_offsets_beyond_log_end() {
     assert_eq!((groups(0), groups(2)), (&billing, &json!([])));
     assert_eq!(report["partitions"][0]["replicas"][1]["discards"], 20);
     f.assert_state([2; 4], ORDERS).await;
+}
+
+#[tokio::test]
+async fn group_that_the_user_may_not_describe_leaves_a_partition_unverified() {
+    let f = Fixture::offline().await;
+    f.create("__consumer_offsets", &[&[2, 3]]).await;
+    f.commit(2, &[(0, 35)]).await;
+    f.deny(ResourceType::Group, "billing", Operation::Describe)
+        .await;
+    let command = format!("{RECOVER} --yes --partition 0 --output json");
+    let report: Value = serde_json::from_str(&f.run(&command).await).unwrap();
+    assert_eq!(report["partitions"][0]["usable"], Value::Null);
+    let gap = "the offsets of 1 of the consumer groups: this user lacks DESCRIBE on them";
+    assert_eq!(report["unverified"], json!([gap]));
+}
+
+#[tokio::test]
+async fn lower_min_isr_is_not_advised_while_it_would_erase_an_elr() {
+    let orders: &[&[i32]] = &[&[1, 2, 3], &[1, 2, 3]];
+    let mut f = Fixture::with(orders, &[("min.insync.replicas", "2")]).await;
+    f.stop(2).await;
+    f.stop(3).await;
+    f.cluster.stop_broker(BrokerId(1)).await.unwrap();
+    f.cluster.start_broker(BrokerId(2)).await.unwrap();
+    f.wait(|cluster| cluster.brokers.keys().eq(&ids(&[2])))
+        .await;
+    for (flags, is_advised) in [
+        ("--dry-run", false),
+        ("--yes --partition 0", false),
+        ("--yes", true),
+    ] {
+        let command = format!("{RECOVER} {flags}");
+        let report = f.expect(&command, 0, "below min ISR 2").await;
+        assert_eq!(report.contains("kafka-configs.sh"), is_advised, "{report}");
+    }
 }
 
 #[tokio::test]

@@ -38,11 +38,17 @@ impl Request {
 impl Fixture {
     /// Three brokers and three controllers. Any one of each can stop.
     async fn rollable() -> Self {
+        Self::rollable_with(&[]).await
+    }
+
+    async fn rollable_with(properties: &[(&str, &str)]) -> Self {
         let builder = EmbeddedCluster::builder()
             .controllers(3)
             .skip_fsync()
             .property("min.insync.replicas", "2")
             .property("broker.rack", "$(exit);'");
+        let builder =
+            (properties.iter()).fold(builder, |it, &(key, value)| it.property(key, value));
         let f = Self::on(builder.start().await.unwrap(), EVEN).await;
         fs::write(f.expand("@hook"), HOOK).unwrap();
         fs::set_permissions(f.expand("@hook"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -129,6 +135,8 @@ async fn roll_restarts_each_node_once_and_returns_its_leadership() {
     assert_eq!(restarted[3..], ["controller 127.0.0.1"; 3]);
     assert_eq!(f.partitions().await, before);
     f.expect(&command, 0, "records a finished roll").await;
+    let repeated = "roll --restart false --plan @roll.json";
+    f.expect(repeated, 0, "6 of them by an earlier run").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,6 +173,32 @@ async fn roll_stops_without_proof_of_a_restart() {
         3 nodes would be restarted in 3 steps
     "#]]
     .assert_eq(&f.run("roll --dry-run --exclude-topic s*").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_timeout_and_election_are_no_proof_of_a_restart() {
+    let f = Fixture::rollable_with(&[("connections.max.idle.ms", "2000")]).await;
+    let mut roll = start(&f.line(&format!("{ROLL} 1 --wait 6s")));
+    f.request_of(&mut roll).await.unwrap().exit(0);
+    f.run("drain 1 --plan @drain.json").await;
+    let finished = finish(roll).await;
+    let is_unproven = finished.stderr.contains("the node still runs");
+    assert!(finished.code == Some(1) && is_unproven, "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_does_not_stop_the_restart_command() {
+    let f = Fixture::rollable().await;
+    // A terminal signals both klamm and the command.
+    let script = "kill -INT $PPID $$; kill -HUP $$; echo started";
+    let mut roll = tokio::process::Command::new(env!("CARGO_BIN_EXE_klamm"));
+    roll.args(f.line("roll --yes --plan @roll.json").split_whitespace());
+    let output = roll.args(["--restart", script]).output().await.unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(130), "{stderr}");
+    for text in ["started\n", "make sure that node 1 runs"] {
+        assert!(stderr.contains(text), "{stderr}");
+    }
 }
 
 /// What happens to a node at some time of a seeded roll.
@@ -296,7 +330,7 @@ impl SeededRoll {
     async fn stop(&mut self, node: BrokerId, action: Action) {
         self.log.push(format!("{action:?} {node}"));
         let by_command = matches!(action, Action::Stop);
-        // A crash of the node whose restart is awaited cannot be told from that restart.
+        // A crash of the node whose restart is awaited cannot be distinguished from that restart.
         if by_command || self.requested == Some(node) {
             self.restarted.insert(node);
         }

@@ -12,7 +12,7 @@ use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
+use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset, SmallString};
 
 use super::Admin;
 use crate::api::ClientRequest;
@@ -35,6 +35,9 @@ const FETCH_VERSION: i16 = 12;
 
 /// One result for each requested partition.
 type Results<T> = BTreeMap<TopicPartition, Result<T, PartitionError>>;
+
+/// The results of a ListOffsets response, by topic and partition index.
+type OffsetsByTopic = BTreeMap<SmallString, BTreeMap<i32, Result<ReplicaOffset, PartitionError>>>;
 
 /// The offset that [`Admin::replica_offsets`] reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,28 +168,56 @@ impl Admin {
         Call::new(route, Effect::Read, self.deadline(Some(timeout)))
     }
 
+    /// Like [`Admin::replica_offsets`] for the log end, but indexed by topic first, which is much
+    /// cheaper for all replicas of a broker. A partition that the response lacks has no result.
+    #[cfg(feature = "leadership")]
+    pub(crate) async fn end_offsets_by_topic(
+        &self,
+        broker: BrokerId,
+        topics: Vec<(SmallString, Vec<i32>)>,
+        timeout: Duration,
+    ) -> Result<OffsetsByTopic, ClientError> {
+        let call = self.replica_call(Some(broker), timeout);
+        (self.list_offsets_by_topic(call, topics, ReplicaOffsetKind::LogEnd)).await
+    }
+
     async fn list_offsets(
         &self,
         call: Call,
         partitions: &[TopicPartition],
         kind: ReplicaOffsetKind,
     ) -> Result<Results<ReplicaOffset>, ClientError> {
+        // The map also removes duplicates, which a broker would reject.
+        let mut results = unanswered(partitions);
+        let topics = by_topic(&results, |index, _| index);
+        for (name, found) in self.list_offsets_by_topic(call, topics, kind).await? {
+            for (index, result) in found {
+                let id = TopicPartition::new(name.clone(), index);
+                results.entry(id).and_modify(|entry| *entry = result);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn list_offsets_by_topic(
+        &self,
+        call: Call,
+        topics: Vec<(SmallString, Vec<i32>)>,
+        kind: ReplicaOffsetKind,
+    ) -> Result<OffsetsByTopic, ClientError> {
         let (replica_id, timestamp) = match kind {
             ReplicaOffsetKind::LogStart => (DEBUGGING, EARLIEST),
             ReplicaOffsetKind::LogEnd => (DEBUGGING, LATEST),
             ReplicaOffsetKind::HighWatermark => (CONSUMER, LATEST),
         };
-        // The map also removes duplicates, which a broker would reject.
-        let mut results = unanswered(partitions);
-        let partition = |partition_index, _| ListOffsetsPartition {
+        let partition = |partition_index| ListOffsetsPartition {
             partition_index,
             timestamp,
             ..Default::default()
         };
-        let topics = by_topic(&results, partition).into_iter();
-        let topics = topics.map(|(name, partitions)| ListOffsetsTopic {
+        let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
             name,
-            partitions,
+            partitions: indexes.into_iter().map(partition).collect(),
             ..Default::default()
         });
         let request = |_version, timeout_ms| ListOffsetsRequest {
@@ -197,16 +228,17 @@ impl Admin {
         };
         let call = call.needing(1, "replica offsets");
         let reply = call.once(&self.client, &mut Vec::new(), request).await?;
+        let mut results = OffsetsByTopic::new();
         for topic in reply.response.topics {
-            for found in topic.partitions {
-                let id = TopicPartition::new(topic.name.clone(), found.partition_index);
+            let offsets = topic.partitions.iter().map(|found| {
                 let offset = ReplicaOffset {
                     offset: Offset(found.offset),
                     leader_epoch: known_epoch(found.leader_epoch),
                 };
                 let result = PartitionError::check(found.error_code, None).map(|()| offset);
-                results.entry(id).and_modify(|entry| *entry = result);
-            }
+                (found.partition_index, result)
+            });
+            (results.entry(topic.name).or_default()).append(&mut offsets.collect());
         }
         Ok(results)
     }

@@ -242,7 +242,8 @@ impl<'a> Executor<'a> {
     /// requested by name, which returns an authorization error if access is denied.
     async fn verify(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
         self.plan.verify_cluster(cluster)?;
-        let names = self.plan.moves().iter().map(|change| &change.topic);
+        let topics = self.plan.moves().chunk_by(|a, b| a.topic == b.topic);
+        let names = topics.map(|moves| &moves[0].topic);
         let missing: BTreeSet<_> = names
             .filter(|name| !cluster.topics.contains_key(*name))
             .cloned()
@@ -421,6 +422,8 @@ impl Work for Executor<'_> {
             // In the end, only the goal of a drain depends on them: they show hidden partitions.
             log_dirs: stage == Stage::BeforeWave || !self.drained().is_empty(),
             replication: stage == Stage::BeforeWave,
+            // The caller's snapshot has no hidden partitions to keep.
+            only_failed_log_dirs: stage == Stage::BeforeWave && !self.view.brokers.is_empty(),
             ..Default::default()
         };
         let mut view = reread_view(self.admin, options, Some(&self.view)).await?;

@@ -184,7 +184,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// Finds the consumer groups whose committed offsets lie beyond the logs of the planned
-    /// leaders. Only groups that the user may describe are covered.
+    /// leaders.
     pub async fn groups_beyond_end(&self) -> GroupsBeyondEnd {
         let ends = self.partitions.iter();
         let ends = ends.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.1)));

@@ -27,8 +27,8 @@ impl Rejections {
         }
     }
 
-    /// Finds the unregistered brokers in `cluster`'s replica lists. Only Kafka 4.0 and later tell
-    /// them from fenced ones. A failure is ignored, because it affects only the prediction.
+    /// Finds the unregistered brokers in `cluster`'s replica lists. Only Kafka 4.0 and later
+    /// list fenced ones. A failure is ignored, because it affects only the prediction.
     pub(super) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
         let mut down = &cluster.broker_ids() - &cluster.unlisted_brokers();
         down.retain(|id| !cluster.brokers.contains_key(id));

@@ -208,7 +208,9 @@ impl<'a> Roll<'a> {
         self.addresses.extend(brokers);
         for node in &mut self.plan.nodes {
             if let Some(address) = self.addresses.get(&node.id) {
-                node.host = Some(address.host().to_owned());
+                let is_misdirected =
+                    (view.brokers.get(&node.id)).is_some_and(|it| it.is_misdirected);
+                node.host = valid_host(address).filter(|_| !is_misdirected);
             }
             if let Some(rack) = view.cluster.brokers.get(&node.id) {
                 // A combined node may have been down and without replicas at first.
@@ -229,10 +231,33 @@ impl fmt::Debug for Roll<'_> {
     }
 }
 
+/// A host is text from the cluster, which a command such as `ssh` must not read as an option.
+fn valid_host(address: &ServerAddress) -> Option<String> {
+    let parsed = address.to_string().parse::<ServerAddress>();
+    let is_valid = parsed.as_ref() == Ok(address) && !address.host().starts_with('-');
+    is_valid.then(|| address.host().to_owned())
+}
+
 async fn read_health(admin: &Admin) -> Result<View, LeadershipError> {
     let options = ViewOptions {
         health: true,
         ..Default::default()
     };
     read_view(admin, options).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_name_or_ip_address_is_valid() {
+        let host = |text: &str| valid_host(&ServerAddress::new(text, 9093));
+        for valid in ["kafka-1.example.com", "10.0.0.1", "::1"] {
+            assert_eq!(host(valid).as_deref(), Some(valid));
+        }
+        for invalid in ["", "-v", "-oOption=x", "a b", "a;b", "user@host", "x://a"] {
+            assert_eq!(host(invalid), None, "{invalid}");
+        }
+    }
 }

@@ -6,6 +6,7 @@
 //! would make the broker look hung.
 
 mod brokers;
+pub(super) mod compat;
 mod identity;
 mod liveness;
 mod log_dirs;
@@ -15,24 +16,20 @@ mod quorum;
 mod replication;
 mod starting;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use klamm_plan::{
-    BrokerState, BrokerStatus, Cluster, Controllers, Quorum, Reassignment, Unverified, View,
-};
+use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
 pub(super) use brokers::{evidence_timeout, forwarder};
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
-pub use quorum::{confirm_quorum, read_quorum};
-pub(super) use quorum::{fetch_age, find_replica};
+pub use quorum::confirm_quorum;
+pub(super) use quorum::{confirm_voters, fetch_age, find_replica};
 pub(super) use starting::find_starting;
 
 use self::brokers::Brokers;
 use self::metadata::MetadataReader;
 use super::LeadershipError;
 use super::observe::require_complete;
-use crate::{Admin, BrokerId, ClientError, QuorumReplica};
+use crate::{Admin, ClientError, QuorumReplica};
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +45,19 @@ pub struct ViewOptions {
     /// and records a missing controller or an unreadable topic instead of failing. The default is
     /// false.
     pub health: bool,
+    /// Whether a broker lists its replicas only if one of its log directories has failed. The other
+    /// brokers keep the hidden partitions of the previous view, and get no log directories.
+    pub(super) only_failed_log_dirs: bool,
+}
+
+impl ViewOptions {
+    /// Only every broker's metadata, and the running reassignments.
+    pub const METADATA: Self = Self {
+        log_dirs: false,
+        replication: false,
+        health: false,
+        only_failed_log_dirs: false,
+    };
 }
 
 impl Default for ViewOptions {
@@ -55,7 +65,7 @@ impl Default for ViewOptions {
         Self {
             log_dirs: true,
             replication: true,
-            health: false,
+            ..Self::METADATA
         }
     }
 }
@@ -89,7 +99,8 @@ pub(super) async fn reread_view(
     }
     let brokers = Brokers::responding(admin, &view);
     if options.log_dirs {
-        log_dirs::read(&brokers, &mut view).await;
+        let previous = previous.filter(|_| options.only_failed_log_dirs);
+        log_dirs::read(&brokers, &mut view, previous).await;
     }
     if options.health {
         min_isr::read(&brokers, &mut view).await?;
@@ -115,38 +126,6 @@ pub(super) async fn read_broker_view(
     let (mut view, reader) = read_brokers(admin, replication, previous).await?;
     require_current(&mut view, &reader)?;
     Ok(view)
-}
-
-/// Reads the live brokers, all topics that the user may describe, and the running reassignments.
-///
-/// This is the [usable cluster](View::usable_cluster) of a view without log directories and
-/// offsets. [`read_view`] also reports the evidence.
-pub async fn read_cluster(admin: &Admin) -> Result<Cluster, LeadershipError> {
-    let options = ViewOptions {
-        log_dirs: false,
-        replication: false,
-        health: false,
-    };
-    Ok(read_view(admin, options).await?.for_moves().cluster)
-}
-
-/// Returns the status of `brokers` in a view without log directories and offsets. A broker that
-/// `cluster` or the view does not list as live is silent, and so are all if there is no view.
-#[deprecated(since = "0.3.0", note = "use `read_view`")]
-pub async fn probe_brokers(
-    admin: &Admin,
-    cluster: &Cluster,
-    brokers: &BTreeSet<BrokerId>,
-) -> BTreeMap<BrokerId, BrokerState> {
-    let read = read_brokers(admin, false, None).await;
-    let state = |id| match &read {
-        Ok((view, _)) => match view.brokers.get(id) {
-            Some(state) if cluster.brokers.contains_key(id) => state.clone(),
-            _ => BrokerState::new(BrokerStatus::Silent, "it is not a live broker"),
-        },
-        Err(error) => BrokerState::new(BrokerStatus::Silent, error.to_string()),
-    };
-    brokers.iter().map(|id| (*id, state(id))).collect()
 }
 
 /// Reads the metadata and each broker's status.

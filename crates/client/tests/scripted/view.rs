@@ -1,6 +1,8 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
 mod evidence;
+mod states;
+mod waves;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,9 +11,7 @@ use klamm_client::leadership::plan::BrokerStatus::{
     Hung, Responding, Silent, Slow, Stale, Unreachable,
 };
 use klamm_client::leadership::plan::{BrokerStatus, Controllers, Verdict, View};
-use klamm_client::leadership::{
-    ViewOptions, compare_replicas, observe_merged, read_cluster, read_quorum, read_view,
-};
+use klamm_client::leadership::{ViewOptions, compare_replicas, observe_merged, read_view};
 use klamm_client::{Admin, ApiKey, BrokerId, ErrorCode, TopicSelection, VersionRange};
 use klamm_net::testing::Reply;
 use klamm_protocol::messages::describe_configs::{
@@ -262,7 +262,10 @@ async fn newer_metadata_overrides_a_stale_bootstrap_broker() {
 
         let admin = cluster.admin().await;
         let (shown, _) = observe_merged(&admin, &TopicSelection::All).await.unwrap();
-        let planned = read_cluster(&admin).await.unwrap();
+        #[allow(deprecated, reason = "the released function must keep working")]
+        let planned = klamm_client::leadership::read_cluster(&admin)
+            .await
+            .unwrap();
         for cluster in [&view.cluster, &shown, &planned] {
             assert_eq!(cluster.partition("t", 0).unwrap().leader, Some(BrokerId(2)));
         }
@@ -548,8 +551,12 @@ async fn recently_stopped_voter_does_not_count_towards_the_majority() {
         [Verdict::Unsafe, Verdict::Safe]
     );
     set_quorum(&cluster, &[9]);
-    let quorum = read_quorum(&cluster.admin().await).await.unwrap().unwrap();
-    assert_eq!(Vec::from_iter(quorum.caught_up), ids(&[7, 8]));
+    #[allow(deprecated, reason = "the released function must keep working")]
+    let quorum = klamm_client::leadership::read_quorum(&cluster.admin().await).await;
+    assert_eq!(
+        Vec::from_iter(quorum.unwrap().unwrap().caught_up),
+        ids(&[7, 8])
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,7 +26,7 @@ fn hazard(adding: &[i32], view: &View) -> String {
 }
 
 #[test]
-fn only_the_leader_and_awaited_replicas_stall_a_reassignment() {
+fn only_the_leader_and_required_replicas_stall_a_reassignment() {
     let stuck = |adding, removing, state, hung| {
         let obstacle =
             reassignment(adding, removing).obstacle(&view(state, hung), &("t".into(), 0));
@@ -63,7 +63,7 @@ fn cancellation_keeps_the_min_isr() {
 }
 
 #[test]
-fn offline_partition_keeps_its_new_replicas() {
+fn cancellation_is_skipped_for_an_offline_partition() {
     // Without eligible leader replicas, the last leader stays in the ISR.
     assert!(hazard(&[3], &view((-1, &[4]), &[])).contains("klamm recover"));
 }

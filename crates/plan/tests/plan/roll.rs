@@ -86,3 +86,15 @@ fn only_a_permanent_obstacle_makes_a_roll_infeasible() {
     let error = plan.verify_feasible(&view).unwrap_err().to_string();
     assert!(error.starts_with("node 1 cannot stop safely"), "{error}");
 }
+
+#[test]
+fn finished_plan_is_not_extended_if_that_skips_a_selected_node() {
+    let view = view();
+    let mut stored = plan(&view, &[1, 2], false, None);
+    (stored.nodes.iter_mut()).for_each(|node| node.state = RollState::Finished);
+    let resumed = |named| RollPlan::new(&view, &ids(named), false, Some(&stored));
+    assert_eq!(resumed(&[1, 2]).as_ref(), Ok(&stored));
+    assert_eq!(steps(resumed(&[3]).unwrap(), &view, 10, 1), "3");
+    assert_eq!(resumed(&[2, 3]), Err(PlanError::FinishedRoll(ids(&[3]))));
+    assert!(matches!(resumed(&[]), Err(PlanError::FinishedRoll(_))));
+}

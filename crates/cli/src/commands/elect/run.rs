@@ -2,7 +2,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    Election, Event, LeadershipError, Poller, WaveOptions, observe, observe_with_elr, read_cluster,
+    Election, Event, LeadershipError, Poller, ViewOptions, WaveOptions, observe, observe_with_elr,
+    read_view,
 };
 use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
@@ -287,7 +288,8 @@ async fn observe_after_signal(target: &Target, topics: &TopicSelection) -> Optio
 /// the file: an election does not reorder replicas, so `klamm restore` has nothing to undo.
 async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Result<(), Problem> {
     let mut journal = Journal::open(path)?;
-    let cluster = read_cluster(admin).await.map_err(read_problem)?;
+    let view = read_view(admin, ViewOptions::METADATA).await;
+    let cluster = view.map_err(read_problem)?.for_moves().cluster;
     let mut plan = klamm_plan::elect(
         &cluster,
         planned.iter().map(|tp| (&*tp.topic, tp.partition.0)),

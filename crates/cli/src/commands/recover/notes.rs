@@ -16,12 +16,21 @@ pub(super) struct Note {
     pub(super) commands: Vec<String>,
 }
 
-/// Failures sort last, next to the totals.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Heading {
-    pub(super) is_failure: bool,
+    pub(super) section: Section,
     pub(super) text: String,
     pub(super) advice: &'static str,
+}
+
+/// The order of the notes. The consumers' commands fail below the min ISR, and failures belong next
+/// to the totals.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Section {
+    Logs,
+    MinIsr,
+    Consumers,
+    Failures,
 }
 
 /// Returns the flags with which klamm and Apache Kafka's tools connect as this command does.
@@ -64,11 +73,15 @@ pub(super) fn notes_on(
         notes.push(Note::new(row, text, advice));
     }
     if let Some(aftermath) = aftermath {
-        notes.extend(obstacles_to_clients(row, aftermath, flags));
+        notes.extend(below_min_isr(row, aftermath, flags));
+        for mut note in obstacles_to_consumers(row, aftermath, flags) {
+            note.heading.section = Section::Consumers;
+            notes.push(note);
+        }
     }
     if let Some(detail) = &row.detail {
         let mut note = Note::new(row, detail, row.advice);
-        note.heading.is_failure = true;
+        note.heading.section = Section::Failures;
         if row.reason == Some(RecoveryObstacle::NoLiveReplica.name()) {
             let (topic, index) = (quoted(&row.topic), row.partition);
             let recover = format!("klamm recover {flags} --topic {topic} --partition {index}");
@@ -110,57 +123,77 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     Some(Note::new(row, text, advice))
 }
 
-fn obstacles_to_clients(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Vec<Note> {
-    let (topic, index) = (quoted(&row.topic), row.partition);
-    let mut notes = Vec::new();
-    if aftermath.is_below_min_isr() {
-        let text = "below the min ISR, writes with acks=all fail and consumers may see no records";
-        let advice = "start another replica's broker, and wait until it is in sync; or accept \
-                      fewer copies until then:";
-        let mut note = Note::new(row, text, advice);
+fn below_min_isr(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Option<Note> {
+    let min_isr = aftermath.min_isr.filter(|_| aftermath.is_below_min_isr())?;
+    let text = format!(
+        "below min ISR {min_isr}, writes with acks=all fail and consumers may see no records"
+    );
+    let mut commands = Vec::new();
+    let advice = if aftermath.online >= min_isr {
+        "wait until the running replicas are in sync; 'klamm check' shows their lag"
+    } else if aftermath.is_topic_offline {
+        "start another replica's broker. Do not lower min.insync.replicas while a partition of the \
+         topic is offline: Kafka would forget which replicas it can elect cleanly"
+    } else {
         // One value serves all partitions of the topic.
-        note.commands.push(format!(
-            "kafka-configs.sh {flags} --alter --topic {topic} --add-config min.insync.replicas=1"
+        commands.push(format!(
+            "kafka-configs.sh {flags} --alter --topic {} --add-config min.insync.replicas=1",
+            quoted(&row.topic)
         ));
-        notes.push(note);
-    }
+        "start another replica's broker, and wait until it is in sync. Or accept fewer copies \
+         until then, and set the old value again afterwards; this takes effect with the next write:"
+    };
+    let mut note = Note::new(row, text, advice);
+    (note.heading.section, note.commands) = (Section::MinIsr, commands);
+    Some(note)
+}
+
+fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Vec<Note> {
+    let (topic, index) = (quoted(&row.topic), row.partition);
+    let transactions = format!("kafka-transactions.sh {flags}");
+    let partition = format!("--topic {topic} --partition {index}");
+    let Some(end) = aftermath.end_offset else {
+        let text = "the log at the election is unknown, so consumers were not checked";
+        let advice = "if 'klamm history' shows an unclean election, look for hanging \
+                      transactions, and for groups that have committed offsets of lost records";
+        return vec![Note::new(row, text, advice)];
+    };
+    let mut notes = Vec::new();
     if !aftermath.open_transactions.is_empty() {
         let text = "an open transaction blocks read_committed consumers, for good if its marker \
                     was lost";
-        let advice = "find the hanging transactions, and abort only those:";
+        let advice = "find the hanging transactions, as a user with DESCRIBE on all transactional \
+                      ids, and abort only those. That hides their records even if they had \
+                      committed:";
         let mut note = Note::new(row, text, advice);
-        let tool = format!("kafka-transactions.sh {flags}");
-        let partition = format!("--topic {topic} --partition {index}");
-        let find = format!("{tool} find-hanging {partition} --max-transaction-timeout 0");
-        let abort = |start| format!("{tool} abort {partition} --start-offset {start}");
+        let find = format!("{transactions} find-hanging {partition} --max-transaction-timeout 0");
+        let abort = |start| format!("{transactions} abort {partition} --start-offset {start}");
         note.commands.push(find);
         let starts = aftermath.open_transactions.iter();
         note.commands.extend(starts.map(|start| abort(start.0)));
         notes.push(note);
     }
-    if let Some(end) = aftermath.end_offset {
-        if aftermath.has_unread_groups {
-            let text = "not all consumer groups could be read";
-            let advice = "once they can, reset those beyond these offsets with --to-offset:";
-            let mut note = Note::new(row, text, advice);
-            note.subject += &format!(" at {}", end.0);
-            let describe = format!("kafka-consumer-groups.sh {flags} --describe --all-groups");
-            note.commands.push(describe);
-            notes.push(note);
-        }
-        for (group, committed) in &aftermath.groups {
-            let text = format!("group {group} has committed an offset beyond the new log end");
-            let advice = "stop the group's consumers and reset it, or it skips new records:";
-            let mut note = Note::new(row, text, advice);
-            note.subject += &format!(" at {}", committed.0);
-            note.commands.push(format!(
-                "kafka-consumer-groups.sh {flags} --group {} --topic {topic}:{index} \
-                 --reset-offsets --to-offset {} --execute",
-                quoted(group),
-                end.0
-            ));
-            notes.push(note);
-        }
+    if aftermath.has_unread_groups {
+        let text = "not all consumer groups could be read";
+        let advice = "once they can, reset those beyond these offsets with --to-offset:";
+        let mut note = Note::new(row, text, advice);
+        note.subject += &format!(" at {}", end.0);
+        let describe = format!("kafka-consumer-groups.sh {flags} --describe --all-groups");
+        note.commands.push(describe);
+        notes.push(note);
+    }
+    for (group, committed) in &aftermath.groups {
+        let text = format!("group {group} has committed an offset beyond the new log end");
+        let advice = "stop the group's consumers and reset it, or it skips new records:";
+        let mut note = Note::new(row, text, advice);
+        note.subject += &format!(" at {}", committed.0);
+        note.commands.push(format!(
+            "kafka-consumer-groups.sh {flags} --group {} --topic {topic}:{index} \
+             --reset-offsets --to-offset {} --execute",
+            quoted(group),
+            end.0
+        ));
+        notes.push(note);
     }
     notes
 }
@@ -169,7 +202,7 @@ impl Note {
     fn new(row: &Row, text: impl Into<String>, advice: &'static str) -> Self {
         Self {
             heading: Heading {
-                is_failure: false,
+                section: Section::Logs,
                 text: text.into(),
                 advice,
             },

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::notes::Section;
 use super::report::{Report, Row, RowResult};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
@@ -39,7 +40,7 @@ pub(super) fn summary(report: &Report, look: Look) -> String {
     let mut text = String::new();
     for (heading, notes) in groups {
         let title = format!("{}: {}", plural(notes.len(), "partition"), heading.text);
-        let style = [Style::Warn, Style::Bad][usize::from(heading.is_failure)];
+        let style = [Style::Warn, Style::Bad][usize::from(heading.section == Section::Failures)];
         let subjects = abridged(notes.iter().map(|note| note.subject.clone()).collect());
         text += &closing(&printable(&title), style, look);
         text += &wrapped(&printable(&subjects), "  ", look.width);

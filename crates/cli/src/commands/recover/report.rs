@@ -96,7 +96,9 @@ impl Report {
             let state = state.filter(|_| row.result.has_leader());
             row.usable = match (state, row.result) {
                 (Some(state), _) if !state.is_usable() => Some(false),
-                (Some(_), _) => aftermath.unverified.is_empty().then_some(true),
+                (Some(state), _) => {
+                    (aftermath.unverified.is_empty() && state.end_offset.is_some()).then_some(true)
+                }
                 (None, RowResult::Skipped | RowResult::Failed | RowResult::Pending) => Some(false),
                 (None, _) => None,
             };

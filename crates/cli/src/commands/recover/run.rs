@@ -14,7 +14,7 @@ use super::notes::connection_flags;
 use super::render;
 use super::report::Report;
 use crate::connect::{Target, block_on, broker_target, read_problem};
-use crate::engines::leadership::{execution_problem, select};
+use crate::engines::leadership::{conclude, execution_problem, select};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
@@ -74,21 +74,18 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     }
     let what = "the recovery is incomplete";
     let repeat = "repeat this command to finish";
-    let stopped = match result {
-        Ok(Ok(())) if report.is_complete() => return shown.map(|()| Exit::Done),
-        Ok(Ok(())) => return shown.map(|()| Exit::Failed),
+    let result = match result {
+        Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
+        Ok(Ok(())) => Ok(Exit::Failed),
         Ok(Err(LeadershipError::Journal(error))) => {
-            Problem::failure(format!("failed to save journal {}", journal.display()))
-                .because(error.to_string())
-                .next("repeat this command with --journal and a writable path")
+            let what = format!("failed to save journal {}", journal.display());
+            let next = "repeat this command with --journal and a writable path";
+            Err(Problem::failure(what).because(error.to_string()).next(next))
         }
-        Ok(Err(error)) => execution_problem(what, repeat, error),
-        Err(by) => Problem::interrupted(by, what).next(repeat),
+        Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
+        Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
     };
-    if let Err(problem) = shown {
-        out.problem(&problem);
-    }
-    Err(stopped)
+    conclude(result, shown, out)
 }
 
 /// Does everything that only reads. Also returns the journal's path.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output};
-use crate::ui::table::{Align, Look, Style, Table, closing, plural, printable, word};
+use crate::ui::table::{Align, Look, Style, Table, closing, first_rows, plural, printable, word};
 use crate::ui::unverified;
 
 /// How long a wait lasts before it is reported, and again.
@@ -126,7 +126,7 @@ impl<'a> Report<'a> {
                 row.state.into(),
             ]);
         }
-        table.render(look)
+        first_rows(table.render(look), look)
     }
 
     fn totals(&self, look: Look) -> String {
@@ -142,11 +142,13 @@ impl<'a> Report<'a> {
         let finished = count(|row| row.state == RollState::Finished.name());
         let style = [Style::Bad, Style::Bold][usize::from(finished == self.nodes.len())];
         let nodes = plural(self.nodes.len(), "node");
-        closing(
-            &format!("roll: {finished} of {nodes} restarted"),
-            style,
-            look,
-        )
+        let mut text = format!("roll: {finished} of {nodes} restarted");
+        let is_earlier =
+            |row: &&Row<'_>| row.state == RollState::Finished.name() && row.step.is_none();
+        if let earlier @ 1.. = count(is_earlier) {
+            text += &format!(", {earlier} of them by an earlier run");
+        }
+        closing(&text, style, look)
     }
 }
 

@@ -10,6 +10,14 @@ const SHELL: [&str; 2] = if cfg!(windows) {
     ["sh", "-c"]
 };
 
+/// Ctrl-C and a lost terminal signal the whole process group. A group of its own would keep the
+/// command from prompting for a password.
+const PREAMBLE: &str = if cfg!(windows) {
+    ""
+} else {
+    "trap '' INT HUP; "
+};
+
 /// Starts `command` for a node, and returns its result.
 ///
 /// The node is passed in the environment, because hosts and racks are text from the cluster. The
@@ -20,7 +28,7 @@ pub(super) fn restart(
     node: &RollNode,
 ) -> impl Future<Output = Result<(), String>> + use<> {
     let child = Command::new(SHELL[0])
-        .args([SHELL[1], command])
+        .args([SHELL[1], &format!("{PREAMBLE}{command}")])
         .env("KLAMM_NODE_ID", node.id.to_string())
         .env("KLAMM_NODE_HOST", node.host.as_deref().unwrap_or_default())
         .env("KLAMM_NODE_RACK", node.rack.as_deref().unwrap_or_default())

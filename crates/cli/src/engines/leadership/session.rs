@@ -11,7 +11,7 @@ use klamm_plan::{Operation, Plan, State, Unverified, View};
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
-use super::{Scope, execution_problem};
+use super::{Scope, conclude, execution_problem};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -236,16 +236,13 @@ impl<'a> Session<'a> {
             "the plan is incomplete"
         };
         let repeat = "run 'klamm check', then repeat this command to finish";
-        let stopped = match result {
-            Ok(Ok(())) if report.is_complete() => return written.map(|()| Exit::Done),
-            Ok(Ok(())) => return written.map(|()| Exit::Failed),
-            Ok(Err(error)) => execution_problem(what, repeat, error),
-            Err(by) => Problem::interrupted(by, what).next(repeat),
+        let result = match result {
+            Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
+            Ok(Ok(())) => Ok(Exit::Failed),
+            Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
+            Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
         };
-        if let Err(problem) = written {
-            self.out.problem(&problem);
-        }
-        Err(stopped)
+        conclude(result, written, self.out)
     }
 
     /// Warns about what the final view shows, beyond the report and the earlier warnings.

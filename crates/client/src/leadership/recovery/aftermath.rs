@@ -24,18 +24,25 @@ pub struct Aftermath {
     pub partitions: BTreeMap<PartitionId, PartitionAftermath>,
     /// The evidence that could not be collected.
     pub unverified: Vec<Unverified>,
+    groups: GroupsBeyondEnd,
 }
 
 /// A partition in an [`Aftermath`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionAftermath {
-    /// The end of the log that won the unclean election. `None` after a clean election.
+    /// The end of the log that won the unclean election. It is unknown if the controller or an
+    /// earlier run held the election, and so are the transactions and groups below.
     pub end_offset: Option<Offset>,
     /// The size of the ISR. In a forecast, the number of replicas that can join it.
     pub in_sync: usize,
+    /// The number of online replicas.
+    pub online: usize,
     /// The min ISR, if it could be read.
     pub min_isr: Option<usize>,
+    /// Whether a partition of the same topic is offline; in a forecast, this one is. Changing the
+    /// topic's min ISR would erase that partition's eligible leader replicas.
+    pub is_topic_offline: bool,
     /// The first offsets of the transactions that are open at [`Self::end_offset`]. If the marker
     /// of one was lost, it blocks `read_committed` consumers until it is aborted.
     pub open_transactions: BTreeSet<Offset>,
@@ -65,12 +72,13 @@ impl Recovery<'_> {
         let planned = planned.filter_map(|(id, it)| Some((id.clone(), it.unclean_leader()?.0)));
         let mut aftermath = self.inspect(&planned.collect()).await;
         aftermath.add_groups(self.groups_beyond_end().await);
+        (aftermath.partitions.values_mut()).for_each(|it| it.is_topic_offline = true);
         aftermath
     }
 
-    /// Reads the aftermath of a run. `forecast` has the groups from before the run, which are read
-    /// again only if the run has brought `__consumer_offsets` back, or the forecast lacks evidence.
-    /// Otherwise, a consumer that has resumed would seem to be beyond the log end.
+    /// Reads the aftermath of a run. `forecast` has the groups from before the run. Only those that
+    /// it lacks are read again, because a consumer that has resumed would seem to be beyond the log
+    /// end.
     pub async fn aftermath(&self, forecast: &Aftermath) -> Aftermath {
         let led = self
             .partitions
@@ -83,19 +91,23 @@ impl Recovery<'_> {
             });
         let mut aftermath = self.inspect(&led.collect()).await;
         self.wait_for_isrs(&mut aftermath).await;
-        let mut is_forecast_valid = forecast.unverified.is_empty();
-        for (id, partition) in &mut aftermath.partitions {
-            match forecast.partitions.get(id) {
-                Some(it) if it.end_offset == partition.end_offset => {
-                    partition.groups.clone_from(&it.groups);
-                }
-                _ => is_forecast_valid &= partition.end_offset.is_none(),
+        let is_as_forecast = |id: &PartitionId| {
+            let end = |of: &Aftermath| of.partitions.get(id)?.end_offset;
+            end(&aftermath).is_none() || end(&aftermath) == end(forecast)
+        };
+        let earlier = &forecast.groups;
+        let can_learn_more = earlier.unverified.iter().any(|it| it.broker.is_some())
+            || (aftermath.partitions.keys()).any(|id| id.0 == OFFSETS_TOPIC || !is_as_forecast(id));
+        let mut groups = earlier.clone();
+        if can_learn_more {
+            groups = self.read_groups_again(&aftermath).await;
+            for id in aftermath.partitions.keys().filter(|id| is_as_forecast(id)) {
+                let offsets = groups.offsets.entry(id.clone()).or_default();
+                offsets.retain(|group, _| !earlier.read.contains(group));
+                offsets.extend(earlier.offsets.get(id).cloned().unwrap_or_default());
             }
         }
-        if !is_forecast_valid {
-            let groups = self.read_groups_again(&aftermath).await;
-            aftermath.add_groups(groups);
-        }
+        aftermath.add_groups(groups);
         aftermath
     }
 
@@ -114,6 +126,10 @@ impl Recovery<'_> {
             let subject = "that the partitions reach their min ISR";
             (aftermath.unverified).push(Unverified::new(None, subject, error));
         }
+        let offline = cluster.partitions().filter(|&(name, _, partition)| {
+            partition.is_offline() && !leaders.contains_key(&(name.clone(), partition.index))
+        });
+        let offline = BTreeSet::from_iter(offline.map(|(name, ..)| name));
         let mut elected: BTreeMap<BrokerId, Vec<_>> = BTreeMap::new();
         for (id, &leader) in leaders {
             let Some(partition) = cluster.partition(&id.0, id.1) else {
@@ -123,6 +139,8 @@ impl Recovery<'_> {
             let state = PartitionAftermath {
                 end_offset: self.partitions[id].unclean_leader().map(|(_, end)| end),
                 in_sync: online_replicas(&cluster, id),
+                online: online_replicas(&cluster, id),
+                is_topic_offline: offline.contains(&id.0),
                 min_isr: (min_isr.is_ok()).then(|| cluster.min_isr(topic, partition, Some(leader))),
                 ..Default::default()
             };
@@ -198,8 +216,8 @@ impl Recovery<'_> {
             is_growing = false;
             for (id, state) in &mut aftermath.partitions {
                 state.in_sync = cluster.partition(&id.0, id.1).map_or(0, |it| it.isr.len());
-                is_growing |=
-                    state.is_below_min_isr() && state.in_sync < online_replicas(&cluster, id);
+                state.online = online_replicas(&cluster, id);
+                is_growing |= state.is_below_min_isr() && state.in_sync < state.online;
             }
         }
     }
@@ -235,16 +253,16 @@ impl Recovery<'_> {
 
 impl Aftermath {
     fn add_groups(&mut self, groups: GroupsBeyondEnd) {
-        for (id, offsets) in groups.offsets {
-            if let Some(partition) = self.partitions.get_mut(&id) {
-                partition.groups.extend(offsets);
+        for (id, partition) in &mut self.partitions {
+            if partition.end_offset.is_some() {
+                partition.groups = groups.offsets.get(id).cloned().unwrap_or_default();
+                partition.has_unread_groups = !groups.unverified.is_empty();
             }
         }
-        for partition in self.partitions.values_mut() {
-            partition.has_unread_groups =
-                partition.end_offset.is_some() && !groups.unverified.is_empty();
+        if self.partitions.values().any(|it| it.has_unread_groups) {
+            self.unverified.extend_from_slice(&groups.unverified);
         }
-        self.unverified.extend(groups.unverified);
+        self.groups = groups;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the consumer groups that have committed offsets beyond the end of a recovered log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerStatus, PartitionId, Unverified, View};
 use klamm_protocol::messages::list_groups::ListGroupsRequest;
@@ -28,8 +28,12 @@ const LAST_VERSION: i16 = 9;
 pub struct GroupsBeyondEnd {
     /// For each partition, the committed offsets by group id.
     pub offsets: BTreeMap<PartitionId, BTreeMap<SmallString, Offset>>,
-    /// The groups that could not be read. Those that the user may not describe are not listed.
+    /// The groups that could not be read.
     pub unverified: Vec<Unverified>,
+    /// The groups that were read.
+    pub(super) read: BTreeSet<SmallString>,
+    /// The number of groups that the user may not describe.
+    denied: usize,
 }
 
 /// Compares the committed offsets of all groups with the log end offsets in `ends`.
@@ -42,9 +46,13 @@ pub(super) async fn groups_beyond(
     if ends.is_empty() {
         return groups;
     }
-    let offsets_topic = view.cluster.topics.get(OFFSETS_TOPIC);
-    if offsets_topic.is_some_and(|topic| topic.partitions.iter().any(|p| p.leader.is_none())) {
-        let reason = format!("{OFFSETS_TOPIC} has offline partitions");
+    let reason = match view.cluster.topics.get(OFFSETS_TOPIC) {
+        Some(topic) => (topic.partitions.iter().any(|p| p.leader.is_none()))
+            .then(|| format!("{OFFSETS_TOPIC} has offline partitions")),
+        None => (view.topic_names().any(|name| name == OFFSETS_TOPIC))
+            .then(|| format!("{OFFSETS_TOPIC} is hidden from this user, and may be offline")),
+    };
+    if let Some(reason) = reason {
         let unverified = Unverified::new(None, "the offsets of some consumer groups", reason);
         groups.unverified.push(unverified);
     }
@@ -61,6 +69,13 @@ pub(super) async fn groups_beyond(
             let unverified = Unverified::new(Some(broker), subject, reason);
             groups.unverified.push(unverified);
         }
+    }
+    if groups.denied > 0 {
+        let subject = format!("the offsets of {} of the consumer groups", groups.denied);
+        let reason = "this user lacks DESCRIBE on them";
+        groups
+            .unverified
+            .push(Unverified::new(None, subject, reason));
     }
     groups
 }
@@ -92,11 +107,16 @@ async fn read_coordinator(
         };
         let reply = call.once(&admin.client, &mut Vec::new(), request).await?;
         for group in reply.response.groups {
-            // Share groups are listed too, but have no committed offsets.
-            let code = ErrorCode(group.error_code);
-            if code != ErrorCode::GROUP_ID_NOT_FOUND && !is_authorization(code) {
-                let checked = ClientError::check::<OffsetFetchRequest>(&reply.server, code.0, None);
-                result = result.and(checked);
+            match ErrorCode(group.error_code) {
+                ErrorCode::NONE => drop(beyond.read.insert(group.group_id.clone())),
+                // Share groups are listed too, but have no committed offsets.
+                ErrorCode::GROUP_ID_NOT_FOUND => {}
+                code if is_authorization(code) => beyond.denied += 1,
+                ErrorCode(code) => {
+                    let checked =
+                        ClientError::check::<OffsetFetchRequest>(&reply.server, code, None);
+                    result = result.and(checked);
+                }
             }
             for topic in group.topics {
                 for partition in topic.partitions {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::watch::{Watch, connect};
 use super::{Roll, RollEvent};
 use crate::ClientError;
-use crate::leadership::view::{forwarder, read_broker_view};
+use crate::leadership::view::{confirm_voters, forwarder, read_broker_view};
 use crate::leadership::{Executor, LeadershipError, Outcome, Poller, RollFile};
 
 /// The pause between the checks of a cluster that is settling.
@@ -57,7 +57,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         located.map_err(|error| unreadable(&error))?;
         let (step, mut unverified) = self.roll.safe_step(view)?;
         let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
-        let watches = nodes.map(|node| Watch::start(node, self.roll.addresses.get(&node.id), view));
+        let has_voter = nodes.clone().any(|node| node.is_controller);
+        let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
+        let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
         let watches = JoinSet::from_iter(watches).join_all().await;
         for watch in watches.iter().filter(|watch| !watch.is_connected()) {
             let subject = format!("that the process of node {} ends", watch.node);
@@ -68,11 +70,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             unverified.push(item);
         }
-        // The view and the connections took time, during which another broker may have failed.
+        // The view and the connections took time, during which another node may have failed.
         let latest = read_broker_view(self.roll.admin, false, Some(view)).await;
         let latest = latest.map_err(|error| unreadable(&error))?;
         if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
             return Err((first, finding.to_string()));
+        }
+        if has_voter {
+            let quorum = confirm_voters(&forwarder(admin)).await;
+            let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
+            quorum.caught_up.retain(|id| !step.contains(id));
+            let cannot_stop = |finding| (first, format!("node {first} cannot stop: {finding}"));
+            quorum.require_majority().map_err(cannot_stop)?;
         }
         let warnings = unverified.into_iter().map(RollEvent::Unverified);
         warnings.for_each(&mut self.notify);
@@ -276,8 +285,8 @@ impl Roll<'_> {
     fn safe_step(&self, view: &View) -> Result<(BTreeSet<BrokerId>, Vec<Unverified>), Obstruction> {
         let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
         let mut nodes = self.nodes().iter().filter(|node| step.contains(&node.id));
-        if let Some(absent) = nodes.find_map(|node| Some((node.id, node.absence(view)?))) {
-            return Err(absent);
+        if let Some((id, absence)) = nodes.find_map(|node| Some((node.id, node.absence(view)?))) {
+            return Err((id, format!("{absence}; a roll restarts only running nodes")));
         }
         let first = *step.first().expect("a node is pending or restarting");
         let assessment = view.check_stop(&step);

@@ -2,11 +2,16 @@
 //!
 //! No client API reports a broker's epoch, and polling misses a quick restart. The watch therefore
 //! holds an idle TCP connection, which needs no credentials, and reconnects as soon as it closes. A
-//! refusal is proof. A proxy does not refuse, and a host that is reset closes nothing, so it also
-//! suffices that the cluster has lost the node while the connection broke or cannot be made.
+//! refusal is proof.
+//!
+//! A proxy does not refuse, and a host that is reset closes nothing. It therefore also suffices
+//! that the cluster loses the node at about the time when a connection to it breaks or cannot be
+//! made. For a broker, that connection is a client session in use: a proxy may close an idle
+//! connection at any time, or choose a broker only after the TLS handshake.
 
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,8 +20,10 @@ use klamm_protocol::{BrokerId, LeaderEpoch};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::client::Route;
 use crate::leadership::observe;
 use crate::leadership::view::{fetch_age, find_replica};
+use crate::pool::Peer;
 use crate::retry::Deadline;
 use crate::{Admin, ServerAddress, TopicSelection};
 
@@ -29,6 +36,8 @@ const PROMPT_RECONNECTS: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A controller that has not fetched the metadata log for this long has left the quorum.
 const MAX_FETCH_AGE: Duration = Duration::from_secs(2);
+/// A broken connection and the loss of the node are one event if they are at most this far apart.
+const COINCIDENCE: Duration = Duration::from_secs(10);
 
 /// A node that is about to be restarted.
 pub(super) struct Watch {
@@ -37,6 +46,16 @@ pub(super) struct Watch {
     connection: Option<(ServerAddress, TcpStream)>,
     /// A partition that the node leads. Its epoch shows even a restart between two polls.
     led: Option<(PartitionId, Option<LeaderEpoch>)>,
+    session: Option<Session>,
+    /// When a controller last fetched the metadata log.
+    last_fetch: Instant,
+}
+
+/// A client connection to a broker.
+struct Session {
+    /// Sends every request to that broker.
+    admin: Admin,
+    peer: Arc<Peer>,
 }
 
 /// The end of a node's process.
@@ -48,13 +67,14 @@ pub(super) struct Stop {
 impl Watch {
     /// Connects to the node, unless `view` shows that its address is useless.
     pub(super) fn start(
+        admin: &Admin,
         node: &RollNode,
         address: Option<&ServerAddress>,
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
         let (id, is_broker) = (node.id, node.is_broker);
         let address = address.filter(|_| view.status(id) != Some(BrokerStatus::Unreachable));
-        let address = address.cloned();
+        let (admin, address) = (admin.clone(), address.cloned());
         let mut partitions = view.cluster.partitions();
         let led = partitions.find(|(_, _, partition)| partition.leader == Some(id));
         let led = led.map(|(name, _, it)| ((name.clone(), it.index), it.leader_epoch));
@@ -63,12 +83,18 @@ impl Watch {
                 Some(address) => connect(address).await.ok(),
                 None => None,
             };
+            let session = match address.clone().filter(|_| is_broker && stream.is_some()) {
+                Some(address) => Session::open(&admin, address).await,
+                None => None,
+            };
             Self {
                 node: id,
                 is_broker,
                 // Without a connection, a mere election would count as a restart.
                 led: led.filter(|_| stream.is_some()),
                 connection: address.zip(stream),
+                session,
+                last_fetch: Instant::now(),
             }
         }
     }
@@ -105,7 +131,10 @@ impl Watch {
 
     async fn ended(mut self, admin: &Admin) {
         let Some((address, mut stream)) = self.connection.take() else {
-            return self.lost(admin).await;
+            while !self.is_lost(admin).await {
+                sleep(POLL_INTERVAL).await;
+            }
+            return;
         };
         let has_closed = AtomicBool::new(false);
         let refused = async {
@@ -124,9 +153,23 @@ impl Watch {
             }
         };
         let lost = async {
-            self.lost(admin).await;
-            while !has_closed.load(Ordering::Relaxed) && connect(&address).await.is_ok() {
-                sleep(CONNECT_TIMEOUT).await;
+            let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < COINCIDENCE);
+            let (mut lost_at, mut broken_at) = (None, None);
+            loop {
+                if self.is_lost(admin).await {
+                    lost_at = Some(Instant::now());
+                }
+                let has_broken = match &mut self.session {
+                    Some(session) => session.has_broken().await,
+                    None => has_closed.swap(false, Ordering::Relaxed),
+                };
+                if has_broken || is_recent(lost_at) && connect(&address).await.is_err() {
+                    broken_at = Some(Instant::now());
+                }
+                if is_recent(lost_at) && is_recent(broken_at) {
+                    return;
+                }
+                sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -135,33 +178,60 @@ impl Watch {
         }
     }
 
-    /// Returns once the cluster has lost the node.
-    async fn lost(&self, admin: &Admin) {
-        let topics = TopicSelection::named(self.led.iter().map(|((name, _), _)| name.clone()));
-        let mut last_fetch = Instant::now();
-        loop {
-            let is_lost = if self.is_broker {
-                observe(admin, &topics).await.is_ok_and(|cluster| {
-                    let has_moved = self.led.iter().any(|((name, index), epoch)| {
-                        (cluster.partition(name, *index)).is_some_and(|it| it.leader_epoch > *epoch)
-                    });
-                    has_moved || !cluster.brokers.contains_key(&self.node)
-                })
-            } else if let Ok(quorum) = admin.describe_quorum().await {
-                // A new quorum leader has no age for a voter that has not fetched from it.
-                let replica = find_replica(&quorum, self.node);
-                if let Some(age) = replica.and_then(|replica| fetch_age(&quorum, replica)) {
-                    last_fetch = Instant::now().checked_sub(age).unwrap_or(last_fetch);
-                }
-                last_fetch.elapsed() >= MAX_FETCH_AGE
-            } else {
-                false
+    /// Whether the cluster lacks the node, or has moved its leadership since the previous call.
+    async fn is_lost(&mut self, admin: &Admin) -> bool {
+        if self.is_broker {
+            let topics = TopicSelection::named(self.led.iter().map(|((name, _), _)| name.clone()));
+            let Ok(cluster) = observe(admin, &topics).await else {
+                return false;
             };
-            if is_lost {
-                return;
+            if let Some(((name, index), epoch)) = &mut self.led
+                && let Some(partition) = cluster.partition(name, *index)
+                && partition.leader_epoch > *epoch
+            {
+                *epoch = partition.leader_epoch;
+                return true;
             }
-            sleep(POLL_INTERVAL).await;
+            return !cluster.brokers.contains_key(&self.node);
         }
+        let Ok(quorum) = admin.describe_quorum().await else {
+            return false;
+        };
+        // A new quorum leader has no age for a voter that has not fetched from it.
+        let replica = find_replica(&quorum, self.node);
+        if let Some(age) = replica.and_then(|replica| fetch_age(&quorum, replica)) {
+            self.last_fetch = Instant::now().checked_sub(age).unwrap_or(self.last_fetch);
+        }
+        self.last_fetch.elapsed() >= MAX_FETCH_AGE
+    }
+}
+
+impl Session {
+    async fn open(admin: &Admin, address: ServerAddress) -> Option<Self> {
+        let client = admin.client.configured(|config| {
+            (config.default_api_timeout, config.retries) = (CONNECT_TIMEOUT, 0);
+        });
+        let client = client.pinned_to(address);
+        let admin = Admin { client };
+        let peer = Self::peer(&admin).await?;
+        Some(Self { admin, peer })
+    }
+
+    async fn peer(admin: &Admin) -> Option<Arc<Peer>> {
+        let (mut failed, deadline) = (Vec::new(), admin.deadline(None));
+        let peer = admin.client.peer(Route::Any, &mut failed, &deadline);
+        peer.await.ok()
+    }
+
+    /// Whether the connection has closed since the previous call, or is still closed.
+    async fn has_broken(&mut self) -> bool {
+        // Keeps the connection from being idle. A timeout is no proof: the broker may be paused.
+        let _ = observe(&self.admin, &TopicSelection::Named(Vec::new())).await;
+        let is_closed = self.peer.connection.is_closed();
+        if is_closed && let Some(peer) = Self::peer(&self.admin).await {
+            self.peer = peer;
+        }
+        is_closed
     }
 }
 

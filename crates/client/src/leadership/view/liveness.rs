@@ -31,6 +31,8 @@ enum Symptom {
     Refused,
     /// The error can be due to the client's own network, DNS or credentials.
     NoAccess,
+    /// The response may have come from another server than the broker.
+    Misdirected,
 }
 
 impl Failure {
@@ -47,9 +49,8 @@ impl Failure {
         }
     }
 
-    /// The response may have come from another server than the broker.
     pub(super) fn misdirected(reason: String) -> Self {
-        let symptom = Symptom::NoAccess;
+        let symptom = Symptom::Misdirected;
         Self { symptom, reason }
     }
 
@@ -80,10 +81,14 @@ impl Failure {
     fn into_state(self, is_alive: Option<bool>) -> BrokerState {
         let status = match (is_alive, self.symptom) {
             (Some(true), Symptom::NoResponse) => BrokerStatus::Hung,
-            (Some(true), _) | (None, Symptom::NoAccess) => BrokerStatus::Unreachable,
+            (Some(true), _) | (None, Symptom::NoAccess | Symptom::Misdirected) => {
+                BrokerStatus::Unreachable
+            }
             (Some(false) | None, _) => BrokerStatus::Silent,
         };
-        BrokerState::new(status, self.reason)
+        let mut state = BrokerState::new(status, self.reason);
+        state.is_misdirected = self.symptom == Symptom::Misdirected;
+        state
     }
 }
 

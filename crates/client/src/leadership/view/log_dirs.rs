@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerStatus, LogDir, PartitionId, Unverified, View};
-use klamm_protocol::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
+use klamm_protocol::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
+};
 use klamm_protocol::{ApiKey, ErrorCode, SmallString};
 
 use super::brokers::Brokers;
@@ -16,13 +18,22 @@ use crate::{Admin, ClientError, TopicSelection};
 
 /// Records each broker's log directories and hidden partitions in `view`, and marks the replicas
 /// in failed directories as offline.
-pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View) {
-    let responses = brokers.spawn(|_, broker| async move { describe_log_dirs(&broker).await });
+///
+/// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
+/// directories all work therefore lists none, and keeps its hidden partitions.
+pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) {
+    let only_if_failed = previous.is_some();
+    let responses = brokers.spawn(|_, broker| list_replicas(broker, only_if_failed));
     let mut responses: BTreeMap<_, _> = responses.join_all().await.into_iter().collect();
     for (&id, broker) in &mut view.brokers {
         let reason = match responses.remove(&id) {
-            Some(Ok(dirs)) => {
+            Some(Ok(Some(dirs))) => {
                 broker.log_dirs = Some(dirs);
+                continue;
+            }
+            Some(Ok(None)) => {
+                let known = previous.and_then(|previous| previous.brokers.get(&id));
+                broker.hidden = known.map(|it| it.hidden.clone()).unwrap_or_default();
                 continue;
             }
             Some(Err(error)) => {
@@ -47,7 +58,7 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View) {
 }
 
 /// A log that the metadata lacks may also belong to a topic that was just created or deleted. A
-/// request by name tells these cases apart.
+/// request by name distinguishes these cases.
 async fn find_hidden(admin: &Admin, view: &mut View) {
     let dirs = view.brokers.values().flat_map(|broker| &broker.log_dirs);
     let names = replicas(dirs.flatten()).map(|(name, _)| name);
@@ -70,7 +81,7 @@ async fn find_hidden(admin: &Admin, view: &mut View) {
         |(name, _): &&PartitionId| errors.get(name) == Some(&ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     for broker in view.brokers.values_mut() {
         let hosted = replicas(broker.log_dirs.iter().flatten());
-        broker.hidden = hosted.filter(is_hidden).cloned().collect();
+        broker.hidden.extend(hosted.filter(is_hidden).cloned());
     }
 }
 
@@ -78,9 +89,25 @@ fn replicas<'a>(dirs: impl Iterator<Item = &'a LogDir>) -> impl Iterator<Item = 
     dirs.flat_map(|dir| dir.replicas.keys())
 }
 
-async fn describe_log_dirs(broker: &Admin) -> Result<Vec<LogDir>, ClientError> {
+async fn list_replicas(
+    broker: Admin,
+    only_if_failed: bool,
+) -> Result<Option<Vec<LogDir>>, ClientError> {
+    if only_if_failed {
+        let dirs = describe_log_dirs(&broker, Some(Vec::new())).await?;
+        if dirs.iter().all(|dir| dir.error.is_none()) {
+            return Ok(None);
+        }
+    }
+    describe_log_dirs(&broker, None).await.map(Some)
+}
+
+async fn describe_log_dirs(
+    broker: &Admin,
+    topics: Option<Vec<DescribableLogDirTopic>>,
+) -> Result<Vec<LogDir>, ClientError> {
     let request = |_version, _timeout_ms| DescribeLogDirsRequest {
-        topics: None,
+        topics: topics.clone(),
         ..Default::default()
     };
     let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
@@ -107,11 +134,13 @@ fn log_dir(result: &DescribeLogDirsResult) -> LogDir {
     dir.is_cordoned = result.is_cordoned;
     dir.total_bytes = result.total_bytes.try_into().ok();
     dir.usable_bytes = result.usable_bytes.try_into().ok();
-    for topic in &result.topics {
-        for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+    let replicas = result.topics.iter().flat_map(|topic| {
+        let logs = topic.partitions.iter().filter(|log| !log.is_future_key);
+        logs.map(|log| {
             let id = (topic.name.clone(), log.partition_index);
-            (dir.replicas).insert(id, log.partition_size.max(0).unsigned_abs());
-        }
-    }
+            (id, log.partition_size.max(0).unsigned_abs())
+        })
+    });
+    dir.replicas = replicas.collect();
     dir
 }

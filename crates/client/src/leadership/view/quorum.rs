@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_plan::Quorum;
 use klamm_protocol::BrokerId;
 
-use crate::leadership::{LeadershipError, Poller};
+use crate::leadership::Poller;
 use crate::{Admin, ClientError, QuorumDescription, QuorumReplica};
 
 /// How long a replica has to catch up again. This exceeds the two seconds for which a stopped
@@ -15,15 +15,14 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a voter has to send its first fetch to a new leader.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads the controller quorum, and confirms its voters as [`confirm_quorum`] does. Returns `None`
-/// if the brokers do not support DescribeQuorum, as in ZooKeeper mode.
-pub async fn read_quorum(admin: &Admin) -> Result<Option<Quorum>, LeadershipError> {
+/// Like [`confirm_quorum`], but for the voters alone. Returns `None` if the brokers do not support
+/// DescribeQuorum, as in ZooKeeper mode.
+pub(crate) async fn confirm_voters(admin: &Admin) -> Result<Option<Quorum>, ClientError> {
     let Some(earlier) = describe(admin).await.transpose()? else {
         return Ok(None);
     };
-    Ok(Some(Quorum::from(
-        &confirm(admin, earlier, CONFIRM_TIMEOUT, |_| false).await?,
-    )))
+    let confirmed = confirm(admin, earlier, CONFIRM_TIMEOUT, |_| false).await?;
+    Ok(Some(Quorum::from(&confirmed)))
 }
 
 /// Describes the quorum once each caught-up replica has caught up again, or no longer counts as

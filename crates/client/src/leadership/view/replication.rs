@@ -3,6 +3,7 @@
 //! It also keeps its leaderships after it has left the other ISRs.
 
 mod links;
+mod sampler;
 mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +14,11 @@ use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
 use self::links::{Behind, Link, Links};
+use self::sampler::Sampler;
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use crate::leadership::Poller;
-use crate::{Admin, ClientError, PartitionError, ReplicaOffset, ReplicaOffsetKind, TopicPartition};
+use crate::{Admin, ClientError, PartitionError, ReplicaOffset, TopicPartition};
 
 /// An in-sync replica that is further behind than this makes its broker a poor choice as a leader.
 const MAX_DELAY: Duration = Duration::from_secs(1);
@@ -53,11 +55,13 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     let mut poller = Poller::new(timeout);
     while !links.behind.is_empty() && poller.tick().await {
         let replicas = links.replicas().flat_map(|(link, replica)| {
-            [link.leader, link.follower].map(|id| (id, replica.partition.clone()))
+            let TopicPartition { topic, partition } = &replica.partition;
+            [link.leader, link.follower].map(|id| (topic, partition.0, id))
         });
+        let replicas = Vec::from_iter(BTreeSet::from_iter(replicas));
         let is_late = started.elapsed() > MAX_DELAY;
-        let sample = sampler.read(group(replicas)).await;
-        links.update(|broker, partition| sample.get(broker, partition));
+        let sample = sampler.read(replicas).await;
+        links.update(|broker, id| sample.get(&id.topic, id.partition.0, broker));
         links.drop_inconclusive();
         let late = links.replicas().filter(|(_, it)| is_late && it.is_in_sync);
         findings.lagging.extend(late.map(|(link, _)| link.follower));
@@ -91,26 +95,24 @@ async fn find_behind(
     let led = view
         .cluster
         .partitions()
-        .filter_map(|(name, _, partition)| {
-            let id = TopicPartition::new(name.clone(), partition.index);
-            Some((id, partition.leader?, partition))
-        });
+        .filter_map(|(name, _, partition)| Some((name, partition.leader?, partition)));
     let led: Vec<_> = led.collect();
-    let replicas = led.iter().flat_map(|(id, _, partition)| {
-        (partition.replicas.iter()).map(move |&broker| (broker, id.clone()))
+    let replicas = led.iter().flat_map(|&(name, _, partition)| {
+        (partition.replicas.iter()).map(move |&broker| (name, partition.index, broker))
     });
-    let sample = sampler.read(group(replicas)).await;
+    let replicas = replicas.collect();
+    let sample = sampler.read(replicas).await;
     lags.extend(sampler.brokers.addresses.keys().map(|&id| (id, 0)));
 
     let mut links = Links::default();
-    for (id, leader, partition) in led {
+    for (name, leader, partition) in led {
         links.leaders.insert(leader);
-        let Some(&Ok(target)) = sample.get(leader, &id) else {
+        let Some(&Ok(target)) = sample.get(name, partition.index, leader) else {
             continue;
         };
         let (mut is_contested, mut has_reached) = (false, Vec::new());
         for &follower in partition.replicas.iter().filter(|&&id| id != leader) {
-            let Some(end) = sample.get(follower, &id) else {
+            let Some(end) = sample.get(name, partition.index, follower) else {
                 continue;
             };
             let offset = end.as_ref().map_or(0, |end| end.offset.0);
@@ -122,14 +124,13 @@ async fn find_behind(
             let link = Link { leader, follower };
             let is_in_sync = partition.isr.contains(&follower);
             // An earlier view has already waited for a slow broker.
-            let is_watched =
-                (is_in_sync || end.is_ok()) && view.status(follower) != Some(BrokerStatus::Slow);
+            let is_slow = || view.status(follower) == Some(BrokerStatus::Slow);
             if lag == 0 {
                 has_reached.push(link);
-            } else if is_watched {
+            } else if (is_in_sync || end.is_ok()) && !is_slow() {
                 is_contested |= is_in_sync;
                 links.behind.entry(link).or_default().push(Behind {
-                    partition: id.clone(),
+                    partition: TopicPartition::new(name.clone(), partition.index),
                     is_in_sync,
                     is_throttled: false,
                     target,
@@ -148,55 +149,4 @@ async fn find_behind(
 
 fn not_verified(id: BrokerId, reason: impl ToString) -> Unverified {
     Unverified::new(Some(id), format!("that broker {id} replicates"), reason)
-}
-
-fn group(
-    replicas: impl Iterator<Item = (BrokerId, TopicPartition)>,
-) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
-    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (broker, partition) in replicas {
-        groups.entry(broker).or_default().push(partition);
-    }
-    groups
-}
-
-/// Reads end offsets, and stops asking a broker once it has failed.
-struct Sampler<'a> {
-    brokers: Brokers<'a>,
-    failures: BTreeMap<BrokerId, ClientError>,
-}
-
-struct Sample(BTreeMap<BrokerId, BTreeMap<TopicPartition, EndOffset>>);
-
-impl Sampler<'_> {
-    async fn read(&mut self, replicas: BTreeMap<BrokerId, Vec<TopicPartition>>) -> Sample {
-        let timeout = self.brokers.timeout;
-        let responses = self.brokers.spawn(|id, broker| {
-            let partitions = replicas.get(&id).cloned().unwrap_or_default();
-            async move {
-                if partitions.is_empty() {
-                    return Ok(BTreeMap::new());
-                }
-                let kind = ReplicaOffsetKind::LogEnd;
-                broker.replica_offsets(id, &partitions, kind, timeout).await
-            }
-        });
-        let mut sample = BTreeMap::new();
-        for (id, response) in responses.join_all().await {
-            match response {
-                Ok(offsets) => drop(sample.insert(id, offsets)),
-                Err(error) => {
-                    self.brokers.addresses.remove(&id);
-                    self.failures.insert(id, error);
-                }
-            }
-        }
-        Sample(sample)
-    }
-}
-
-impl Sample {
-    fn get(&self, broker: BrokerId, partition: &TopicPartition) -> Option<&EndOffset> {
-        self.0.get(&broker)?.get(partition)
-    }
 }

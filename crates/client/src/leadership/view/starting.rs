@@ -1,4 +1,4 @@
-//! Tells a fenced broker that is running from one that is down.
+//! Distinguishes a fenced broker that is running from one that is down.
 
 use std::time::Duration;
 
@@ -25,13 +25,17 @@ pub(crate) async fn find_starting(admin: &Admin, view: &mut View) {
     // The leader's epoch and time when the watch began. Another leader has another clock.
     let mut start = None;
     while !fenced.is_empty() && poller.tick().await {
-        let quorum = match describe(&forwarder).await {
-            Some(Ok(quorum)) => quorum,
-            Some(Err(error)) => {
+        let described = match describe(&forwarder).await {
+            Some(Ok(quorum)) if quorum.time_ms().is_some() => Ok(quorum),
+            Some(Err(error)) => Err(error.to_string()),
+            _ => Err("this needs KRaft mode, and Kafka 3.3 or later".to_owned()),
+        };
+        let quorum = match described {
+            Ok(quorum) => quorum,
+            Err(reason) => {
                 let subject = "that no fenced broker is starting";
-                return view.unverified.push(Unverified::new(None, subject, error));
+                return view.unverified.push(Unverified::new(None, subject, reason));
             }
-            None => return,
         };
         let since = match start {
             Some((epoch, since)) if epoch == quorum.leader_epoch => since,

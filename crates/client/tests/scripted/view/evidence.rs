@@ -11,7 +11,7 @@ use crate::support::partition;
 
 /// How a replica's end offset advances. Its leader is at offset 1,000 or above.
 #[derive(Clone, Copy)]
-enum End {
+pub(super) enum End {
     Level,
     Stuck,
     Crawling,
@@ -23,9 +23,9 @@ use End::{CatchingUp, Crawling, Level, Stuck};
 /// A partition with three replicas: its leader, its ISR, and the end offsets of brokers 1 to 3.
 type Row = (i32, &'static [i32], [End; 3]);
 
-const ALL: &[i32] = &[1, 2, 3];
+pub(super) const ALL: &[i32] = &[1, 2, 3];
 
-fn replicating(rows: &[Row]) -> Cluster {
+pub(super) fn replicating(rows: &[Row]) -> Cluster {
     let cluster = healthy(&modern(), rows.len());
     for (partition, (leader, isr, _)) in
         cluster.metadata().topics[0].partitions.iter_mut().zip(rows)
@@ -47,6 +47,31 @@ fn replicating(rows: &[Row]) -> Cluster {
         });
     }
     cluster
+}
+
+pub(super) const FOLLOWER_THROTTLE: [&str; 2] = [
+    "follower.replication.throttled.replicas",
+    "follower.replication.throttled.rate",
+];
+const LEADER_THROTTLE: [&str; 2] = [
+    "leader.replication.throttled.replicas",
+    "leader.replication.throttled.rate",
+];
+
+pub(super) fn set_throttle(
+    cluster: &Cluster,
+    keys: [&'static str; 2],
+    list: &'static str,
+    rate: &'static str,
+) {
+    for id in 1..=3 {
+        let configs = vec![
+            ("min.insync.replicas", "1"),
+            (keys[0], list),
+            (keys[1], rate),
+        ];
+        set_configs(cluster, id, Ok(configs));
+    }
 }
 
 fn causes(view: &View) -> Vec<Cause> {
@@ -116,25 +141,33 @@ async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
 
 #[tokio::test(start_paused = true)]
 async fn throttled_replicas_are_not_hung() {
-    let follower = "follower.replication.throttled.replicas";
-    let leader = "leader.replication.throttled.replicas";
+    let (throttled, hung) = (Cause::Throttled(BrokerId(2)), faulty(2, Hung));
+    let (follower, leader) = (FOLLOWER_THROTTLE, LEADER_THROTTLE);
     for isr in [ALL, &[1, 3]] {
-        for (throttle, cause) in [
-            ((follower, "*"), Cause::Throttled(BrokerId(2))),
-            ((follower, "0:2, 1:2"), Cause::Throttled(BrokerId(2))),
-            ((leader, "0:1,1:3"), Cause::Throttled(BrokerId(2))),
-            ((follower, "2:2,0:3"), faulty(2, Hung)),
+        for (keys, list, rate, cause) in [
+            (follower, "*", "1", &throttled),
+            (follower, "0:2, 1:2", "1", &throttled),
+            (follower, "2:2,0:3", "1", &hung),
+            // A reassignment has left its list behind.
+            (follower, "*", "9223372036854775807", &hung),
+            ([follower[0], leader[1]], "*", "1", &hung),
+            // A leader never throttles a member of the ISR.
+            (
+                leader,
+                "0:1,1:3",
+                "1",
+                [&throttled, &hung][usize::from(isr == ALL)],
+            ),
         ] {
             let stuck = [Level, Stuck, Level];
             let cluster = replicating(&[(1, isr, stuck), (3, isr, stuck), (2, ALL, [Level; 3])]);
-            for id in 1..=3 {
-                set_configs(
-                    &cluster,
-                    id,
-                    Ok(vec![("min.insync.replicas", "1"), throttle]),
-                );
-            }
-            assert_eq!(causes(&view(&cluster).await), [cause], "{throttle:?}");
+            set_throttle(&cluster, keys, list, rate);
+            let causes = causes(&view(&cluster).await);
+            assert_eq!(
+                causes,
+                std::slice::from_ref(cause),
+                "{keys:?} {list} {rate}"
+            );
         }
     }
 }
@@ -168,6 +201,8 @@ async fn response_from_the_wrong_broker_does_not_verify_a_broker() {
         let view = read_view(&admin, Default::default()).await.unwrap();
         // Without the permission, broker 1 is still known by its leadership.
         assert_eq!(statuses(&view), [Responding, status, Responding]);
+        let is_misdirected = view.brokers[&BrokerId(2)].is_misdirected;
+        assert_eq!(is_misdirected, status == Unreachable);
         let doubted = view.unverified.iter().map(|item| item.broker);
         assert_eq!(Vec::from_iter(doubted), [Some(BrokerId(2))]);
     }
@@ -195,6 +230,16 @@ async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery()
             .then_some(RecoveryObstacle::Starting(two));
         assert_eq!(plans[&id].election.clone().err(), obstacle);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn starting_broker_cannot_be_ruled_out_in_zookeeper_mode() {
+    let cluster = healthy(&zookeeper_mode(), 1);
+    cluster.metadata().brokers.remove(1);
+    cluster.metadata().topics[0].partitions[0].leader_id = -1;
+    let view = Recovery::read_view(&cluster.admin().await).await.unwrap();
+    let subjects = Vec::from_iter(view.unverified.iter().map(|item| &item.subject));
+    assert_eq!(subjects, ["that no fenced broker is starting"]);
 }
 
 #[tokio::test(start_paused = true)]
