@@ -1,6 +1,7 @@
 //! Runs a sole voter against a model of brokers. The simulator adds real replicas and elections.
 
 mod hung;
+mod states;
 mod unclean;
 
 use std::collections::{BTreeMap, BTreeSet};
