@@ -55,4 +55,6 @@ pub use state::{
     CleanShutdown, CleanerCheckpoint, DirLock, LockError, MetaProperties, OffsetCheckpoint,
     PartitionMetadata, PartitionOffset, QuorumState, Vote,
 };
-pub use storage::{Dir, File, NoFsync, OpenMode, OsDir};
+#[allow(deprecated)]
+pub use storage::NoFsync;
+pub use storage::{Dir, File, Fsync, OpenMode, OsDir};

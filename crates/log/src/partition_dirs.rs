@@ -9,7 +9,7 @@ use klamm_protocol::{PartitionIndex, Uuid};
 
 use crate::error::LogError;
 use crate::names::number;
-use crate::storage::{Dir, OsDir, with_descriptor};
+use crate::storage::{Dir, Fsync, OsDir, with_descriptor};
 
 /// The maximum file name length.
 const MAX_NAME_LEN: usize = 255;
@@ -71,13 +71,22 @@ pub struct Space {
 #[derive(Clone, Debug)]
 pub struct PartitionDirs {
     root: PathBuf,
+    fsync: Fsync,
 }
 
 impl PartitionDirs {
     /// Creates a handle for an existing log directory.
     pub fn of(root: &Path) -> Self {
-        let root = root.to_owned();
-        Self { root }
+        Self {
+            root: root.to_owned(),
+            fsync: Fsync::Enabled,
+        }
+    }
+
+    /// Sets whether changes to the log directory and its partitions are fsynced.
+    #[must_use]
+    pub fn with_fsync(self, fsync: Fsync) -> Self {
+        Self { fsync, ..self }
     }
 
     /// Lists the partition directories and completes deletions left over from the previous process.
@@ -109,8 +118,8 @@ impl PartitionDirs {
     /// Opens a partition directory, creating it if necessary.
     pub fn create(&self, partition: &PartitionDir) -> Result<Arc<dyn Dir>, LogError> {
         let path = self.root.join(partition.name());
-        let created = OsDir::create(&path).map_err(self.error("create", &path))?;
-        Ok(created)
+        let created = OsDir::create_with(&path, self.fsync);
+        Ok(created.map_err(self.error("create", &path))?)
     }
 
     /// Durably renames a partition directory to mark it as deleted or stray, and returns the new
@@ -180,7 +189,7 @@ impl PartitionDirs {
     }
 
     fn sync(&self) -> Result<(), LogError> {
-        let synced = OsDir::open(&self.root).and_then(|root| root.sync());
+        let synced = OsDir::open_with(&self.root, self.fsync).and_then(|root| root.sync());
         synced.map_err(self.error("flush", &self.root))
     }
 

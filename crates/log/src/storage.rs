@@ -6,11 +6,14 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+mod compat;
 mod descriptors;
 mod os;
 
+#[allow(deprecated)]
+pub use compat::NoFsync;
 pub(crate) use descriptors::with_descriptor;
-pub use os::{NoFsync, OsDir};
+pub use os::{Fsync, OsDir};
 
 /// The directory operations that this crate needs. [`OsDir`] is the real implementation; tests use
 /// one that injects faults and crashes.

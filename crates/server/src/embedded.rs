@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use klamm_config::Properties;
+use klamm_log::Fsync;
 use klamm_protocol::BrokerId;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -124,6 +125,7 @@ pub struct EmbeddedCluster {
     properties: String,
     warnings: Warnings,
     has_kafka_failover: bool,
+    fsync: Fsync,
     /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,
     controllers: BTreeMap<BrokerId, Controller>,
@@ -324,7 +326,7 @@ impl EmbeddedCluster {
             is_paused: Some(broker.is_paused.subscribe()),
             client_faults: Some(Arc::clone(&broker.client_faults)),
         };
-        let started = BrokerNode::start_on(settings, network, workers).await;
+        let started = BrokerNode::start_on(settings, network, workers, self.fsync).await;
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
         broker.port = node.addresses()[0].port();
         self.links.register(id, broker.port);

@@ -6,77 +6,72 @@ use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use super::{Dir, File, OpenMode, with_descriptor};
+use super::{Dir, File, OpenMode, compat, with_descriptor};
 
-/// The root of each [`NoFsync`] that exists.
-static NO_FSYNC_ROOTS: RwLock<Vec<PathBuf>> = RwLock::new(Vec::new());
-
-/// Disables fsync for the files and directories that are opened below a root while this value
-/// exists. Their data survives a crash of the process, but not of the machine.
-#[derive(Debug)]
-pub struct NoFsync(PathBuf);
-
-impl NoFsync {
-    /// Disables fsync below `root`. Paths are compared as given, without resolving links.
-    pub fn below(root: &Path) -> Self {
-        let roots = NO_FSYNC_ROOTS.write();
-        let mut roots = roots.unwrap_or_else(PoisonError::into_inner);
-        roots.push(root.to_owned());
-        Self(root.to_owned())
-    }
+/// Whether [`Dir::sync`] and [`File::sync`] wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fsync {
+    /// Synced data survives a crash of the machine.
+    Enabled,
+    /// Data survives only a crash of the process. This is for tests.
+    Disabled,
 }
 
-impl Drop for NoFsync {
-    fn drop(&mut self) {
-        let roots = NO_FSYNC_ROOTS.write();
-        let mut roots = roots.unwrap_or_else(PoisonError::into_inner);
-        roots.retain(|root| *root != self.0);
+impl Fsync {
+    fn applies_to(self, path: &Path) -> bool {
+        self == Self::Enabled && !compat::is_fsync_disabled(path)
     }
-}
-
-fn needs_fsync(path: &Path) -> bool {
-    let roots = NO_FSYNC_ROOTS.read();
-    let roots = roots.unwrap_or_else(PoisonError::into_inner);
-    !roots.iter().any(|root| path.starts_with(root))
 }
 
 /// A directory in the real file system.
 #[derive(Debug)]
 pub struct OsDir {
     path: PathBuf,
+    fsync: Fsync,
 }
 
 impl OsDir {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Arc<Self>> {
+        Self::open_with(path, Fsync::Enabled)
+    }
+
+    /// Like [`OsDir::open`]. `fsync` applies to the directory and the files opened through it.
+    pub fn open_with(path: &Path, fsync: Fsync) -> io::Result<Arc<Self>> {
         if !fs::metadata(path)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
         let path = path.to_owned();
-        Ok(Arc::new(Self { path }))
+        Ok(Arc::new(Self { path, fsync }))
     }
 
     /// Opens a directory, durably creating it if it is missing.
     pub fn create(path: &Path) -> io::Result<Arc<Self>> {
+        Self::create_with(path, Fsync::Enabled)
+    }
+
+    /// Like [`OsDir::create`]. `fsync` applies to the creation too.
+    pub fn create_with(path: &Path, fsync: Fsync) -> io::Result<Arc<Self>> {
         match fs::create_dir(path) {
-            Ok(()) => sync_dir(path.parent().unwrap_or(path))?,
+            Ok(()) => sync_dir(path.parent().unwrap_or(path), fsync)?,
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             Err(e) => return Err(e),
         }
-        Self::open(path)
+        Self::open_with(path, fsync)
     }
 
     fn file(&self, file: fs::File) -> Arc<dyn File> {
-        let needs_fsync = needs_fsync(&self.path);
+        let needs_fsync = self.fsync.applies_to(&self.path);
         Arc::new(OsFile { file, needs_fsync })
     }
 }
 
-fn sync_dir(path: &Path) -> io::Result<()> {
-    if !needs_fsync(path) {
+fn sync_dir(path: &Path, fsync: Fsync) -> io::Result<()> {
+    if !fsync.applies_to(path) {
         return Ok(());
     }
     let path = if path.as_os_str().is_empty() {
@@ -142,7 +137,7 @@ impl Dir for OsDir {
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_dir(&self.path)
+        sync_dir(&self.path, self.fsync)
     }
 }
 
@@ -216,25 +211,36 @@ impl File for OsFile {
 mod tests {
     use super::*;
 
-    /// Linux rejects fsync on `/dev/null` and on `/proc`, which shows whether it was called.
-    #[test]
-    fn fsync_is_skipped_only_below_the_root_and_while_it_is_disabled() {
-        let temporary = tempfile::tempdir().unwrap();
-        let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
-        for path in [&root, &sibling] {
-            fs::create_dir(path).unwrap();
+    /// Whether syncing a file, and syncing a directory, below `path` calls fsync. Linux rejects
+    /// fsync on `/dev/null` and on `/proc`, which shows that.
+    fn calls_fsync(path: &Path, fsync: Fsync) -> [bool; 2] {
+        if fs::create_dir(path).is_ok() {
             std::os::unix::fs::symlink("/dev/null", path.join("file")).unwrap();
             std::os::unix::fs::symlink("/proc", path.join("dir")).unwrap();
         }
-        let calls_fsync = |path: &Path| {
-            let file = Dir::open(&*OsDir::open(path).unwrap(), "file", OpenMode::Existing);
-            let dir = OsDir::open(&path.join("dir")).unwrap();
-            [file.unwrap().sync().is_err(), dir.sync().is_err()]
-        };
-        let disabled = NoFsync::below(&root);
-        assert_eq!(calls_fsync(&root), [false; 2]);
-        assert_eq!(calls_fsync(&sibling), [true; 2]);
+        let parent = OsDir::open_with(path, fsync).unwrap();
+        let file = Dir::open(&*parent, "file", OpenMode::Existing).unwrap();
+        let dir = OsDir::open_with(&path.join("dir"), fsync).unwrap();
+        [file.sync().is_err(), dir.sync().is_err()]
+    }
+
+    #[test]
+    fn fsync_is_skipped_only_through_the_handle_that_disables_it() {
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().join("data");
+        assert_eq!(calls_fsync(&root, Fsync::Disabled), [false; 2]);
+        assert_eq!(calls_fsync(&root, Fsync::Enabled), [true; 2]);
+    }
+
+    #[test]
+    #[allow(deprecated)]
+    fn no_fsync_applies_only_below_its_root_and_while_it_exists() {
+        let temporary = tempfile::tempdir().unwrap();
+        let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
+        let disabled = compat::NoFsync::below(&root);
+        assert_eq!(calls_fsync(&root, Fsync::Enabled), [false; 2]);
+        assert_eq!(calls_fsync(&sibling, Fsync::Enabled), [true; 2]);
         drop(disabled);
-        assert_eq!(calls_fsync(&root), [true; 2]);
+        assert_eq!(calls_fsync(&root, Fsync::Enabled), [true; 2]);
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use klamm_config::Properties;
-use klamm_log::{MetaProperties, OsDir};
+use klamm_log::{Fsync, MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
 use super::hosts::Hosts;
@@ -46,7 +46,7 @@ pub struct EmbeddedClusterBuilder {
     first_port: u16,
     is_secure: bool,
     dir: Option<PathBuf>,
-    skips_fsync: bool,
+    fsync: Fsync,
     has_kafka_failover: bool,
     racks: Vec<String>,
     properties: Vec<(String, String)>,
@@ -61,7 +61,7 @@ impl Default for EmbeddedClusterBuilder {
             first_port: 0,
             is_secure: false,
             dir: None,
-            skips_fsync: false,
+            fsync: Fsync::Enabled,
             has_kafka_failover: false,
             racks: Vec::new(),
             properties: Vec::new(),
@@ -129,7 +129,7 @@ impl EmbeddedClusterBuilder {
     /// a crash of the machine can corrupt it.
     #[must_use]
     pub fn skip_fsync(mut self) -> Self {
-        self.skips_fsync = true;
+        self.fsync = Fsync::Disabled;
         self
     }
 
@@ -179,7 +179,8 @@ impl EmbeddedClusterBuilder {
             .collect();
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
-            data_dir: DataDir::new(self.dir.as_deref(), self.skips_fsync)?,
+            data_dir: DataDir::new(self.dir.as_deref())?,
+            fsync: self.fsync,
             properties: lines(&self.properties_with_defaults())?,
             warnings: Warnings::default(),
             has_kafka_failover: self.has_kafka_failover,
@@ -209,14 +210,15 @@ impl EmbeddedClusterBuilder {
                 1 => InitialQuorum::Standalone,
                 _ => InitialQuorum::Unsaid,
             };
-            format(id, &cluster.controller_properties(id)?, &cluster_id, quorum)?;
+            let controller = cluster.controller_properties(id)?;
+            format(id, &controller, &cluster_id, quorum, self.fsync)?;
         }
         for id in controllers {
             cluster.start_controller_node(id).await?;
         }
         for id in ids() {
             let broker = cluster.broker_properties(id)?;
-            format(id, &broker, &cluster_id, InitialQuorum::Unsaid)?;
+            format(id, &broker, &cluster_id, InitialQuorum::Unsaid, self.fsync)?;
             cluster.spawn_broker(id).await?;
         }
         for warning in cluster.property_warnings() {
@@ -343,6 +345,7 @@ fn format(
     properties: &Properties,
     cluster_id: &str,
     quorum: InitialQuorum,
+    fsync: Fsync,
 ) -> Result<(), EmbeddedError> {
     // The node reports the same warnings when it starts.
     let (node, _) =
@@ -363,7 +366,7 @@ fn format(
         ignore_formatted: true,
     };
     let now = Clock::start().now();
-    Plan::new(&node, &request)?.carry_out(now.timestamp_ms)?;
+    Plan::new(&node, &request)?.write(now.timestamp_ms, fsync)?;
     Ok(())
 }
 

@@ -109,11 +109,12 @@ impl EmbeddedCluster {
         let (settings, warnings) = ControllerSettings::read_secured(&properties)
             .map_err(|source| EmbeddedError::Config { id, source })?;
         self.warnings.of_controllers.get_or_insert(warnings);
+        let fsync = self.fsync;
         let controller = self.controller(id)?;
         // Only Linux lets the listener bind a port that is still reserved.
         let reservation = controller.reservation.take();
         let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
-        let started = ControllerNode::start_with_connector(settings, connector).await;
+        let started = ControllerNode::start_with_connector(settings, connector, fsync).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
         Ok(())
     }

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
-use klamm_log::NoFsync;
 use tempfile::TempDir;
 
 use super::EmbeddedError;
@@ -13,12 +12,11 @@ pub(super) struct DataDir {
     path: PathBuf,
     /// Deletes the directory on drop.
     temporary: Option<TempDir>,
-    _no_fsync: Option<NoFsync>,
 }
 
 impl DataDir {
     /// Uses the given directory, or else creates a temporary one.
-    pub(super) fn new(given: Option<&Path>, skips_fsync: bool) -> Result<Self, EmbeddedError> {
+    pub(super) fn new(given: Option<&Path>) -> Result<Self, EmbeddedError> {
         let (path, temporary) = match given {
             Some(path) => (path.to_owned(), None),
             None => {
@@ -30,11 +28,7 @@ impl DataDir {
                 (dir.path().to_owned(), Some(dir))
             }
         };
-        Ok(Self {
-            _no_fsync: skips_fsync.then(|| NoFsync::below(&path)),
-            path,
-            temporary,
-        })
+        Ok(Self { path, temporary })
     }
 
     pub(super) fn path(&self) -> &Path {

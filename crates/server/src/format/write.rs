@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use klamm_log::{DirLock, MetaProperties, OsDir, SnapshotId, Snapshots};
+use klamm_log::{DirLock, Fsync, MetaProperties, OsDir, SnapshotId, Snapshots};
 
 use super::{Beginning, DirectoryKind, FormatError, Plan, PlannedDirectory, checkpoint};
 
@@ -17,6 +17,11 @@ impl Plan {
     /// All directories are locked before the first write. On failure, completed directories stay
     /// formatted, and a partly written one still counts as unformatted.
     pub fn carry_out(&self, timestamp_ms: i64) -> Result<(), FormatError> {
+        self.write(timestamp_ms, Fsync::Enabled)
+    }
+
+    /// Like [`Plan::carry_out`], for an embedded cluster that may skip fsync.
+    pub(crate) fn write(&self, timestamp_ms: i64, fsync: Fsync) -> Result<(), FormatError> {
         let new: Vec<&PlannedDirectory> = self
             .directories
             .iter()
@@ -24,7 +29,7 @@ impl Plan {
             .collect();
         let mut open = Vec::new();
         for planned in new {
-            let dir = create_all(&planned.path).map_err(|source| FormatError::Dir {
+            let dir = create_all(&planned.path, fsync).map_err(|source| FormatError::Dir {
                 path: planned.path.clone(),
                 source,
             })?;
@@ -38,7 +43,7 @@ impl Plan {
             if let Some(beginning) = &self.beginning
                 && planned.kind != DirectoryKind::Data
             {
-                beginning.write(&planned.path, timestamp_ms)?;
+                beginning.write(&planned.path, timestamp_ms, fsync)?;
             }
             let properties = MetaProperties {
                 cluster_id: self.cluster_id.clone(),
@@ -52,9 +57,10 @@ impl Plan {
 }
 
 impl Beginning {
-    fn write(&self, path: &Path, timestamp_ms: i64) -> Result<(), FormatError> {
+    fn write(&self, path: &Path, timestamp_ms: i64, fsync: Fsync) -> Result<(), FormatError> {
         let path = path.join(METADATA_DIR);
-        let dir = OsDir::create(&path).map_err(|source| FormatError::Dir { path, source })?;
+        let dir = OsDir::create_with(&path, fsync);
+        let dir = dir.map_err(|source| FormatError::Dir { path, source })?;
         let mut snapshot = Snapshots::open(dir)?.create(SnapshotId::BOOTSTRAP)?;
         let batches = checkpoint::bootstrap(self, timestamp_ms);
         for batch in batches {
@@ -66,11 +72,11 @@ impl Beginning {
 }
 
 /// Creates a directory and its missing ancestors durably.
-fn create_all(path: &Path) -> io::Result<Arc<OsDir>> {
+fn create_all(path: &Path, fsync: Fsync) -> io::Result<Arc<OsDir>> {
     if let Some(above) = path.parent().filter(|above| !above.as_os_str().is_empty())
         && !above.is_dir()
     {
-        create_all(above)?;
+        create_all(above, fsync)?;
     }
-    OsDir::create(path)
+    OsDir::create_with(path, fsync)
 }

@@ -13,6 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use klamm_log::Fsync;
 use klamm_protocol::BrokerId;
 use klamm_replica::Brokers as _;
 use thiserror::Error;
@@ -147,18 +148,19 @@ impl BrokerNode {
 
     /// Like [`BrokerNode::start`], with TLS and SASL.
     pub async fn start_secured(secured: Secured<BrokerSettings>) -> Result<Self, StartError> {
-        Self::start_on(secured, Network::default(), Workers::All).await
+        Self::start_on(secured, Network::default(), Workers::All, Fsync::Enabled).await
     }
 
-    /// Starts a broker with a custom network layer and worker thread count. An embedded cluster
-    /// uses this to override the defaults.
+    /// Starts a broker with a custom network layer, worker thread count and durability. An embedded
+    /// cluster uses this to override the defaults.
     pub(crate) async fn start_on(
         secured: Secured<BrokerSettings>,
         network: Network,
         workers: Workers,
+        fsync: Fsync,
     ) -> Result<Self, StartError> {
         let context = BrokerContext {
-            locked_dirs: LockedDirs::open(&secured.settings.node)?,
+            locked_dirs: LockedDirs::open(&secured.settings.node, fsync)?,
             network,
             workers,
             signals: Signals::new(),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use klamm_log::LogOptions;
+use klamm_log::{Fsync, LogOptions};
 use klamm_metadata::Controller as ControllerRegistration;
 use klamm_net::{ConnectionOptions, Connector};
 use klamm_protocol::{LeaderEpoch, Offset};
@@ -66,16 +66,17 @@ impl ControllerNode {
 
     /// Like [`ControllerNode::start`], with TLS and SASL.
     pub async fn start_secured(secured: Secured<ControllerSettings>) -> Result<Self, StartError> {
-        Self::start_with_connector(secured, Network::default().connector).await
+        Self::start_with_connector(secured, Network::default().connector, Fsync::Enabled).await
     }
 
     /// Starts a controller that opens its connections to other nodes with `connector`.
     pub(crate) async fn start_with_connector(
         secured: Secured<ControllerSettings>,
         connector: Arc<dyn Connector>,
+        fsync: Fsync,
     ) -> Result<Self, StartError> {
         let node = &secured.settings.node;
-        let locked = LockedDir::open(&node.metadata_log_dir, node.id)?;
+        let locked = LockedDir::open(&node.metadata_log_dir, node.id, fsync)?;
         Self::start_in(secured, Arc::new(locked), None, connector).await
     }
 
@@ -420,7 +421,7 @@ mod tests {
             .unwrap()
             .carry_out(1)
             .unwrap();
-        let locked = Arc::new(LockedDir::open(dir, settings.node.id).unwrap());
+        let locked = Arc::new(LockedDir::open(dir, settings.node.id, Fsync::Enabled).unwrap());
         let settings = NodeSecurity::default().with(settings);
         let broker = LocalBroker {
             signals: Signals::new(),

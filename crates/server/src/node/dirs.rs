@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_log::{Dir, DirLock, LogError, MetaProperties, OsDir};
+use klamm_log::{Dir, DirLock, Fsync, LogError, MetaProperties, OsDir};
 use klamm_protocol::{BrokerId, Uuid};
 
 use super::StartError;
@@ -19,13 +19,15 @@ pub(crate) struct LockedDir {
     /// The `directory.id` from the directory's `meta.properties`.
     pub(crate) directory: Uuid,
     pub(crate) meta: MetaProperties,
+    /// Applies to the logs in the directory.
+    pub(crate) fsync: Fsync,
     _lock: DirLock,
 }
 
 impl LockedDir {
     /// Locks a directory and checks its node ID.
-    pub(crate) fn open(path: &Path, node_id: BrokerId) -> Result<Self, StartError> {
-        Self::open_in_cluster(path, node_id, None)
+    pub(crate) fn open(path: &Path, node_id: BrokerId, fsync: Fsync) -> Result<Self, StartError> {
+        Self::open_in_cluster(path, node_id, None, fsync)
     }
 
     /// Locks a directory and checks its node ID, and its cluster ID if one is given. A directory
@@ -35,6 +37,7 @@ impl LockedDir {
         path: &Path,
         node_id: BrokerId,
         cluster_id: Option<&str>,
+        fsync: Fsync,
     ) -> Result<Self, StartError> {
         let path = path.to_owned();
         let dir = open_dir(&path)?;
@@ -57,6 +60,7 @@ impl LockedDir {
             path,
             directory,
             meta,
+            fsync,
             _lock: lock,
         })
     }
@@ -117,21 +121,21 @@ pub(crate) struct LockedDirs {
 
 impl LockedDirs {
     /// Locks all directories of a broker or combined node.
-    pub(crate) fn open(node: &NodeSettings) -> Result<Self, StartError> {
+    pub(crate) fn open(node: &NodeSettings, fsync: Fsync) -> Result<Self, StartError> {
         let own = &node.metadata_log_dir;
-        let metadata = LockedDir::open(own, node.id)?;
+        let metadata = LockedDir::open(own, node.id, fsync)?;
+        let cluster_id = Some(metadata.meta.cluster_id.as_str());
         let (mut others, mut unusable) = (Vec::new(), Vec::new());
         for path in node.log_dirs.iter().filter(|dir| *dir != own) {
-            let locked =
-                match LockedDir::open_in_cluster(path, node.id, Some(&metadata.meta.cluster_id)) {
-                    Err(error) if error.is_io_error() => {
-                        tracing::error!(dir = %path.display(), %error,
+            let locked = match LockedDir::open_in_cluster(path, node.id, cluster_id, fsync) {
+                Err(error) if error.is_io_error() => {
+                    tracing::error!(dir = %path.display(), %error,
                         "log directory is offline; repair it and restart the broker");
-                        unusable.push(path.clone());
-                        continue;
-                    }
-                    locked => locked?,
-                };
+                    unusable.push(path.clone());
+                    continue;
+                }
+                locked => locked?,
+            };
             others.push(locked);
         }
         Ok(Self {

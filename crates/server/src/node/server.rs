@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use klamm_log::Fsync;
 use thiserror::Error;
 
 use super::broker::BrokerContext;
@@ -70,7 +71,7 @@ impl ServerNode {
         controller: Secured<ControllerSettings>,
         broker: Secured<BrokerSettings>,
     ) -> Result<Self, StartError> {
-        let locked_dirs = LockedDirs::open(&broker.settings.node)?;
+        let locked_dirs = LockedDirs::open(&broker.settings.node, Fsync::Enabled)?;
         let own = LocalBroker {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),

@@ -92,7 +92,8 @@ pub(crate) fn open_store(
         Store::check_present(&locked.path)?;
     }
     let path = locked.path.join(METADATA_DIR);
-    let dir = OsDir::create(&path).map_err(|source| StartError::Dir { path, source })?;
+    let dir = OsDir::create_with(&path, locked.fsync);
+    let dir = dir.map_err(|source| StartError::Dir { path, source })?;
     let Opened { store, start, cut } = Store::open(dir, options)?;
     if let Some(cut) = cut {
         tracing::warn!(%cut, "truncated the metadata log during recovery");

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use klamm_log::{
-    CleanShutdown, Dir, LogError, OffsetCheckpoint, OpenMode, OsDir, PartitionDir, PartitionDirs,
-    PartitionOffset, SetAside,
+    CleanShutdown, Dir, Fsync, LogError, OffsetCheckpoint, OpenMode, OsDir, PartitionDir,
+    PartitionDirs, PartitionOffset, SetAside,
 };
 use klamm_protocol::{Offset, Uuid};
 
@@ -119,8 +119,8 @@ impl Checkpoints {
 
 impl LogDir {
     /// Opens a directory that is already formatted and locked.
-    pub(crate) fn open(path: &Path, id: Uuid) -> Result<Arc<Self>, LogError> {
-        let root = OsDir::open(path).map_err(|source| LogError::Io {
+    pub(crate) fn open(path: &Path, id: Uuid, fsync: Fsync) -> Result<Arc<Self>, LogError> {
+        let root = OsDir::open_with(path, fsync).map_err(|source| LogError::Io {
             action: "open",
             file: path.to_owned(),
             source,
@@ -130,7 +130,7 @@ impl LogDir {
             id,
             first_dirty: FirstDirtyOffsets::new(root.clone()),
             root,
-            partitions: PartitionDirs::of(path),
+            partitions: PartitionDirs::of(path).with_fsync(fsync),
             replica_count: AtomicUsize::new(0),
             failed: AtomicBool::new(false),
             written: Mutex::default(),
@@ -392,10 +392,14 @@ mod tests {
         }
     }
 
+    fn open(path: &Path) -> Arc<LogDir> {
+        LogDir::open(path, Uuid::from_bytes([1; 16]), Fsync::Enabled).unwrap()
+    }
+
     #[test]
     fn checkpoints_survive_reopening() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         let points = || vec![entry(1, 9), entry(0, 7)];
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, points)
             .unwrap();
@@ -406,7 +410,7 @@ mod tests {
         dir.lower_recovery_point(&partition(2), Offset(8)).unwrap();
         dir.mark_clean(Some(12)).unwrap();
 
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         let checkpoints = dir.load_checkpoints().unwrap();
         assert_eq!(checkpoints.clean.unwrap().broker_epoch, Some(12));
         let first = checkpoints.of(&partition(0));
@@ -428,7 +432,7 @@ mod tests {
         let remove = |dir: &LogDir| dir.remove_from_checkpoints(&partition(0));
         for change in [lower, remove] {
             let temporary = tempfile::tempdir().unwrap();
-            let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+            let dir = open(temporary.path());
             dir.checkpoint(OffsetCheckpoint::LogStart, || vec![entry(0, 9)])
                 .unwrap();
             let obstacle = temporary.path().join("log-start-offset-checkpoint.tmp");
@@ -446,7 +450,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let file = temporary.path().join("cleaner-offset-checkpoint");
         std::fs::write(&file, "0\n1\nt 0 5\n").unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         dir.load_checkpoints().unwrap();
         assert_eq!(std::fs::read_to_string(file).unwrap(), "0\n0\n");
     }
@@ -454,7 +458,7 @@ mod tests {
     #[test]
     fn unreadable_checkpoint_is_ignored() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         let points = temporary.path().join("recovery-point-offset-checkpoint");
         std::fs::write(&points, "0\n3\nt 0 5\n").unwrap();
         let checkpoints = dir.load_checkpoints().unwrap();
@@ -467,7 +471,7 @@ mod tests {
     #[test]
     fn logs_are_scanned_only_after_a_change() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         let looks = std::cell::Cell::new(0);
         let look_for = |checkpoint| {
             let look = || {
@@ -493,7 +497,7 @@ mod tests {
     #[test]
     fn stale_scan_does_not_raise_a_lowered_recovery_point() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, || vec![entry(0, 9)])
             .unwrap();
         dir.changed();
@@ -521,7 +525,7 @@ mod tests {
     #[test]
     fn stale_scan_does_not_restore_the_offsets_of_a_deleted_log() {
         let temporary = tempfile::tempdir().unwrap();
-        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        let dir = open(temporary.path());
         dir.partitions().create(&partition(0)).unwrap();
         let scan = || {
             if !dir.contains(&partition(0)) {

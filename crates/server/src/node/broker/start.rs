@@ -333,7 +333,7 @@ impl Startup {
         controller_requests: mpsc::Sender<ControllerRequest>,
     ) -> Result<Replicas, StartError> {
         let dirs = self.log_dirs();
-        let dirs = dirs.map(|locked| LogDir::open(&locked.path, locked.directory));
+        let dirs = dirs.map(|locked| LogDir::open(&locked.path, locked.directory, locked.fsync));
         let opening = ReplicasConfig {
             broker: self.settings.node.id,
             settings: self.settings.replicas.clone(),

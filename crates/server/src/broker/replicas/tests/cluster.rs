@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_config::Properties;
+use klamm_log::Fsync;
 use klamm_metadata::{BrokerEpoch, Place, Record};
 use klamm_net::TcpConnector;
 use klamm_protocol::data::metadata::register_broker_record::BrokerEndpoint;
@@ -227,7 +228,14 @@ impl Cluster {
             settings: settings.replicas.clone(),
             inter_broker_listener: LISTENER.to_owned(),
             locked_dirs: None,
-            dirs: vec![LogDir::open(self.dir(id), Uuid::from_bytes([id as u8; 16])).unwrap()],
+            dirs: vec![
+                LogDir::open(
+                    self.dir(id),
+                    Uuid::from_bytes([id as u8; 16]),
+                    Fsync::Enabled,
+                )
+                .unwrap(),
+            ],
             unusable: Vec::new(),
             clock: Clock::start(),
             controller_requests,
