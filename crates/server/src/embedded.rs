@@ -27,7 +27,6 @@ use klamm_config::Properties;
 use klamm_log::Fsync;
 use klamm_protocol::BrokerId;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::broker::ClientFaults;
 use crate::node::{BrokerNode, Network, Workers};
@@ -147,8 +146,6 @@ struct Broker {
     is_paused: watch::Sender<bool>,
     client_faults: Arc<ClientFaults>,
     node: Option<BrokerNode>,
-    /// When the broker was killed, unless it has been restarted since.
-    killed_at: Option<Instant>,
 }
 
 impl EmbeddedCluster {
@@ -214,9 +211,6 @@ impl EmbeddedCluster {
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
         self.mark_paused(id, false);
-        self.brokers
-            .entry(id)
-            .and_modify(|it| it.killed_at = Some(Instant::now()));
         Ok(())
     }
 
@@ -332,7 +326,6 @@ impl EmbeddedCluster {
         self.links.register(id, broker.port);
         self.metadata.follow(id, &node);
         broker.node = Some(node);
-        broker.killed_at = None;
         Ok(())
     }
 
@@ -414,7 +407,6 @@ impl Broker {
             client_faults: Arc::default(),
             is_paused: watch::Sender::new(false),
             node: None,
-            killed_at: None,
         }
     }
 

@@ -123,7 +123,7 @@ pub(crate) struct UpArgs {
 enum Failover {
     /// Within milliseconds of a kill, and about 3 s of a pause.
     Klamm,
-    /// As Apache Kafka: when the broker's session expires, by default after 9 s.
+    /// As Apache Kafka: when the broker's session expires, by default after 8 to 10 s.
     Kafka,
 }
 

@@ -6,11 +6,10 @@
 use std::time::Duration;
 
 use klamm_config::Properties;
-use klamm_metadata::Image;
 use klamm_protocol::BrokerId;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, timeout};
 
-use super::{EmbeddedCluster, EmbeddedError};
+use super::{EmbeddedCluster, EmbeddedError, REQUEST_TIMEOUT_MS};
 
 const SESSION_TIMEOUT: &str = "broker.session.timeout.ms";
 const GRACE: &str = "klamm.broker.connection.loss.grace.ms";
@@ -23,24 +22,40 @@ const DEFAULT_SESSION_MS: i32 = 9_000;
 const MIN_SILENCE_MS: i32 = 2_000;
 /// Four times a follower's default fetch backoff.
 const MIN_STALL_MS: i32 = 4_000;
+/// How often a restart checks whether its broker is fenced.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl EmbeddedCluster {
-    /// Delays the restart of a killed broker. Apache Kafka rejects its registration until the old
-    /// session expires, whereas klamm's controller would accept it at once.
+    /// Delays the restart of a broker until it is fenced. Apache Kafka rejects its registration
+    /// until the old session expires, whereas klamm's controller would accept it at once.
+    ///
+    /// Only the active controller knows when that is, because each new one renews all sessions.
     pub(super) async fn wait_for_session_expiry(&self, id: BrokerId) -> Result<(), EmbeddedError> {
-        let is_fenced = |image: &Image| image.cluster().broker(id).is_none_or(|it| it.fenced);
-        let killed_at = self.brokers.get(&id).and_then(|broker| broker.killed_at);
-        let Some(killed_at) = killed_at.filter(|_| !is_fenced(&self.metadata.latest())) else {
-            return Ok(());
-        };
         let session = session_ms(&self.broker_properties(id)?);
-        let expiry = killed_at + Duration::from_millis(session.unsigned_abs().into());
-        match self.receives_metadata() {
-            // A timeout means that the session has expired too.
-            true => drop(self.wait_for_metadata(expiry, is_fenced).await),
-            false => sleep_until(expiry).await,
+        // The start then fails anyway.
+        if self.is_running_broker(id) || !self.reaches_quorum(id) {
+            return Ok(());
+        }
+        let fenced = async {
+            while !self.is_fenced_by_controller(id).await {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        // Enough for an election and a late expiry, unless the quorum keeps losing its leader.
+        let limit = 2 * u64::from(session.unsigned_abs()) + u64::from(REQUEST_TIMEOUT_MS);
+        if timeout(Duration::from_millis(limit), fenced).await.is_err() {
+            tracing::warn!(broker = %id, "restarting a broker that no controller has fenced");
         }
         Ok(())
+    }
+
+    /// False during an election.
+    async fn is_fenced_by_controller(&self, id: BrokerId) -> bool {
+        let active = self.active_controller().await;
+        match active.and_then(|active| self.controllers[&active].node.as_ref()) {
+            Some(controller) => controller.is_fenced(id).await,
+            None => false,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use klamm_log::{Fsync, LogOptions};
 use klamm_metadata::Controller as ControllerRegistration;
 use klamm_net::{ConnectionOptions, Connector};
-use klamm_protocol::{LeaderEpoch, Offset};
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -248,6 +248,15 @@ impl ControllerNode {
         position.await.ok()?
     }
 
+    /// Whether a broker is fenced or unregistered in this controller's metadata.
+    pub(crate) async fn is_fenced(&self, id: BrokerId) -> bool {
+        let is_fenced = self.handle.query(move |controller| {
+            let broker = controller.image().cluster().broker(id);
+            broker.is_none_or(|it| it.fenced)
+        });
+        is_fenced.await.unwrap_or(false)
+    }
+
     /// The metadata log for the broker of a combined node.
     pub(crate) fn shared(&self) -> Option<LocalLog> {
         self.shared.clone()
@@ -357,6 +366,7 @@ mod tests {
     use klamm_config::Properties;
     use klamm_controller::Decision;
     use klamm_net::{Connection, ConnectionOptions, ServerAddress, TcpConnector};
+    use klamm_protocol::Request;
     use klamm_protocol::messages::api_versions::ApiVersionsRequest;
     use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
     use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
@@ -364,7 +374,6 @@ mod tests {
     use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
     use klamm_protocol::messages::fetch::FetchRequest;
     use klamm_protocol::messages::vote::VoteRequest;
-    use klamm_protocol::{BrokerId, Request};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::task::JoinSet;
