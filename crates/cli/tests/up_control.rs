@@ -226,6 +226,7 @@ async fn invalid_requests_name_the_cause_and_change_nothing() {
         ("drop-responses", json!({ "api": "Publish" }), "unknown API"),
         ("drop-responses", json!({ "api": "Vote" }), "does not serve"),
         ("drop-responses", json!({ "count": 0 }), "at least 1"),
+        ("drop-responses", json!({ "count": -1 }), "at least 1"),
         ("delay-responses", json!({ "seconds": -1 }), "above 0"),
         ("delay-responses", json!({ "seconds": 1e300 }), "at most"),
         ("cut-clients", json!({ "count": 1 }), "unknown field"),
@@ -240,8 +241,16 @@ async fn invalid_requests_name_the_cause_and_change_nothing() {
     }
     for (api, error, cause) in [
         ("Produce", "BROKEN", "unknown error"),
-        ("Produce", "NONE", "cannot carry"),
-        ("Produce", "REBALANCE_IN_PROGRESS", "cannot carry"),
+        ("Produce", "NONE", "does not fail"),
+        ("Produce", "REBALANCE_IN_PROGRESS", "does not fail"),
+        ("Produce", "DUPLICATE_SEQUENCE_NUMBER", "does not fail"),
+        ("Produce", "REQUEST_TIMED_OUT", "has appended"),
+        (
+            "Produce",
+            "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
+            "has appended",
+        ),
+        ("OffsetCommit", "REQUEST_TIMED_OUT", "does not fail"),
         ("JoinGroup", "NOT_COORDINATOR", "use one of Produce"),
     ] {
         let body = json!({ "api": api, "error": error }).to_string();

@@ -1,5 +1,6 @@
 //! Clusters in one process.
 
+mod client_faults;
 mod controllers;
 mod damage;
 mod faults;

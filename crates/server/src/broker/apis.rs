@@ -24,6 +24,7 @@ mod tokens;
 mod transactions;
 mod versions;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -157,13 +158,19 @@ impl BrokerService {
             broker: Arc::clone(&self.0),
         }
     }
+
+    /// The client faults, if any is active for the connection with this source address.
+    fn faults(&self, source: SocketAddr) -> Option<&ClientFaults> {
+        let faults = self.0.client_faults.as_deref();
+        faults.filter(|it| it.affect(source))
+    }
 }
 
 impl Service for BrokerService {
     async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
         // Faults are boxed, to keep the future of an ordinary request small.
         let peer = origin.peer.address;
-        let faults = || self.0.client_faults.as_ref().filter(|it| it.affect(peer));
+        let faults = || self.faults(peer);
         if let Some(faults) = faults()
             && let Some(result) = Box::pin(faults.on_request(self, &origin, &frame)).await
         {
@@ -178,6 +185,19 @@ impl Service for BrokerService {
             Box::pin(faults.on_response(api)).await?;
         }
         Ok(response)
+    }
+
+    /// As in Apache Kafka, a write takes effect even if its client has timed out. A long poll has
+    /// no effect, and would only hold the connection.
+    fn finishes_after_disconnect(&self, frame: &Bytes) -> bool {
+        !frame.starts_with(&ApiKey::FETCH.0.to_be_bytes())
+    }
+
+    async fn wait_while_cut(&self, origin: &Origin) -> bool {
+        match self.faults(origin.peer.address) {
+            Some(faults) => Box::pin(faults.wait_while_cut()).await,
+            None => false,
+        }
     }
 
     async fn account(&self, query: AccountQuery) -> Option<Account> {

@@ -151,6 +151,7 @@ impl EmbeddedClusterBuilder {
 
     /// Sets a Kafka configuration property on all nodes. Starting fails if the key configures node
     /// IDs, roles, listeners, quorum addresses or log directories, which the cluster sets itself.
+    /// `klamm.http.listener` applies only to the first controller.
     #[must_use]
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push((key.into(), value.into()));

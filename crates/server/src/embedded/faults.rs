@@ -94,7 +94,7 @@ impl EmbeddedCluster {
     }
 
     /// Ends all faults between a broker and its clients. Pending requests and responses are
-    /// delivered.
+    /// delivered, on a paused broker only when it is resumed.
     pub fn heal_clients(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
         broker.client_faults.end_all();

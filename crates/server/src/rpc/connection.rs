@@ -138,6 +138,7 @@ impl<S: Service> Connection<S> {
         let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
         let mut receiving = pin!(receive(frames));
         let mut in_progress = None;
+        let mut must_finish = false;
         let mut next: Option<Received> = None;
         // The timer of a throttled client. No request starts until it fires.
         let mut throttle = None;
@@ -158,7 +159,8 @@ impl<S: Service> Connection<S> {
                         Err(reason) => return reason,
                     }
                 }
-                self.wait_while_paused().await;
+                self.wait_until_reachable().await;
+                must_finish = self.service.finishes_after_disconnect(&request.frame);
                 let origin = origin.clone();
                 in_progress = Some(Box::pin(async move {
                     let _reservation = request.reservation;
@@ -170,14 +172,16 @@ impl<S: Service> Connection<S> {
                 biased;
                 result = or_pending(in_progress.as_mut()) => {
                     in_progress = None;
+                    let Some(result) = result.transpose() else {
+                        continue;
+                    };
+                    self.wait_until_reachable().await;
                     let response = match result {
-                        Ok(Some(response)) => response,
-                        Ok(None) => continue,
+                        Ok(response) => response,
                         Err(RequestError::Close) => return CloseReason::Disconnected,
                         Err(error) => return CloseReason::BadRequest(error.to_string()),
                     };
                     throttle = response.throttle.map(|time| Box::pin(sleep(time)));
-                    self.wait_while_paused().await;
                     tokio::select! {
                         biased;
                         written = response.write(&mut write) => if let Err(error) = written {
@@ -191,6 +195,13 @@ impl<S: Service> Connection<S> {
                     Ok(request) => {
                         next = Some(request);
                         receiving.set(receive(frames));
+                    }
+                    Err(CloseReason::Disconnected) if must_finish && !is_idle => {
+                        return tokio::select! {
+                            _ = or_pending(in_progress.as_mut()) => CloseReason::Disconnected,
+                            () = self.idle_timeout() => CloseReason::Idle,
+                            reason = self.memory_timeout() => reason,
+                        };
                     }
                     Err(reason) => return reason,
                 },
@@ -240,7 +251,7 @@ impl<S: Service> Connection<S> {
         frame: Bytes,
         write: &mut WriteTimeout<Writer>,
     ) -> Result<(), CloseReason> {
-        self.wait_while_paused().await;
+        self.wait_until_reachable().await;
         let (response, result) = match sasl.handle(&self.service, origin, frame).await {
             Ok(response) => (response, Ok(())),
             Err(Failure { reason, response }) => (
@@ -299,13 +310,21 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    async fn wait_while_paused(&self) {
-        if let Some(is_paused) = &self.is_paused
-            && *is_paused.borrow()
-        {
-            // Dropping the sender resumes the node too.
-            let _ = is_paused.clone().wait_for(|is_paused| !is_paused).await;
-        }
+    /// Holds the connection while an embedded cluster cuts it off or pauses the node. The
+    /// connection reads nothing meanwhile, so it does not notice a disconnect either.
+    async fn wait_until_reachable(&self) {
+        // Either fault can begin during the wait for the other.
+        while self.service.wait_while_cut(&self.origin).await || self.wait_while_paused().await {}
+    }
+
+    /// Returns whether the node was paused and has been resumed.
+    async fn wait_while_paused(&self) -> bool {
+        let Some(is_paused) = self.is_paused.as_ref().filter(|it| *it.borrow()) else {
+            return false;
+        };
+        // Dropping the sender resumes the node too.
+        let mut is_paused = is_paused.clone();
+        is_paused.wait_for(|is_paused| !is_paused).await.is_ok()
     }
 }
 

@@ -36,6 +36,18 @@ pub(crate) trait Service: Clone + Send + Sync + 'static {
     /// Handles one frame, given without its size prefix.
     fn serve(&self, origin: Origin, frame: Bytes) -> impl Future<Output = RequestResult> + Send;
 
+    /// Whether a request in progress runs to its end when the peer disconnects. Otherwise it is
+    /// cancelled.
+    fn finishes_after_disconnect(&self, _frame: &Bytes) -> bool {
+        false
+    }
+
+    /// Waits while an injected network partition separates the peer from this node. Returns whether
+    /// there was one.
+    fn wait_while_cut(&self, _origin: &Origin) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
     /// Looks up the user or delegation token of a SCRAM login.
     fn account(&self, _query: AccountQuery) -> impl Future<Output = Option<Account>> + Send {
         async { None }

@@ -3,13 +3,22 @@
 //! The broker consults its active faults twice per request: before the handler runs, and before it
 //! sends the response. Connections from other nodes are exempt by their source address, because
 //! nodes use the same listener and APIs as clients.
+//!
+//! - A request is either failed or has its response dropped, whichever fault is older. Otherwise a
+//!   test would count a hit for an error that no client saw, or for a request that had no effect.
+//! - A cut holds the whole connection, so it also holds the client's disconnect. After the cut, the
+//!   broker handles a request that the client has given up on, as it would after TCP retransmitted
+//!   it. Such a request can be the hit of another fault.
+//! - An incremental Fetch request omits partitions, so the broker first resets the fetch session,
+//!   and fails the full request that follows.
 
+mod errors;
 mod failure;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +41,7 @@ const MAX_FAULTS: usize = 64;
 pub enum ClientFault {
     /// Requests take effect, but their connections close instead of carrying the responses.
     DropResponses {
-        /// Any API of the broker, except those of SASL.
+        /// Any API of the broker, except those of SASL. Produce with `acks=0` has no response.
         api: ApiKey,
         /// The number of responses to drop.
         count: u32,
@@ -41,7 +50,9 @@ pub enum ClientFault {
     FailRequests {
         /// Produce, Fetch, Metadata, OffsetCommit or EndTxn.
         api: ApiKey,
-        /// An error that Apache Kafka returns for the API.
+        /// An error that Apache Kafka returns for the API without any effect. The fault skips the
+        /// requests that cannot get it, such as those with `acks=1` for `NOT_ENOUGH_REPLICAS`. An
+        /// old request version gets Kafka's substitute for an error that it does not know.
         error: ErrorCode,
         /// The number of requests to fail.
         count: u32,
@@ -49,7 +60,8 @@ pub enum ClientFault {
     /// Requests take effect at once, but each response is late. A connection's next request waits
     /// for it, as on a slow broker.
     DelayResponses(Duration),
-    /// Requests and responses are held back until the fault ends, as in a network partition.
+    /// Requests and responses are held back until the fault ends, as in a network partition. A held
+    /// request then takes effect even if its client has closed the connection.
     Cut,
 }
 
@@ -77,6 +89,8 @@ struct FaultState {
     fault: ClientFault,
     hits: AtomicU64,
     is_active: AtomicBool,
+    /// Logs the first request that the fault skips.
+    skipped: Once,
 }
 
 /// The client faults of one broker. They outlast its restarts.
@@ -108,7 +122,7 @@ impl ClientFault {
                     Some(_) => Ok(()),
                 }
             }
-            Self::FailRequests { api, error, .. } => failure::validate(api, error),
+            Self::FailRequests { api, error, .. } => errors::validate(api, error),
             Self::DelayResponses(Duration::ZERO) => Err("the delay must be above 0".to_owned()),
             Self::DelayResponses(_) | Self::Cut => Ok(()),
         }
@@ -140,6 +154,7 @@ impl ClientFaults {
             fault,
             hits: AtomicU64::new(0),
             is_active: AtomicBool::new(true),
+            skipped: Once::new(),
         }));
         let is_delay = |fault| matches!(fault, ClientFault::DelayResponses(_));
         let has_room = self.active.send_if_modified(|active| {
@@ -191,7 +206,6 @@ impl ClientFaults {
         origin: &Origin,
         frame: &Bytes,
     ) -> Option<RequestResult> {
-        self.wait_while_cut().await;
         // The dispatcher reports a request that cannot be served.
         let api = peek_request(frame).ok()?;
         let route = Route::find(ROUTES, api.key).filter(|it| it.versions.contains(api.version))?;
@@ -199,42 +213,61 @@ impl ClientFaults {
         for fault in self.snapshot() {
             let error = match fault.fault() {
                 ClientFault::FailRequests { api, error, .. } if api == route.key => error,
+                ClientFault::DropResponses { api, .. }
+                    if api == route.key && failure::has_response(api, frame) =>
+                {
+                    return None;
+                }
                 _ => continue,
             };
-            match failure::build(&call, api.key, frame, error) {
-                Ok(Failure::Hit(response)) if self.hit(&fault) => {
-                    let held = self.on_response(api.key).await;
-                    return Some(held.and(response.map(Some).ok_or(RequestError::Close)));
+            let response = match failure::build(&call, api.key, frame, error).await {
+                Ok(Failure::Hit(response)) if self.hit(&fault) => response,
+                Ok(Failure::Hit(_)) => continue,
+                Ok(Failure::SessionReset(response)) => Some(response),
+                Ok(Failure::Inapplicable) => {
+                    fault.0.skipped.call_once(|| {
+                        tracing::info!(%api, %error, "client fault skips the requests that Apache Kafka would not fail with its error");
+                    });
+                    continue;
                 }
-                Ok(Failure::SessionReset(response)) => return Some(Ok(Some(response))),
-                Ok(Failure::Hit(_) | Failure::Inapplicable) => {}
                 Err(error) => return Some(Err(error)),
-            }
+            };
+            self.delay_response().await;
+            return Some(response.map(Some).ok_or(RequestError::Close));
         }
         None
     }
 
-    /// Applies the faults to a response. Returns when it may be sent, and fails if it is dropped.
+    /// Applies the faults to a handler's response. Returns when it may be sent, and fails if it is
+    /// dropped.
     pub(super) async fn on_response(&self, api: ApiKey) -> Result<(), RequestError> {
         for fault in self.snapshot() {
-            match fault.fault() {
-                ClientFault::DropResponses { api: key, .. } if key == api && self.hit(&fault) => {
-                    return Err(RequestError::Close);
-                }
-                ClientFault::DelayResponses(delay) if self.hit(&fault) => {
-                    let _ = timeout(delay, self.wait_until_ended(&fault)).await;
-                }
-                _ => {}
+            if matches!(fault.fault(), ClientFault::DropResponses { api: key, .. } if key == api)
+                && self.hit(&fault)
+            {
+                return Err(RequestError::Close);
             }
         }
-        self.wait_while_cut().await;
+        self.delay_response().await;
         Ok(())
     }
 
-    async fn wait_while_cut(&self) {
+    /// Holds a request or a response until the active cuts end. Returns whether there were any.
+    pub(super) async fn wait_while_cut(&self) -> bool {
+        let mut cuts = self.snapshot();
+        cuts.retain(|fault| fault.fault() == ClientFault::Cut && self.hit(fault));
+        for cut in &cuts {
+            self.wait_until_ended(cut).await;
+        }
+        !cuts.is_empty()
+    }
+
+    async fn delay_response(&self) {
         for fault in self.snapshot() {
-            if fault.fault() == ClientFault::Cut && self.hit(&fault) {
-                self.wait_until_ended(&fault).await;
+            if let ClientFault::DelayResponses(delay) = fault.fault()
+                && self.hit(&fault)
+            {
+                let _ = timeout(delay, self.wait_until_ended(&fault)).await;
             }
         }
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use klamm_group::{GroupCall, Request, Response, TopicAuthorizer};
 use klamm_metadata::{Feature, Operation, ResourceType};
 use klamm_protocol::messages::{
-    consumer_group_heartbeat, heartbeat, join_group, leave_group, offset_commit, offset_delete,
-    sync_group,
+    consumer_group_describe, consumer_group_heartbeat, heartbeat, join_group, leave_group,
+    offset_commit, offset_delete, sync_group,
 };
 use klamm_protocol::{ApiKey, ErrorCode, SmallString};
 
@@ -88,6 +88,42 @@ impl GroupApi for sync_group::SyncGroupRequest {
         }
         response
     }
+}
+
+/// The protocols of a group and of one of its members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Membership {
+    /// The group is a classic group, or does not exist.
+    ClassicGroup,
+    /// A member of a consumer group (KIP-848) that uses the classic protocol.
+    ClassicMember,
+    /// A member of a consumer group that uses the consumer protocol.
+    ConsumerMember,
+}
+
+/// Looks up a member's protocol. Returns `None` if the client cannot describe the group on this
+/// broker, or a consumer group has no such member.
+pub(super) async fn membership(call: &Call, group: &str, member: &str) -> Option<Membership> {
+    let request = consumer_group_describe::ConsumerGroupDescribeRequest {
+        group_ids: vec![group.into()],
+        ..Default::default()
+    };
+    let caller = Caller {
+        call: call.clone(),
+        client_id: SmallString::default(),
+    };
+    let group = request.handle(&caller).await.groups.pop()?;
+    if let ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION =
+        ErrorCode(group.error_code)
+    {
+        return Some(Membership::ClassicGroup);
+    }
+    let mut members = group.members.iter();
+    let member = members.find(|it| it.member_id.as_str() == member)?;
+    Some(match member.member_type {
+        0 => Membership::ClassicMember,
+        _ => Membership::ConsumerMember,
+    })
 }
 
 /// The context of a group request.

@@ -123,13 +123,13 @@ fn drop_responses(body: &[u8]) -> Result<ClientFault, ApiError> {
     #[serde(deny_unknown_fields)]
     struct Parameters {
         api: Option<String>,
-        count: Option<u32>,
+        count: Option<i64>,
     }
 
     let Parameters { api, count } = parse(body)?;
     Ok(ClientFault::DropResponses {
         api: api.as_deref().map_or(Ok(ApiKey::PRODUCE), parse_api)?,
-        count: count.unwrap_or(1),
+        count: parse_count(count)?,
     })
 }
 
@@ -139,7 +139,7 @@ fn fail_requests(body: &[u8]) -> Result<ClientFault, ApiError> {
     struct Parameters {
         api: String,
         error: String,
-        count: Option<u32>,
+        count: Option<i64>,
     }
 
     let Parameters { api, error, count } = parse(body)?;
@@ -155,7 +155,7 @@ fn fail_requests(body: &[u8]) -> Result<ClientFault, ApiError> {
     Ok(ClientFault::FailRequests {
         api: parse_api(&api)?,
         error: ErrorCode::all().find(is_named).ok_or_else(unknown)?,
-        count: count.unwrap_or(1),
+        count: parse_count(count)?,
     })
 }
 
@@ -174,6 +174,17 @@ fn delay_responses(body: &[u8]) -> Result<ClientFault, ApiError> {
     Ok(ClientFault::DelayResponses(Duration::from_secs_f64(
         seconds,
     )))
+}
+
+fn parse_count(count: Option<i64>) -> Result<u32, ApiError> {
+    let count = count.unwrap_or(1);
+    let valid = u32::try_from(count).ok().filter(|count| *count > 0);
+    valid.ok_or_else(|| {
+        let max = u32::MAX;
+        ApiError::bad_request(format!(
+            "count must be at least 1 and at most {max}, not {count}"
+        ))
+    })
 }
 
 fn parse_api(name: &str) -> Result<ApiKey, ApiError> {

@@ -1,134 +1,15 @@
 //! The error responses of [`ClientFault::FailRequests`](super::ClientFault::FailRequests).
 
 use bytes::Bytes;
+use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::messages::{end_txn, fetch, metadata, offset_commit, produce};
 use klamm_protocol::{ApiKey, ErrorCode, Request};
 
+use super::errors::{self, SESSION_ERRORS};
 use crate::broker::apis::call::Call;
+use crate::broker::apis::groups::membership;
 use crate::broker::apis::metadata::describe;
 use crate::rpc::{ErrorResponse, RequestError, Response, decode, encode};
-
-/// The first Fetch version with sessions and a top-level error.
-const FETCH_SESSIONS: i16 = 7;
-
-/// The errors of a Fetch response as a whole. The others concern a partition.
-const SESSION_ERRORS: [ErrorCode; 3] = [
-    ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-    ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
-    ErrorCode::INVALID_FETCH_SESSION_EPOCH,
-];
-
-/// The errors that Apache Kafka returns for each API. A client's reaction to any other says nothing
-/// about production.
-const ERRORS: [(ApiKey, &[ErrorCode]); 5] = [
-    (
-        ApiKey::PRODUCE,
-        &[
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ErrorCode::CONCURRENT_TRANSACTIONS,
-            ErrorCode::CORRUPT_MESSAGE,
-            ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
-            ErrorCode::INVALID_PRODUCER_EPOCH,
-            ErrorCode::INVALID_PRODUCER_ID_MAPPING,
-            ErrorCode::INVALID_RECORD,
-            ErrorCode::INVALID_REQUIRED_ACKS,
-            ErrorCode::INVALID_TIMESTAMP,
-            ErrorCode::INVALID_TOPIC_EXCEPTION,
-            ErrorCode::INVALID_TXN_STATE,
-            ErrorCode::KAFKA_STORAGE_ERROR,
-            ErrorCode::LEADER_NOT_AVAILABLE,
-            ErrorCode::MESSAGE_TOO_LARGE,
-            ErrorCode::NOT_ENOUGH_REPLICAS,
-            ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-            ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-            ErrorCode::RECORD_LIST_TOO_LARGE,
-            ErrorCode::REQUEST_TIMED_OUT,
-            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            ErrorCode::TRANSACTION_ABORTABLE,
-            ErrorCode::UNKNOWN_PRODUCER_ID,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            ErrorCode::UNKNOWN_TOPIC_ID,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
-            ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT,
-        ],
-    ),
-    (
-        ApiKey::FETCH,
-        &[
-            ErrorCode::CORRUPT_MESSAGE,
-            ErrorCode::FENCED_LEADER_EPOCH,
-            ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
-            ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR,
-            ErrorCode::INCONSISTENT_TOPIC_ID,
-            ErrorCode::INVALID_FETCH_SESSION_EPOCH,
-            ErrorCode::KAFKA_STORAGE_ERROR,
-            ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            ErrorCode::OFFSET_NOT_AVAILABLE,
-            ErrorCode::OFFSET_OUT_OF_RANGE,
-            ErrorCode::REPLICA_NOT_AVAILABLE,
-            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            ErrorCode::UNKNOWN_LEADER_EPOCH,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            ErrorCode::UNKNOWN_TOPIC_ID,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
-        ],
-    ),
-    (
-        ApiKey::METADATA,
-        &[
-            ErrorCode::INVALID_REPLICATION_FACTOR,
-            ErrorCode::INVALID_TOPIC_EXCEPTION,
-            ErrorCode::LEADER_NOT_AVAILABLE,
-            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            ErrorCode::UNKNOWN_TOPIC_ID,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ],
-    ),
-    (
-        ApiKey::OFFSET_COMMIT,
-        &[
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            ErrorCode::COORDINATOR_NOT_AVAILABLE,
-            ErrorCode::FENCED_INSTANCE_ID,
-            ErrorCode::GROUP_AUTHORIZATION_FAILED,
-            ErrorCode::GROUP_ID_NOT_FOUND,
-            ErrorCode::ILLEGAL_GENERATION,
-            ErrorCode::INVALID_COMMIT_OFFSET_SIZE,
-            ErrorCode::NOT_COORDINATOR,
-            ErrorCode::OFFSET_METADATA_TOO_LARGE,
-            ErrorCode::REBALANCE_IN_PROGRESS,
-            ErrorCode::REQUEST_TIMED_OUT,
-            ErrorCode::STALE_MEMBER_EPOCH,
-            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            ErrorCode::UNKNOWN_MEMBER_ID,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-            ErrorCode::UNKNOWN_TOPIC_ID,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ],
-    ),
-    (
-        ApiKey::END_TXN,
-        &[
-            ErrorCode::CONCURRENT_TRANSACTIONS,
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            ErrorCode::COORDINATOR_NOT_AVAILABLE,
-            ErrorCode::INVALID_PRODUCER_EPOCH,
-            ErrorCode::INVALID_PRODUCER_ID_MAPPING,
-            ErrorCode::INVALID_TXN_STATE,
-            ErrorCode::NOT_COORDINATOR,
-            ErrorCode::PRODUCER_FENCED,
-            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            ErrorCode::TRANSACTION_ABORTABLE,
-            ErrorCode::UNKNOWN_PRODUCER_ID,
-            ErrorCode::UNKNOWN_SERVER_ERROR,
-        ],
-    ),
-];
 
 /// How a request fails.
 pub(super) enum Failure {
@@ -137,63 +18,50 @@ pub(super) enum Failure {
     /// An incremental Fetch request omits partitions. This response makes the client list them all
     /// in its next request.
     SessionReset(Response),
-    /// The response has no place for the error.
+    /// Apache Kafka would not fail this request with the error.
     Inapplicable,
 }
 
-pub(super) fn validate(api: ApiKey, error: ErrorCode) -> Result<(), String> {
-    let Some((_, errors)) = ERRORS.iter().find(|(key, _)| *key == api) else {
-        let names = Vec::from_iter(ERRORS.iter().filter_map(|(key, _)| key.name())).join(", ");
-        return Err(format!(
-            "requests for {api} cannot be failed; use one of {names}"
-        ));
-    };
-    if errors.contains(&error) {
-        return Ok(());
-    }
-    let names = Vec::from_iter(errors.iter().filter_map(|error| error.name())).join(", ");
-    Err(format!(
-        "a response to {api} cannot carry {error}; use one of {names}"
-    ))
+/// Whether a request gets a response. A Produce request with `acks=0` does not.
+pub(super) fn has_response(api: ApiKey, frame: &Bytes) -> bool {
+    api != ApiKey::PRODUCE
+        || decode::<produce::ProduceRequest>(frame).is_ok_and(|(_, request)| request.acks != 0)
 }
 
 /// Builds the failure of a request, without any effect on the broker.
-pub(super) fn build(
+pub(super) async fn build(
     call: &Call,
     api: ApiKey,
     frame: &Bytes,
     error: ErrorCode,
 ) -> Result<Failure, RequestError> {
     match api {
-        ApiKey::PRODUCE => fail_produce(frame, error),
+        ApiKey::PRODUCE => fail_produce(frame, call.version, error),
         ApiKey::FETCH => fail_fetch(frame, call.version, error),
         ApiKey::METADATA => fail_metadata(call, frame, error),
-        ApiKey::OFFSET_COMMIT => fail_offset_commit(frame, error),
-        ApiKey::END_TXN => fail(frame, |_: end_txn::EndTxnRequest| {
-            Some(end_txn::EndTxnResponse {
-                error_code: error.0,
-                ..Default::default()
-            })
-        }),
+        ApiKey::OFFSET_COMMIT => fail_offset_commit(call, frame, error).await,
+        ApiKey::END_TXN => fail_end_txn(frame, call.version, error),
         _ => Ok(Failure::Inapplicable),
     }
 }
 
-fn fail<R: Request>(
-    frame: &Bytes,
-    respond: impl FnOnce(R) -> Option<R::Response>,
+fn hit<R: Request>(
+    header: &RequestHeader,
+    response: &R::Response,
 ) -> Result<Failure, RequestError> {
-    let (header, request) = decode::<R>(frame)?;
-    Ok(match respond(request) {
-        Some(response) => Failure::Hit(Some(encode::<R>(&header, &response)?.into())),
-        None => Failure::Inapplicable,
-    })
+    Ok(Failure::Hit(Some(encode::<R>(header, response)?.into())))
 }
 
-fn fail_produce(frame: &Bytes, error: ErrorCode) -> Result<Failure, RequestError> {
+fn fail_produce(frame: &Bytes, version: i16, error: ErrorCode) -> Result<Failure, RequestError> {
     use produce::*;
 
     let (header, request) = decode::<ProduceRequest>(frame)?;
+    let Some(error) = errors::for_produce(&request, version, error) else {
+        return Ok(Failure::Inapplicable);
+    };
+    if request.acks == 0 {
+        return Ok(Failure::Hit(None));
+    }
     let partition = |partition: &PartitionProduceData| PartitionProduceResponse {
         index: partition.index,
         error_code: error.0,
@@ -210,28 +78,27 @@ fn fail_produce(frame: &Bytes, error: ErrorCode) -> Result<Failure, RequestError
         responses: request.topic_data.iter().map(topic).collect(),
         ..Default::default()
     };
-    let response = encode::<ProduceRequest>(&header, &response)?.into();
-    Ok(Failure::Hit((request.acks != 0).then_some(response)))
+    hit::<ProduceRequest>(&header, &response)
 }
 
 fn fail_fetch(frame: &Bytes, version: i16, error: ErrorCode) -> Result<Failure, RequestError> {
     use fetch::*;
 
     let (header, request) = decode::<FetchRequest>(frame)?;
-    let encoded = |response| encode::<FetchRequest>(&header, &response).map(Response::from);
+    let Some(error) = errors::for_fetch(&request, version, error) else {
+        return Ok(Failure::Inapplicable);
+    };
     let session_error = |error: ErrorCode| FetchResponse {
         error_code: error.0,
         ..Default::default()
     };
     if SESSION_ERRORS.contains(&error) {
-        return Ok(match version >= FETCH_SESSIONS {
-            true => Failure::Hit(Some(encoded(session_error(error))?)),
-            false => Failure::Inapplicable,
-        });
+        return hit::<FetchRequest>(&header, &session_error(error));
     }
     if request.session_epoch > 0 {
         let reset = session_error(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-        return encoded(reset).map(Failure::SessionReset);
+        let reset = encode::<FetchRequest>(&header, &reset)?;
+        return Ok(Failure::SessionReset(reset.into()));
     }
     if request.topics.is_empty() {
         return Ok(Failure::Inapplicable);
@@ -242,23 +109,51 @@ fn fail_fetch(frame: &Bytes, version: i16, error: ErrorCode) -> Result<Failure, 
     for (topic, requested) in response.responses.iter_mut().zip(&request.topics) {
         topic.topic_id = requested.topic_id;
     }
-    Ok(Failure::Hit(Some(encoded(response)?)))
+    hit::<FetchRequest>(&header, &response)
 }
 
 fn fail_metadata(call: &Call, frame: &Bytes, error: ErrorCode) -> Result<Failure, RequestError> {
-    fail(frame, |request: metadata::MetadataRequest| {
-        let mut response = describe(&request, call, false);
-        for topic in &mut response.topics {
-            topic.error_code = error.0;
-            topic.partitions.clear();
+    use metadata::*;
+
+    let (header, request) = decode::<MetadataRequest>(frame)?;
+    let Some(error) = errors::for_metadata(&request, error) else {
+        return Ok(Failure::Inapplicable);
+    };
+    let mut response = describe(&request, call, false);
+    if error == ErrorCode::LEADER_NOT_AVAILABLE {
+        // This error concerns a partition, and the others a topic.
+        if response.topics.iter().all(|it| it.partitions.is_empty()) {
+            return Ok(Failure::Inapplicable);
         }
-        (!response.topics.is_empty()).then_some(response)
-    })
+        for partition in response.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+            partition.error_code = error.0;
+            partition.leader_id = -1;
+        }
+    } else {
+        // A failed topic reveals only the name or the id by which it was requested.
+        let topic = |topic: &MetadataRequestTopic| MetadataResponseTopic {
+            error_code: error.0,
+            name: topic.name.clone().filter(|_| topic.topic_id.is_zero()),
+            topic_id: topic.topic_id,
+            ..Default::default()
+        };
+        response.topics = request.topics.iter().flatten().map(topic).collect();
+    }
+    hit::<MetadataRequest>(&header, &response)
 }
 
-fn fail_offset_commit(frame: &Bytes, error: ErrorCode) -> Result<Failure, RequestError> {
+async fn fail_offset_commit(
+    call: &Call,
+    frame: &Bytes,
+    error: ErrorCode,
+) -> Result<Failure, RequestError> {
     use offset_commit::*;
 
+    let (header, request) = decode::<OffsetCommitRequest>(frame)?;
+    let membership = membership(call, &request.group_id, &request.member_id).await;
+    let Some(error) = errors::for_offset_commit(&request, call.version, membership, error) else {
+        return Ok(Failure::Inapplicable);
+    };
     let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,
         error_code: error.0,
@@ -270,10 +165,20 @@ fn fail_offset_commit(frame: &Bytes, error: ErrorCode) -> Result<Failure, Reques
         partitions: topic.partitions.iter().map(partition).collect(),
         ..Default::default()
     };
-    fail(frame, |request: OffsetCommitRequest| {
-        Some(OffsetCommitResponse {
-            topics: request.topics.iter().map(topic).collect(),
-            ..Default::default()
-        })
-    })
+    let response = OffsetCommitResponse {
+        topics: request.topics.iter().map(topic).collect(),
+        ..Default::default()
+    };
+    hit::<OffsetCommitRequest>(&header, &response)
+}
+
+fn fail_end_txn(frame: &Bytes, version: i16, error: ErrorCode) -> Result<Failure, RequestError> {
+    use end_txn::*;
+
+    let (header, _) = decode::<EndTxnRequest>(frame)?;
+    let response = EndTxnResponse {
+        error_code: errors::for_end_txn(version, error).0,
+        ..Default::default()
+    };
+    hit::<EndTxnRequest>(&header, &response)
 }
