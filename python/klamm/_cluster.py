@@ -70,12 +70,14 @@ class Cluster:
         secure: bool = False,
         racks: Sequence[str] | None = None,
     ) -> None:
-        if isinstance(racks, str):
+        if not isinstance(secure, bool):
+            raise TypeError(f"secure must be True or False, not {secure!r}")
+        if racks is not None and not _is_list_of_names(racks):
             raise TypeError(f"racks must be a list with one name for each broker, not {racks!r}")
         flags = [f"--brokers={brokers}", f"--controllers={controllers}", "--log-level=info"]
         flags += [f"--failover={failover}", *(["--secure"] if secure else [])]
         flags += [f"--rack={rack}" for rack in racks or []]
-        flags += [f"--property={key}={value}" for key, value in _as_text(properties).items()]
+        flags += [f"--property={k}={v}" for k, v in _as_text("properties", properties).items()]
         self._process = Process(flags)
         try:
             for ignored in self._process.ready["ignored_properties"]:
@@ -140,7 +142,7 @@ class Cluster:
         if partitions < 1 or (replication_factor is not None and replication_factor < 1):
             raise KlammError("partitions and replication_factor must be at least 1")
         topic = {"name": name, "partitions": partitions, "replication_factor": replication_factor}
-        self._process.request("POST", "topics", {**topic, "configs": _as_text(configs)})
+        self._process.request("POST", "topics", {**topic, "configs": _as_text("configs", configs)})
 
     def partitions(self, topic: str) -> list[Partition]:
         """The latest metadata of a topic's partitions."""
@@ -248,13 +250,17 @@ class Cluster:
         self._act(broker, "resume-disk")
 
     def drop_responses(self, node: int, api: str = "Produce", count: int = 1) -> Fault:
-        """Closes a client's connection instead of responding. The request takes effect."""
+        """Closes a client's connection instead of responding. The request takes effect.
+
+        A Produce request with `acks=0` has no response, so the fault does not hit it.
+        """
         return self._inject(node, "drop-responses", api=api, count=count)
 
     def fail_requests(self, node: int, api: str, error: str, count: int = 1) -> Fault:
         """Responds to clients with an error such as "NOT_ENOUGH_REPLICAS", and to no other effect.
 
-        `api` is Produce, Fetch, Metadata, OffsetCommit or EndTxn.
+        `api` is Produce, Fetch, Metadata, OffsetCommit or EndTxn. The fault skips the requests that
+        Apache Kafka would not fail with that error, here those without `acks=all`.
         """
         return self._inject(node, "fail-requests", api=api, error=error, count=count)
 
@@ -263,7 +269,10 @@ class Cluster:
         return self._inject(node, "delay-responses", seconds=seconds)
 
     def cut_clients(self, node: int) -> Fault:
-        """Holds back the requests and responses of a broker's clients until `heal`."""
+        """Holds back the requests and responses of a broker's clients until `heal`.
+
+        A held request then takes effect, even if its client has timed out and disconnected.
+        """
         return self._inject(node, "cut-clients")
 
     def elect(
@@ -304,7 +313,16 @@ class Cluster:
         return found
 
 
-def _as_text(configs: _Configs | None) -> dict[str, str]:
+def _is_list_of_names(names: object) -> bool:
+    if isinstance(names, str) or not isinstance(names, Sequence):
+        return False
+    return all(isinstance(name, str) for name in names)
+
+
+def _as_text(argument: str, configs: _Configs | None) -> dict[str, str]:
+    if configs and not hasattr(configs, "items"):
+        # The value may hold passwords.
+        raise TypeError(f"{argument} must be a dict, not a {type(configs).__name__}")
     return {
         key: str(value).lower() if isinstance(value, bool) else str(value)
         for key, value in (configs or {}).items()

@@ -9,6 +9,8 @@ from klamm import Cluster
 from klamm._process import Process, track_processes
 
 _PROCESSES = pytest.StashKey[list[Process]]()
+# Existing tests rely on a marker to reset these to their defaults.
+_NOT_INHERITED = ("brokers", "controllers", "properties")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -18,9 +20,19 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def klamm_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """A new Kafka cluster for one test. `@pytest.mark.klamm(...)` takes `Cluster`'s arguments."""
-    marker = request.node.get_closest_marker("klamm")
-    with Cluster(*marker.args, **marker.kwargs) if marker else Cluster() as cluster:
+    """A new Kafka cluster for one test. `@pytest.mark.klamm(...)` takes `Cluster`'s arguments.
+
+    The closest marker alone sets `brokers`, `controllers` and `properties`. Every other argument is
+    inherited from the markers of the test's class and module, unless a closer one sets it.
+    """
+    closest, *outer = [*request.node.iter_markers("klamm")] or [pytest.mark.klamm.mark]
+    inherited = {
+        name: value
+        for marker in reversed(outer)
+        for name, value in marker.kwargs.items()
+        if name not in _NOT_INHERITED
+    }
+    with Cluster(*closest.args, **{**inherited, **closest.kwargs}) as cluster:
         yield cluster
 
 

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from klamm import Cluster, KlammError, RequestError
-from support import exchange, send
+from support import exchange, send, wait_until
 
 ORDERS = TopicPartition("orders", 0, 0)
 
@@ -81,8 +81,8 @@ def test_failed_metadata_request_creates_no_topic(cluster: Cluster) -> None:
 
 
 def test_failed_commit_stores_no_offset(cluster: Cluster, consumer: Consumer) -> None:
-    cluster.fail_requests(cluster.coordinator(group="g"), "OffsetCommit", "ILLEGAL_GENERATION")
-    with pytest.raises(KafkaException, match="ILLEGAL_GENERATION"):
+    cluster.fail_requests(cluster.coordinator(group="g"), "OffsetCommit", "UNKNOWN_MEMBER_ID")
+    with pytest.raises(KafkaException, match="UNKNOWN_MEMBER_ID"):
         consumer.commit(offsets=[TopicPartition("orders", 0, 7)], asynchronous=False)
     assert consumer.committed([ORDERS], 60)[0].offset < 0
 
@@ -121,6 +121,18 @@ def test_cut_holds_requests_until_it_is_healed(cluster: Cluster, consumer: Consu
     assert producer.flush(0.2) == 1
     cluster.heal(leader)
     assert (producer.flush(60), end_offset(consumer)) == (0, 2)
+
+
+def test_write_that_timed_out_arrives_after_the_cut(cluster: Cluster, consumer: Consumer) -> None:
+    leader = cluster.leader("orders")
+    short = {"socket.timeout.ms": 2000, "retries": 0}
+    producer = Producer({**cluster.client_config(), **short})
+    assert send(producer, b"a") is None
+    cluster.cut_clients(leader)
+    assert send(producer, b"b") is not None
+    del producer
+    cluster.heal(leader)
+    wait_until(lambda: end_offset(consumer) == 2)
 
 
 def test_traffic_between_nodes_is_spared(cluster: Cluster) -> None:

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE, Popen
 from textwrap import dedent
+from typing import Any
 
 import pytest
 from confluent_kafka import Producer
@@ -96,12 +97,16 @@ def test_kafka_failover_keeps_a_killed_leader_for_its_session(klamm_cluster: Clu
 
 
 @pytest.mark.parametrize("brokers", [1, 3])
-def test_kafka_failover_restarts_a_killed_broker_after_its_session(brokers: int) -> None:
+def test_kafka_failover_restarts_a_killed_broker_once_it_is_fenced(brokers: int) -> None:
     with Cluster(brokers, properties=SHORT_SESSIONS, failover="kafka") as cluster:
-        began = time.monotonic()
         cluster.kill(1)
+        cluster.kill(100)
+        time.sleep(1)
+        # A new controller renews all sessions, and fences an eighth of a session late.
+        began = time.monotonic()
+        cluster.start(100)
         cluster.start(1)
-        assert time.monotonic() - began > 2
+        assert time.monotonic() - began >= 4.5
 
 
 def test_election_and_wait_cover_one_topic_or_all(klamm_cluster: Cluster) -> None:
@@ -213,6 +218,10 @@ def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
             cluster.create_topic("payments", -1)
         with pytest.raises(RequestError, match=r"retention\.ms"):
             cluster.create_topic("payments", configs={"retention.ms": "long"})
+        with pytest.raises(TypeError, match="configs must be a dict, not a list"):
+            cluster.create_topic("payments", configs=["retention.ms=1"])  # type: ignore[arg-type]
+        with pytest.raises(RequestError, match=r"^count must be at least 1 .* not -1"):
+            cluster.drop_responses(1, count=-1)
         with pytest.raises(RequestError, match="exactly one of group and transactional_id"):
             cluster.coordinator()
     with pytest.raises(KlammError, match="one rack for each broker"):
@@ -224,6 +233,22 @@ def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KLAMM_BINARY", "/absent/klamm")
     with pytest.raises(KlammError, match="cannot run /absent/klamm"):
         Cluster()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("racks", "abc"),
+        ("racks", {"1": "a", "2": "b", "3": "c"}),
+        ("racks", {"a", "b", "c"}),
+        ("racks", ["a", "b", None]),
+        ("secure", "no"),
+        ("properties", ["min.insync.replicas=2"]),
+    ],
+)
+def test_argument_of_the_wrong_type_is_rejected(name: str, value: Any) -> None:
+    with pytest.raises(TypeError, match=f"^{name} must be"):
+        Cluster(**{name: value})
 
 
 def test_crash_of_the_cluster_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

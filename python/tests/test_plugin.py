@@ -22,6 +22,36 @@ def test_documented_examples_pass(pytester: pytest.Pytester, page: str) -> None:
     assert outcomes["passed"] >= len(examples)
 
 
+def test_closer_marker_inherits_all_but_the_size_and_properties(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import contextlib, klamm.pytest_plugin, pytest
+
+        pytestmark = pytest.mark.klamm(1, properties={"a": 1}, failover="kafka", secure=True)
+
+        @pytest.fixture(autouse=True)
+        def return_the_arguments(monkeypatch):
+            cluster = lambda *args, **kwargs: contextlib.nullcontext((args, kwargs))
+            monkeypatch.setattr(klamm.pytest_plugin, "Cluster", cluster)
+
+        def test_unmarked(klamm_cluster):
+            assert klamm_cluster == ((1,), pytestmark.kwargs)
+
+        @pytest.mark.klamm(controllers=3)
+        def test_marked(klamm_cluster):
+            assert klamm_cluster == ((), {"controllers": 3, "failover": "kafka", "secure": True})
+
+        @pytest.mark.klamm(brokers=5, failover="klamm", racks=["a"])
+        class TestClass:
+            @pytest.mark.klamm(2, secure=False)
+            def test_closest_value_wins(self, klamm_cluster):
+                expected = {"failover": "klamm", "secure": False, "racks": ["a"]}
+                assert klamm_cluster == ((2,), expected)
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=3)
+
+
 def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
