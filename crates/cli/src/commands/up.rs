@@ -1,4 +1,12 @@
 //! `klamm up`: runs an embedded cluster until a signal stops it.
+//!
+//! The brokers skip their controlled shutdown where it has no use or would only wait: after
+//! `--stop-on-eof` without `--dir`, without a controller quorum, and while a killed broker is not
+//! fenced yet.
+//!
+//! After `kill -9`, a restart with the same `--dir` warns of unclean elections, because every
+//! replica shut down uncleanly. Only a crash of the machine loses the unflushed records. One broker
+//! may then lead every partition until the next preferred leader election.
 
 mod control;
 

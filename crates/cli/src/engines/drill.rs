@@ -3,6 +3,11 @@
 //! `embedded` runs a scripted failover on an in-process cluster; `external` observes a cluster that
 //! the operator disrupts. Both produce numbered records (`load`), poll metadata (`watch`), consume
 //! the topic (`read_back`) and compare it with the acknowledgements (`audit`).
+//!
+//! Outages come from Metadata responses, in which a killed broker remains online and a leader until
+//! it is fenced. An embedded drill knows better: it counts the failed broker's partitions as
+//! leaderless from the fault, and measures the latency of the records that are in flight between
+//! the fault and the repair.
 
 pub(crate) mod audit;
 pub(crate) mod embedded;

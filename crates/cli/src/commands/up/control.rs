@@ -1,7 +1,11 @@
 //! `klamm up --control`: a JSON API and a page for injecting faults.
 //!
 //! One task owns the cluster and applies one change at a time. Reads are served from a
-//! [`Monitor`], so they continue while a change is in progress.
+//! [`Monitor`], so they continue while a change is in progress. If a client disconnects, its change
+//! completes if it has begun, and is dropped otherwise.
+//!
+//! Topic creation and elections return once every broker that reaches the controllers knows the
+//! result. An unclean election first waits until killed leaders are fenced.
 
 mod api;
 mod client_fault;

@@ -1,4 +1,7 @@
 //! Authenticates and routes the requests to the control port.
+//!
+//! The token is new at each start, and appears only in the ready line. `GET /api/timeline` serves
+//! the page, and its format may change. The `Host` header is checked to prevent DNS rebinding.
 
 use std::net::IpAddr;
 use std::sync::Arc;
