@@ -1,6 +1,6 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind, View};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind, Partition, Topic, View};
 use serde::Serialize;
 
 /// A cause, as the report presents it.
@@ -57,7 +57,11 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             "broker_down",
             Some(id),
             format!("broker {id} is down"),
-            format!("start broker {id}, or check its disks and its connection to the controller"),
+            // A broker that is cut off from the controller does not know that it was fenced.
+            format!(
+                "start broker {id}; if it is running, stop it before you repair its disks or its \
+                 connection to the controller, because acks=1 writes to it will be lost"
+            ),
         ),
         Cause::BrokerStarting(id) => (
             "broker_starting",
@@ -70,19 +74,24 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
         ),
         Cause::BrokerFaulty(id, status) => {
             let (name, next) = match status {
-                BrokerStatus::Hung => ("broker_hung", hung_advice(view, id)),
+                BrokerStatus::Hung => (
+                    "broker_hung",
+                    removal(view, id, "kill", "its disks and inter-broker listener"),
+                ),
                 // Stopping a slow broker would make an overload worse.
                 BrokerStatus::Slow => (
                     "broker_slow",
                     format!("check the disks, network and load of broker {id}"),
                 ),
+                // It does not learn of the drain, and acknowledges acks=1 writes until it stops.
                 BrokerStatus::Stale => (
                     "broker_stale",
-                    format!("{}, then check its connection to the controller", drain(id)),
+                    removal(view, id, "stop", "its connection to the controller"),
                 ),
+                // If it is only paused, it acknowledges its queued acks=1 writes when it resumes.
                 _ => (
                     "broker_silent",
-                    format!("{}, then check whether it is running", drain(id)),
+                    removal(view, id, "kill", "its process and its host"),
                 ),
             };
             let summary = format!("broker {id} is {}", status.name());
@@ -165,15 +174,29 @@ fn if_safe(id: BrokerId, action: &str) -> String {
     format!("if 'klamm check --stop {id}' then passes, {action}")
 }
 
-fn hung_advice(view: &View, id: BrokerId) -> String {
-    let check = "check its disks and inter-broker listener";
-    // No drain can then make `check --stop` pass.
+/// Advises draining and stopping a faulty broker, as far as its partitions can do without it.
+fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
+    // A broker that cannot follow may still work as a leader, but then leaves the ISR after a drain.
+    let is_needed_as_leader = |topic: &Topic, partition: &Partition| {
+        let min_isr = view.cluster.min_isr(topic, partition, partition.leader);
+        let others = (partition.isr.iter()).filter(|&&it| it != id && view.is_usable(it));
+        partition.leader == Some(id)
+            && partition.isr.len() >= min_isr
+            && (1..min_isr).contains(&others.count())
+    };
+    if (view.cluster.partitions()).any(|(_, topic, it)| is_needed_as_leader(topic, it)) {
+        return format!(
+            "check {suspects}; do not drain or {stop} it while it accepts writes, because some \
+             partitions that it leads need it for their min ISR"
+        );
+    }
+    // No drain can make `check --stop` pass for the only in-sync replica.
     let then = match view.cluster.partitions().any(|(_, _, it)| it.isr == [id]) {
         true => format!(
-            "it is the only in-sync replica of some partitions, so do not kill it: {check}, or \
-             restart it gracefully, which takes them offline until it returns"
+            "it is the only in-sync replica of some partitions, so check {suspects}, or restart \
+             it gracefully, which takes them offline until it returns"
         ),
-        false => if_safe(id, &format!("kill it, and {check}")),
+        false => if_safe(id, &format!("{stop} it, and check {suspects}")),
     };
     format!(
         "{}, which can lose its latest acks=1 writes; {then}",
@@ -187,13 +210,17 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn hung_broker_is_killed_only_if_a_follower_can_replace_it() {
-        for (isr, advice) in [
-            (&[1, 2][..], "kill it, and"),
-            (&[1], "restart it gracefully"),
+    fn faulty_broker_is_removed_only_as_far_as_its_partitions_allow() {
+        for (isr, is_drained, advice) in [
+            (&[1, 2, 3][..], true, "kill it, and"),
+            (&[1, 2], false, "need it for their min ISR"),
+            (&[1], true, "restart it gracefully"),
         ] {
-            let view = View::new(cluster(&[1, 2], &[("t", 0, 1, &[1, 2], isr)]));
-            assert!(hung_advice(&view, BrokerId(1)).contains(advice));
+            let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3], isr)]));
+            (view.cluster.topics.values_mut()).for_each(|topic| topic.min_isr = 2);
+            let text = removal(&view, BrokerId(1), "kill", "its disks");
+            assert!(text.contains(advice), "{text}");
+            assert_eq!(text.contains("klamm drain"), is_drained, "{text}");
         }
     }
 }
