@@ -168,7 +168,7 @@ async fn roll(
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
-            let next = format!("make sure that node {node} runs, run 'klamm check', then {repeat}");
+            let next = format!("run 'klamm check', start node {node} if it is down, then {repeat}");
             let what = format!("the roll stopped at node {node}");
             Err(Problem::failure(what).because(cause).next(next))
         }
@@ -201,7 +201,8 @@ async fn plan<'a>(
     let roll = Roll::plan(admin, options, is_checked, file.and_then(RollFile::plan)).await;
     let roll = roll.map_err(|error| match error {
         LeadershipError::Plan(error @ PlanError::CannotStop { id, .. }) => {
-            let next = format!("run 'klamm check --stop {id}' for the remedy");
+            let next =
+                format!("leave node {id} out, or run 'klamm check --stop {id}' for the remedy");
             Problem::failure(UNCHANGED)
                 .because(error.to_string())
                 .next(next)
@@ -209,6 +210,13 @@ async fn plan<'a>(
         LeadershipError::Plan(error) => plan_problem(error),
         error => read_problem(error),
     })?;
+    let pending = roll
+        .nodes()
+        .iter()
+        .filter(|it| it.state == RollState::Pending);
+    for absence in pending.filter_map(|node| node.absence(roll.view())) {
+        out.warn(&format!("{absence}; the roll waits until it runs"));
+    }
     warn_if_unmatched(roll.view(), &args.exclude_topic, out);
     if args.controllers && roll.view().controllers == Controllers::Unknown {
         out.warn("--controllers has no effect: the cluster has no KRaft quorum");

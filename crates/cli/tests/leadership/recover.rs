@@ -186,7 +186,8 @@ async fn recover_elects_the_best_logs_and_restores_the_order() {
 
         4 partitions: broker 1 would allow a clean election, and the loss relative to its log is unknown
           t-0, t-1, t-2, t-3
-          next step: if that replica can be brought back intact, do so instead of an unclean election
+          next step: if that replica can be brought back intact, do so instead of an unclean election; if it
+          has crashed, start it and repeat this command
         1 partition: the election discards records that another running replica has
           t-1
           next step: if you need those records, copy that replica's log first

@@ -102,7 +102,8 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
     let last_leader = missing().find(|it| it.last_known_leader);
     let unknown = "and the loss relative to its log is unknown";
-    let wait = "if that replica can be brought back intact, do so instead of an unclean election";
+    let wait = "if that replica can be brought back intact, do so instead of an unclean \
+                election; if it has crashed, start it and repeat this command";
     let (text, advice) = if is_offline && !clean.is_empty() {
         let text = format!("broker {clean} would allow a clean election, {unknown}");
         (text, wait)
@@ -175,7 +176,8 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
     }
     if aftermath.has_unread_groups {
         let text = "not all consumer groups could be read";
-        let advice = "once they can, reset those beyond these offsets with --to-offset:";
+        let advice = "recover __consumer_offsets if it is offline. Then list the groups, and \
+                      reset each that exceeds the offset above with --to-offset:";
         let mut note = Note::new(row, text, advice);
         note.subject += &format!(" at {}", end.0);
         let describe = format!("kafka-consumer-groups.sh {flags} --describe --all-groups");
