@@ -164,3 +164,30 @@ impl Reset {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A thread that waits for a CPU has the same state as the one that calls [`silence`].
+    #[test]
+    fn process_with_a_runnable_request_thread_is_not_silent() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let _connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let process = Process::open(std::process::id().cast_signed()).unwrap();
+        for (runnable, is_silent) in [
+            // A garbage collection keeps this thread busy, and stops the others.
+            ("VM Thread", true),
+            ("data-plane-kafka-network-thread-1", false),
+            ("data-plane-kafka-request-handler-0", false),
+            ("ReplicaFetcherThread-0-2", false),
+        ] {
+            let silence = thread::scope(|scope| {
+                let thread = thread::Builder::new().name(runnable.to_owned());
+                let thread = thread.spawn_scoped(scope, || silence(&process).unwrap());
+                thread.unwrap().join().unwrap()
+            });
+            assert_eq!(silence.is_some(), is_silent, "{runnable}");
+        }
+    }
+}
