@@ -14,12 +14,13 @@ use std::time::UNIX_EPOCH;
 use klamm_harness::Process;
 use klamm_harness::java::Java;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, FAST_START};
 use crate::sandbox::{self, SUITE_DIR};
 
 const PARTITIONS: i32 = 6;
 /// librdkafka sends one request for each partition, and a broker handles those of one connection in
 /// turn. With the benchmark's shorter period, its backlog grows without limit on a busy machine.
+/// Every producer sends at the multiples of this period.
 pub(crate) const PERIOD_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,7 +106,8 @@ impl Library {
     fn command(self) -> Command {
         match self {
             Self::Java => {
-                let java = Java::prepared().command("klamm.interop.OutageClients", 256, &[]);
+                let class = "klamm.interop.OutageClients";
+                let java = Java::prepared().command(class, 256, &FAST_START);
                 let mut command = sandbox::as_client(java.get_program());
                 command.args(java.get_args());
                 command

@@ -17,6 +17,13 @@ use crate::variant::{CLIENT_PORT, CONTROLLER, Variant};
 
 pub(crate) const CLUSTER_ID: &str = "guard-trials-clusterAA";
 pub(crate) const DEADLINE: Duration = Duration::from_secs(240);
+/// Each check reads the metadata log.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Starting JVMs takes much of the suite's CPU time.
+pub(crate) const FAST_START: [&str; 2] = [
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+];
 /// The log cleaner's buffer takes 128 MiB.
 const HEAP_MIB: u32 = 512;
 
@@ -49,9 +56,10 @@ impl Cluster {
                 let log_dirs = variant.log_dirs(role, &node_dir);
                 disks.insert(id, log_dirs.iter().map(|dir| Disk::create(dir)).collect());
             }
+            let options = FAST_START.iter().chain(&["-Dklamm.log.level=INFO"]);
             let launch = Launch {
                 heap_mib: HEAP_MIB,
-                jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
+                jvm_options: options.map(|it| it.to_string()).collect(),
                 user: is_broker.then_some(USER),
                 classpath: Some(classpath.clone()),
                 ..Launch::default()
@@ -146,10 +154,12 @@ impl Cluster {
         what: &str,
         mut check: impl FnMut(&mut Self) -> O,
     ) -> O::Value {
-        let result = poll(DEADLINE).until_blocking(what, || {
-            self.metadata.refresh();
-            check(self)
-        });
+        let result = poll(DEADLINE)
+            .every(POLL_INTERVAL)
+            .until_blocking(what, || {
+                self.metadata.refresh();
+                check(self)
+            });
         let tails = || String::from_iter(self.nodes.values().map(Node::tail));
         result.unwrap_or_else(|error| panic!("{error}\n{}", tails()))
     }

@@ -1,6 +1,5 @@
 //! One broker fails, and the guard shortens the outage.
 
-use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -8,15 +7,16 @@ use std::time::Duration;
 use klamm_harness::is_full;
 
 use crate::clients::{Client, Library};
-use crate::cluster::{DEADLINE, address};
+use crate::cluster::address;
 use crate::faults::Fault;
 use crate::guards::{FENCE, PAUSE, RESET, TIMEOUT};
 use crate::outcome::Outcome;
 use crate::sandbox::run;
 use crate::testbed::{JAVA, LIBRDKAFKA, Mode, Testbed};
 
-/// Apache Kafka alone never recovers from a hung disk, so a fault ends after this time.
-pub(crate) const FAULT_LIMIT: Duration = Duration::from_secs(30);
+/// Apache Kafka alone never recovers from a hung disk, so a fault ends after this time. It outlasts
+/// every client's default request timeout.
+pub(crate) const FAULT_LIMIT: Duration = Duration::from_secs(70);
 const RUNS: usize = 5;
 /// The limit of the longest send after a freeze or a hang.
 const LIMIT_MS: i64 = TIMEOUT.as_millis() as i64 + 4_000;
@@ -38,18 +38,21 @@ pub(crate) fn check(testbed: &mut Testbed, fault: Fault) {
             }));
         }
     }
-    let (with, without) = (medians(&guarded), medians(&unguarded));
-    println!("  {fault:?}: median of the longest times (ms), with and without a guard");
-    for (client, time) in &with {
-        println!("    {client}: {time}, {}", without[client]);
+    println!("  {fault:?}: the longest times (ms), with and without a guard");
+    for &client in guarded[0].longest.keys() {
+        let (with, without) = (times(&guarded, client), times(&unguarded, client));
+        println!("    {client}: {with:?}, {without:?}");
     }
     guarded.iter().for_each(|it| assert_handled(it, fault));
     for client in [JAVA, LIBRDKAFKA] {
         let limit = match fault {
-            Fault::Kill => without[&client] / 3,
+            Fault::Kill => median(&unguarded, client) / 3,
             _ => LIMIT_MS,
         };
-        assert!(with[&client] <= limit, "{client}: over {limit} ms");
+        assert!(
+            median(&guarded, client) <= limit,
+            "{client}: over {limit} ms"
+        );
     }
 }
 
@@ -64,11 +67,12 @@ pub(crate) fn many_clients(testbed: &mut Testbed) {
     admin.create_topic(CROWDED, &[[3, 1, 2], [3, 2, 1]].repeat(3));
     let client = Client::producer(Library::Java, CROWDED);
     testbed.set_load(&[client; 200]);
-    let overflows = || run("nstat --ignore --zeros --noupdate TcpExtListenOverflows");
-    print!("{}", overflows());
+    testbed.wait_for_clients();
+    let before = listen_overflows();
     let outcome = with_guard(testbed, Fault::Sigstop);
-    print!("{}", overflows());
+    println!("    {} accept queue overflows", listen_overflows() - before);
     assert_handled(&outcome, Fault::Sigstop);
+    assert!(outcome.longest[&client] <= LIMIT_MS, "over {LIMIT_MS} ms");
 }
 
 fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
@@ -76,7 +80,7 @@ fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
         let mut idle = TcpStream::connect(address(testbed.victim)).unwrap();
         idle.set_nonblocking(true).unwrap();
         testbed.inject(fault, &[testbed.victim]);
-        let lagging = testbed.wait_for_failover(if is_full() { FAULT_LIMIT } else { DEADLINE });
+        let lagging = testbed.wait_for_failover(FAULT_LIMIT);
         let recovered = lagging.iter().all(|client| client.is_consumer);
         assert!(recovered, "{:#?}", testbed.guards.take_log());
         let is_open = idle.read(&mut [0]);
@@ -102,15 +106,22 @@ pub(crate) fn assert_handled(outcome: &Outcome, fault: Fault) {
     assert!(is_older, "acks=1 writes during the fault were lost");
 }
 
+fn listen_overflows() -> u64 {
+    let counter = run("nstat --ignore --zeros --noupdate TcpExtListenOverflows");
+    counter.split_whitespace().nth(2).unwrap().parse().unwrap()
+}
+
 fn is_hang(fault: Fault) -> bool {
     matches!(fault, Fault::FrozenFileSystem | Fault::HungDevice)
 }
 
-fn medians(outcomes: &[Outcome]) -> BTreeMap<Client, i64> {
-    let median = |client: &Client| {
-        let mut times = Vec::from_iter(outcomes.iter().map(|it| it.longest[client]));
-        times.sort_unstable();
-        (*client, times[times.len() / 2])
-    };
-    outcomes[0].longest.keys().map(median).collect()
+/// A client's longest time in each trial, in ascending order.
+fn times(outcomes: &[Outcome], client: Client) -> Vec<i64> {
+    let mut times = Vec::from_iter(outcomes.iter().map(|it| it.longest[&client]));
+    times.sort_unstable();
+    times
+}
+
+fn median(outcomes: &[Outcome], client: Client) -> i64 {
+    times(outcomes, client)[outcomes.len() / 2]
 }

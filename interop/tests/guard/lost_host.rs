@@ -1,12 +1,14 @@
 //! Client settings for the loss of a broker's host, which takes its guard with it.
 
+use std::time::Duration;
+
 use crate::clients::Client;
 use crate::clients::Library::{Franz, Java, Librdkafka};
-use crate::failover::FAULT_LIMIT;
 use crate::faults::Fault;
 use crate::sandbox::{as_client, output};
 use crate::testbed::{ASSIGNMENT, LOAD, Mode, Testbed, UNREAD};
 
+const FAULT_LIMIT: Duration = Duration::from_secs(40);
 const TUNED: &str = "tuned";
 const DEFAULT_RETRIES: u32 = 15;
 const DEFAULT_SYN_RETRIES: u32 = 6;

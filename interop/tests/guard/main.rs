@@ -27,16 +27,17 @@ use std::process::ExitCode;
 
 use faults::Fault::{FrozenFileSystem, HungDevice, Kill, Safepoint, Sigstop};
 use klamm_harness::{Test, is_full};
+use no_harm::{all_disks_stall, one_disk_never_recovers as one_stays};
 use testbed::Fixture;
 use variant::Variant;
 
 /// A test of a variant of the cluster, by default the default one.
 macro_rules! test {
-    ($name:literal, $variant:ident: $function:path $(, $argument:expr)?) => {
-        Test($name, |fixture| $function(fixture.cluster(Variant::$variant) $(, $argument)?))
+    ($name:literal, $variant:ident: $function:path $(, $argument:expr)*) => {
+        Test($name, |fixture| $function(fixture.cluster(Variant::$variant) $(, $argument)*))
     };
-    ($name:literal, $function:path $(, $argument:expr)?) => {
-        test!($name, Default: $function $(, $argument)?)
+    ($name:literal, $function:path $(, $argument:expr)*) => {
+        test!($name, Default: $function $(, $argument)*)
     };
 }
 
@@ -49,10 +50,14 @@ const TESTS: &[Test<Fixture>] = &[
     test!("failover::kill", failover::check, Kill),
     test!("failover::hung_device", failover::check, HungDevice),
     test!("failover::safepoint", failover::check, Safepoint),
-    test!("no_harm::all_disks_stall_min_isr_2", no_harm::all_disks_stall, 2),
-    test!("no_harm::all_disks_stall_min_isr_1", no_harm::all_disks_stall, 1),
-    test!("no_harm::one_disk_never_recovers_min_isr_2", no_harm::one_disk_never_recovers, 2),
-    test!("no_harm::one_disk_never_recovers_min_isr_1", no_harm::one_disk_never_recovers, 1),
+    test!("no_harm::all_file_systems_freeze::min_isr_2", all_disks_stall, FrozenFileSystem, 2),
+    test!("no_harm::all_file_systems_freeze::min_isr_1", all_disks_stall, FrozenFileSystem, 1),
+    test!("no_harm::all_devices_hang::min_isr_2", all_disks_stall, HungDevice, 2),
+    test!("no_harm::all_devices_hang::min_isr_1", all_disks_stall, HungDevice, 1),
+    test!("no_harm::one_file_system_stays_frozen::min_isr_2", one_stays, FrozenFileSystem, 2),
+    test!("no_harm::one_file_system_stays_frozen::min_isr_1", one_stays, FrozenFileSystem, 1),
+    test!("no_harm::one_device_stays_hung::min_isr_2", one_stays, HungDevice, 2),
+    test!("no_harm::one_device_stays_hung::min_isr_1", one_stays, HungDevice, 1),
     test!("no_harm::two_disks_hang", no_harm::two_brokers, FrozenFileSystem),
     test!("no_harm::two_brokers_freeze", no_harm::two_brokers, Sigstop),
     test!("no_harm::pause_just_over_the_timeout", no_harm::pause_just_over_the_timeout),
@@ -61,6 +66,7 @@ const TESTS: &[Test<Fixture>] = &[
     test!("no_harm::late_guard", no_harm::broker_restarts_before_a_late_guard_acts),
     test!("paused::resumes_when_the_guard_is_killed", paused::resumes_when_the_guard_is_killed),
     test!("paused::stops_on_sigterm", paused::stops_on_sigterm),
+    test!("paused::stops_on_sigkill", paused::stops_on_sigkill),
     test!("paused::guard_logs_to_the_hung_disk", paused::guard_logs_to_the_hung_disk),
     test!("no_action::short_pauses", no_action::short_pauses),
     test!("no_action::slow_disk", no_action::slow_disk),

@@ -5,29 +5,30 @@ use std::time::Duration;
 
 use crate::faults::Fault::{self, FrozenFileSystem, Kill, Sigstop};
 use crate::guards::{PAUSE, RESET, TIMEOUT};
+use crate::outcome::length;
 use crate::testbed::{Mode, Testbed};
 
 /// How much later a partition may accept writes again because of the guards.
 const TOLERANCE_MS: i64 = 5_000;
 /// Stands for "never". A leader removes a hung follower from the ISR within 45 s.
-const NEVER: u64 = 60;
+const NEVER: Duration = Duration::from_secs(60);
 
-pub(crate) fn all_disks_stall(testbed: &mut Testbed, min_isr: u32) {
+pub(crate) fn all_disks_stall(testbed: &mut Testbed, fault: Fault, min_isr: u32) {
     testbed.set_min_isr(min_isr);
     compare(testbed, |testbed| {
-        testbed.inject(FrozenFileSystem, &[1, 2, 3]);
+        testbed.inject(fault, &[1, 2, 3]);
         testbed.repair_at(8, &[1]);
         testbed.repair_at(14, &[3]);
         testbed.repair_at(20, &[2]);
     });
 }
 
-pub(crate) fn one_disk_never_recovers(testbed: &mut Testbed, min_isr: u32) {
+pub(crate) fn one_disk_never_recovers(testbed: &mut Testbed, fault: Fault, min_isr: u32) {
     testbed.set_min_isr(min_isr);
     compare(testbed, |testbed| {
-        testbed.inject(FrozenFileSystem, &[1, 2, 3]);
+        testbed.inject(fault, &[1, 2, 3]);
         testbed.repair_at(8, &[1, 2]);
-        testbed.repair_at(NEVER, &[3]);
+        testbed.wait_for_failover(NEVER);
     });
 }
 
@@ -94,7 +95,7 @@ fn compare(testbed: &mut Testbed, script: impl Fn(&mut Testbed)) {
     let with = testbed.trial(Mode::Guarded, &script);
     let without = testbed.trial(Mode::Unguarded, &script);
     let delays = with.outages.iter();
-    let delays = delays.map(|(partition, outage)| (outage - without.outages[partition], partition));
+    let delays = delays.map(|(key, it)| (length(it) - length(&without.outages[key]), key));
     let (delay, partition) = delays.max().unwrap();
     println!("  the guards added at most {delay} ms to an outage, on {partition:?}");
     assert!(with.unclean_elections <= without.unclean_elections);

@@ -17,8 +17,9 @@ use crate::logs;
 pub(crate) struct Outcome {
     /// The longest time from sending a record to its acknowledgement, or to its read.
     pub(crate) longest: BTreeMap<Client, i64>,
-    /// The longest time for which each partition acknowledged no `acks=all` write.
-    pub(crate) outages: BTreeMap<(&'static str, i32), i64>,
+    /// The longest time in which each partition acknowledged no `acks=all` write, relative to the
+    /// start of the fault.
+    pub(crate) outages: BTreeMap<(&'static str, i32), Range<i64>>,
     acknowledged: usize,
     failed: usize,
     /// Acknowledged `acks=all` records that the leader does not have.
@@ -73,7 +74,9 @@ impl Outcome {
         for (partition, mut times) in acknowledgements {
             times.push(period.start);
             times.sort_unstable();
-            let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max();
+            let gaps = times.windows(2);
+            let gaps = gaps.map(|pair| pair[0] - fault_start..pair[1] - fault_start);
+            let longest = gaps.max_by_key(length);
             outcome.outages.insert(partition, longest.unwrap());
         }
         assert!(outcome.acknowledged > 0, "the trial has no records");
@@ -121,6 +124,10 @@ impl fmt::Display for Outcome {
         let mut log = self.guard_log.iter();
         log.try_for_each(|line| writeln!(f, "    {line}"))
     }
+}
+
+pub(crate) fn length(period: &Range<i64>) -> i64 {
+    period.end - period.start
 }
 
 /// Counts the copies of each value in the leader's log.

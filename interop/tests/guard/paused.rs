@@ -1,11 +1,13 @@
 //! A broker that its guard has paused.
 
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use klamm_testkit::eventually_blocking;
 
 use crate::failover::FAULT_LIMIT;
 use crate::faults::Fault;
+use crate::guards::TIMEOUT;
 use crate::testbed::{Mode, Testbed};
 
 pub(crate) fn resumes_when_the_guard_is_killed(testbed: &mut Testbed) {
@@ -24,16 +26,41 @@ pub(crate) fn resumes_when_the_guard_is_killed(testbed: &mut Testbed) {
     }
 }
 
+/// No process can exit while it waits for a disk, so the shutdown completes only after the thaw.
 pub(crate) fn stops_on_sigterm(testbed: &mut Testbed) {
+    for mode in [Mode::Guarded, Mode::Unguarded] {
+        let outcome = testbed.trial(mode, |testbed| {
+            if mode == Mode::Guarded {
+                pause(testbed, Fault::FrozenFileSystem);
+            } else {
+                testbed.inject(Fault::FrozenFileSystem, &[3]);
+                sleep(2 * TIMEOUT);
+            }
+            let cluster = &mut testbed.cluster;
+            let logged = cluster.log(3).len();
+            cluster.node(3).signal("TERM");
+            cluster.wait("the broker to run", |cluster| !cluster.is_stopped(3));
+            // The guard must not pause the broker again.
+            sleep(3 * TIMEOUT);
+            assert!(!cluster.is_stopped(3));
+            let has_begun = cluster.log(3)[logged..].contains("STARTED to SHUTTING_DOWN");
+            println!("    the shutdown began during the fault: {has_begun}");
+            testbed.repair(3);
+            let cluster = &mut testbed.cluster;
+            cluster.wait("the exit", |cluster| cluster.node(3).exit_status());
+            assert!(cluster.log(3)[logged..].contains("SHUTTING_DOWN to SHUTDOWN"));
+            testbed.inject(Fault::Kill, &[3]);
+        });
+        outcome.assert_records_are_safe();
+    }
+}
+
+pub(crate) fn stops_on_sigkill(testbed: &mut Testbed) {
     let outcome = testbed.trial(Mode::Guarded, |testbed| {
         pause(testbed, Fault::FrozenFileSystem);
-        let cluster = &mut testbed.cluster;
-        let logged = cluster.log(3).len();
-        cluster.node(3).signal("TERM");
-        cluster.wait("the shutdown to begin", |cluster| {
-            cluster.log(3)[logged..].contains("Transition from STARTED to SHUTTING_DOWN")
-        });
-        // No process can exit while it waits for a disk.
+        testbed.cluster.node(3).signal("KILL");
+        // The threads that wait for the disk keep the sockets open, so the clients need the resets.
+        assert_eq!(testbed.wait_for_failover(FAULT_LIMIT), []);
         testbed.repair(3);
         let cluster = &mut testbed.cluster;
         cluster.wait("the exit", |cluster| cluster.node(3).exit_status());

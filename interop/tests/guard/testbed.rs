@@ -9,12 +9,14 @@ use klamm_harness::poll;
 use crate::admin::TOPIC;
 use crate::clients::Library::{Franz, Java, Librdkafka};
 use crate::clients::{Client, Clients, PERIOD_MS, now};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, POLL_INTERVAL};
 use crate::faults::{Fault, Faults};
-use crate::guards::Guards;
+use crate::guards::{Guards, PAUSE, RESET};
 use crate::outcome::Outcome;
 use crate::variant::Variant;
 
+/// How long before a send a trial begins.
+const LEAD_MS: u64 = 100;
 /// The topic that the consumers read. It has one producer, whose delay theirs includes.
 const CONSUMED: &str = "consumed";
 pub(crate) const UNREAD: &str = "unread";
@@ -75,6 +77,7 @@ impl Fixture {
             }
         }
         testbed.cluster.wait_until_in_sync();
+        testbed.guards.take_log();
         testbed.set_load(&LOAD);
         testbed.set_min_isr(2);
         testbed
@@ -129,17 +132,20 @@ impl Testbed {
         // A client may need one round to find the new leaders.
         self.wait_for_clients();
         let start = self.wait_for_clients();
-        // Lets the fault hit the clients' period at a random point.
-        sleep(Duration::from_millis(fastrand::u64(..PERIOD_MS)));
-        for line in self.guards.take_log() {
-            println!("  before the trial: {line}");
-        }
+        let log = self.guards.take_log();
+        let has_acted = log
+            .iter()
+            .any(|it| it.contains(PAUSE) || it.contains(RESET));
+        assert!(!has_acted, "a guard acted between two trials: {log:#?}");
         let metadata = self.cluster.metadata.refresh();
         let before = (metadata.fencings, metadata.unclean_elections);
         self.fault_start = None;
         let load = fs::read_to_string("/proc/loadavg").unwrap();
         println!("  {mode:?}, load {}", load.split(' ').next().unwrap());
 
+        // A fault that begins just before a send causes the longest one.
+        let delay = PERIOD_MS - (now() as u64 + LEAD_MS) % PERIOD_MS;
+        sleep(Duration::from_millis(delay));
         script(self);
 
         self.faults.repair_all(&mut self.cluster);
@@ -158,6 +164,7 @@ impl Testbed {
     pub(crate) fn inject(&mut self, fault: Fault, nodes: &[u32]) {
         self.faults.inject(&mut self.cluster, fault, nodes);
         self.fault_start.get_or_insert((now(), Instant::now()));
+        println!("    {fault:?} on {nodes:?} at {}", time_of_day());
     }
 
     pub(crate) fn repair(&mut self, node: u32) {
@@ -173,14 +180,15 @@ impl Testbed {
     /// Waits until the victim is fenced and the clients work without it, or until the fault has
     /// lasted for `limit`. Returns the clients that do not work.
     pub(crate) fn wait_for_failover(&mut self, limit: Duration) -> Vec<Client> {
-        let left = poll(limit.saturating_sub(self.fault_age()));
+        let start = self.fault_start.unwrap().1;
+        let left = || poll(limit.saturating_sub(start.elapsed())).every(POLL_INTERVAL);
         let is_fenced = || !self.cluster.metadata.refresh().is_active(self.victim);
-        match left.until_blocking("the fencing", is_fenced) {
+        match left().until_blocking("the fencing", is_fenced) {
             Ok(()) => println!("    fenced after {:.1?}", self.fault_age()),
             Err(_) => println!("    not fenced within {limit:?}"),
         }
-        let (mark, left) = (now(), poll(limit.saturating_sub(self.fault_age())));
-        let _ = left.until_blocking("the clients", || self.clients.lagging(mark).is_empty());
+        let mark = now();
+        let _ = left().until_blocking("the clients", || self.clients.lagging(mark).is_empty());
         let lagging = self.clients.lagging(mark);
         for client in &lagging {
             println!("    the {client} did not recover within {limit:?}");
@@ -189,7 +197,7 @@ impl Testbed {
     }
 
     /// Waits until the clients have completed the records sent so far, and returns that time.
-    fn wait_for_clients(&mut self) -> i64 {
+    pub(crate) fn wait_for_clients(&mut self) -> i64 {
         let mark = now();
         self.cluster.wait("the clients", |_| {
             let lagging = self.clients.lagging(mark);
@@ -200,4 +208,11 @@ impl Testbed {
     fn fault_age(&self) -> Duration {
         self.fault_start.unwrap().1.elapsed()
     }
+}
+
+/// The time in the format of the nodes' and the guards' logs.
+fn time_of_day() -> String {
+    let (seconds, millis) = (now() / 1_000, now() % 1_000);
+    let [hour, minute, second] = [seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60];
+    format!("{hour:02}:{minute:02}:{second:02}.{millis:03}")
 }
