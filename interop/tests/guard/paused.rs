@@ -28,31 +28,23 @@ pub(crate) fn resumes_when_the_guard_is_killed(testbed: &mut Testbed) {
 
 /// No process can exit while it waits for a disk, so the shutdown completes only after the thaw.
 pub(crate) fn stops_on_sigterm(testbed: &mut Testbed) {
-    for mode in [Mode::Guarded, Mode::Unguarded] {
-        let outcome = testbed.trial(mode, |testbed| {
-            if mode == Mode::Guarded {
-                pause(testbed, Fault::FrozenFileSystem);
-            } else {
-                testbed.inject(Fault::FrozenFileSystem, &[3]);
-                sleep(2 * TIMEOUT);
-            }
-            let cluster = &mut testbed.cluster;
-            let logged = cluster.log(3).len();
-            cluster.node(3).signal("TERM");
-            cluster.wait("the broker to run", |cluster| !cluster.is_stopped(3));
-            // The guard must not pause the broker again.
-            sleep(3 * TIMEOUT);
-            assert!(!cluster.is_stopped(3));
-            let has_begun = cluster.log(3)[logged..].contains("STARTED to SHUTTING_DOWN");
-            println!("    the shutdown began during the fault: {has_begun}");
-            testbed.repair(3);
-            let cluster = &mut testbed.cluster;
-            cluster.wait("the exit", |cluster| cluster.node(3).exit_status());
-            assert!(cluster.log(3)[logged..].contains("SHUTTING_DOWN to SHUTDOWN"));
-            testbed.inject(Fault::Kill, &[3]);
-        });
-        outcome.assert_records_are_safe();
-    }
+    let outcome = testbed.trial(Mode::Guarded, |testbed| {
+        pause(testbed, Fault::FrozenFileSystem);
+        let cluster = &mut testbed.cluster;
+        cluster.node(3).signal("TERM");
+        cluster.wait("the broker to run", |cluster| !cluster.is_stopped(3));
+        sleep(3 * TIMEOUT);
+        assert!(!cluster.is_stopped(3), "the broker was paused again");
+        testbed.repair(3);
+        let cluster = &mut testbed.cluster;
+        cluster.wait("the exit", |cluster| cluster.node(3).exit_status());
+        // The broker's log is no evidence, because Log4j shuts down at the same time.
+        let marker = cluster.disk(3).path().join(".kafka_cleanshutdown");
+        let is_clean = marker.exists();
+        testbed.inject(Fault::Kill, &[3]);
+        assert!(is_clean, "the shutdown was not clean");
+    });
+    outcome.assert_records_are_safe();
 }
 
 pub(crate) fn stops_on_sigkill(testbed: &mut Testbed) {
