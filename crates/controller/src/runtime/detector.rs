@@ -237,6 +237,12 @@ impl FailureDetector {
 
     pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
         if let Some(liveness) = self.monitored.get_mut(&probe.broker) {
+            let outcome = match outcome {
+                // A connection limit does not explain why the broker's own connections closed. A
+                // broker that has not found this controller yet has had none.
+                ProbeOutcome::Closed if liveness.last_contact.is_some() => ProbeOutcome::Refused,
+                outcome => outcome,
+            };
             liveness.suspicion.probe_finished(probe, outcome, now);
         }
     }
@@ -249,13 +255,12 @@ impl FailureDetector {
     /// Returns the connection state of the broker's registered incarnation. The state is used to
     /// decide whether a new incarnation may register with the same broker id.
     pub(super) fn incarnation(&self, image: &Image, broker: &Broker) -> EarlierRun {
-        match (self.is_connected(broker), broker.fenced) {
+        // A registration ends the session early, so it follows the same order as fencing.
+        let keeps_session = self.is_connected(broker)
+            || !broker.fenced && self.is_last_to_fail(image, broker.id, self.last_check);
+        match (keeps_session, broker.fenced) {
             (true, _) => EarlierRun::Connected,
             (false, true) => EarlierRun::Gone,
-            // The registration would end its session early, as fencing does.
-            (false, false) if self.is_last_to_fail(image, broker.id, self.last_check) => {
-                EarlierRun::Connected
-            }
             // A lost connection does not prove that the process has exited.
             (false, false) => EarlierRun::Unknown,
         }

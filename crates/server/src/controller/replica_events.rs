@@ -45,6 +45,12 @@ pub(super) fn log(event: &ReplicaEvent) {
             tracing::info!(broker = broker.0, ?reason, "readmitting broker");
         }
         ReplicaEvent::LogsCompared(comparison) => log_comparison(comparison),
+        ReplicaEvent::Awaited(broker) => tracing::warn!(
+            broker = broker.0,
+            "unclean elections are waiting for this broker's logs, and their partitions are \
+             offline; start the broker, or see \"Unclean elections\" in \
+             docs/reference/failure-detection.md"
+        ),
         event => tracing::error!(?event, "unhandled replica event"),
     }
 }

@@ -140,6 +140,9 @@ impl<T> Active<'_, T> {
         // The elections would not see the fencing, so they wait for the next step.
         let deferred = monitor.elections.as_mut().filter(|_| hung.is_none());
         let step = deferred.map(|deferred| deferred.step(&view, &monitor.brokers, now));
+        for &id in step.iter().flat_map(|step| &step.awaited) {
+            outbox.push(Output::Replicas(ReplicaEvent::Awaited(id)));
+        }
         let (elections, queries) = step.map(|step| (step.elections, step.queries)).unzip();
         for probe in monitor.probes(&view, queries.unwrap_or_default(), round.is_some(), now) {
             outbox.push(Output::ReplicaProbe(Box::new(probe)));

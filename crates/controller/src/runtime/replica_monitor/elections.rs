@@ -11,7 +11,7 @@
 mod comparison;
 mod election;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_metadata::{Partition, Place, Topics};
@@ -52,6 +52,8 @@ pub(super) struct DeferredElections {
     /// Whether those scans have found more elections than can be pending.
     has_overflowed: bool,
     pending: BTreeMap<Place, Comparison>,
+    /// The brokers that elections have waited for, since the last time that none was waiting.
+    awaited: BTreeSet<BrokerId>,
 }
 
 /// What one step has decided, and what it needs to read next.
@@ -59,6 +61,8 @@ pub(super) struct DeferredElections {
 pub(super) struct Step {
     pub(super) elections: Decision<Vec<LogComparison>>,
     pub(super) queries: BTreeMap<BrokerId, Vec<ProbedReplica>>,
+    /// The brokers that elections have begun to wait for.
+    pub(super) awaited: Vec<BrokerId>,
 }
 
 impl DeferredElections {
@@ -77,6 +81,7 @@ impl DeferredElections {
             scanning_since: None,
             has_overflowed: false,
             pending: BTreeMap::new(),
+            awaited: BTreeSet::new(),
         }
     }
 
@@ -107,7 +112,7 @@ impl DeferredElections {
         self.continue_scan(view, brokers, now);
         let is_full = self.pending.len() == MAX_PENDING;
         self.has_overflowed |= is_full;
-        let mut elections = Decision::answer(Vec::new());
+        let (mut elections, mut awaited) = (Decision::answer(Vec::new()), Vec::new());
         self.pending.retain(|place, comparison| {
             let Some(election) = Election::find(view, brokers, *place) else {
                 // An election that an early fencing interrupts keeps its first choice.
@@ -122,19 +127,26 @@ impl DeferredElections {
                     election.run(comparison, &mut elections, now);
                     false
                 }
-                // It returns to the queue, where it cannot delay elections that are ready.
-                Some(Wait::Broker) if is_full => {
-                    self.is_scan_due = true;
-                    false
+                Some(Wait::Broker(id)) => {
+                    awaited.extend(self.awaited.insert(id).then_some(id));
+                    // It returns to the queue, where it cannot delay elections that are ready.
+                    self.is_scan_due |= is_full;
+                    !is_full
                 }
-                Some(_) => true,
+                Some(Wait::Reading) => true,
             }
         });
         if self.cursor.is_none() && !self.is_scan_due {
             (self.scanning_since, self.has_overflowed) = (None, false);
         }
-        let queries = self.queries(view, brokers, now);
-        Step { elections, queries }
+        if self.len() == 0 {
+            self.awaited.clear();
+        }
+        Step {
+            elections,
+            queries: self.queries(view, brokers, now),
+            awaited,
+        }
     }
 
     fn continue_scan(&mut self, view: &View<'_>, brokers: &ProbedBrokers, now: Now) {

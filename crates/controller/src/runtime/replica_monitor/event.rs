@@ -29,6 +29,8 @@ pub enum ReplicaEvent {
     Readmitted(BrokerId, Readmission),
     /// The controller appended an unclean election after reading the replicas' logs.
     LogsCompared(Box<LogComparison>),
+    /// Partitions stay offline, because their unclean elections wait for this broker to return.
+    Awaited(BrokerId),
 }
 
 /// Why a hung broker is not fenced.

@@ -33,7 +33,7 @@ pub(super) enum Wait {
     /// The response of a live replica.
     Reading,
     /// The return of a replica's broker.
-    Broker,
+    Broker(BrokerId),
 }
 
 /// An election that may lose records, and that Kafka's rules would run now.
@@ -126,7 +126,7 @@ impl<'a> Election<'a> {
             // A failed log directory does not return without a restart.
             let is_awaited = !self.view.image().cluster().is_active(id)
                 && now < self.missing_since(comparison).after(timeout);
-            is_awaited.then_some(Wait::Broker)
+            is_awaited.then_some(Wait::Broker(id))
         };
         let others = || self.replicas().filter(|id| *id != default_leader);
         // The default leader's log matters only if there is another one to compare it with.

@@ -105,6 +105,21 @@ fn comparison_reports_all_logs() {
 }
 
 #[test]
+fn wait_for_a_broker_is_reported_once() {
+    let reports = |count, faults: &[(i32, Fault)]| {
+        let mut model = start(&offline(count, &[1]), [&[0], &[0], &[0, 0]], faults);
+        model.run(2 * SESSION_MS);
+        let is_wait = |it: &ReplicaEvent| matches!(it, ReplicaEvent::Awaited(_));
+        Vec::from_iter(model.events.into_iter().filter(is_wait))
+    };
+    assert_eq!(reports(3, &[]), []);
+    assert_eq!(
+        reports(3, &[(3, Starting)]),
+        [ReplicaEvent::Awaited(BrokerId(3))]
+    );
+}
+
+#[test]
 fn unread_log_does_not_lose_to_another() {
     for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
         let mut model = start(&unclean(last_known), [&[0, 0], &[0], &[0]], &[(1, fault)]);
