@@ -10,7 +10,7 @@ mod compat;
 mod descriptors;
 mod os;
 
-#[allow(deprecated)]
+#[allow(deprecated, reason = "the item is released")]
 pub use compat::NoFsync;
 pub(crate) use descriptors::with_descriptor;
 pub use os::{Fsync, OsDir};

@@ -1,6 +1,6 @@
 //! The released, process-wide way to disable fsync. klamm itself passes [`Fsync`](super::Fsync).
 
-#![allow(deprecated)]
+#![allow(deprecated, reason = "this module defines the deprecated item")]
 
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};

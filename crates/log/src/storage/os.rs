@@ -207,7 +207,8 @@ impl File for OsFile {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    #[allow(deprecated)]
+    #[allow(deprecated, reason = "the item is released")]
     fn no_fsync_applies_only_below_its_root_and_while_it_exists() {
         let temporary = tempfile::tempdir().unwrap();
         let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
