@@ -346,8 +346,13 @@ impl<T> Active<'_, T> {
         principal: Option<&str>,
     ) -> Result<Pending<Result<BrokerEpoch, RegistrationError>>, WriteError> {
         let (id, now) = (BrokerId(request.broker_id), self.now());
+        self.state.detector.record_request(id, now);
         let detector = &self.state.detector;
         let known = self.image().cluster().broker(id);
+        let is_deferred = known.is_some_and(|known| {
+            known.incarnation != request.incarnation_id
+                && detector.defers_registration(self.image(), known, now)
+        });
         let registration = Registration {
             request,
             version,
@@ -358,6 +363,7 @@ impl<T> Active<'_, T> {
             }),
         };
         let pending = match registration.decide(&self.view()?, &detector.sessions, now) {
+            Ok(_) if is_deferred => return Ok(self.read(Err(RegistrationError::Duplicate(id)))),
             Ok(decision) => self.write(decision, principal)?,
             Err(error) => return Ok(self.read(Err(error))),
         };

@@ -44,6 +44,9 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
 /// The lower bound on [`Policy::contact_window`] without a silence timeout. It is four times the
 /// interval between a broker's metadata fetches.
 const MIN_CONTACT_WINDOW: Duration = Duration::from_secs(2);
+/// How recent a request must be to show that its broker is running now. It is twice the interval
+/// between a broker's metadata fetches.
+const RECENT_REQUEST: Duration = Duration::from_secs(1);
 
 /// The active controller's view of broker liveness.
 #[derive(Debug)]
@@ -55,6 +58,8 @@ pub(super) struct FailureDetector {
     /// The liveness state of each registered broker that may be fenced before its session expires.
     /// Empty if such early fencing is disabled.
     monitored: BTreeMap<BrokerId, Liveness>,
+    /// The time of each registered broker's last request, from any of its incarnations.
+    last_requests: BTreeMap<BrokerId, Now>,
     session_timeout: Duration,
     expiry_delay: Duration,
     policy: Policy,
@@ -179,6 +184,7 @@ impl FailureDetector {
             },
             connections: Connections::default(),
             monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
+            last_requests: BTreeMap::new(),
             session_timeout,
             expiry_delay: config.session_expiry_delay,
             policy,
@@ -219,11 +225,17 @@ impl FailureDetector {
         now: Now,
     ) {
         self.connections.identify(connection, broker, epoch);
+        self.record_request(broker, now);
         if self.policy.monitors(broker) {
             let liveness = self.monitored.entry(broker).or_default();
             (liveness.last_contact, liveness.disconnected_at) = (Some(now), None);
             liveness.suspicion.clear();
         }
+    }
+
+    /// Records that some incarnation of a broker is running.
+    pub(super) fn record_request(&mut self, broker: BrokerId, now: Now) {
+        self.last_requests.insert(broker, now);
     }
 
     pub(super) fn connection_closed(&mut self, connection: ConnectionId, now: Now) {
@@ -266,6 +278,23 @@ impl FailureDetector {
         }
     }
 
+    /// Whether a new incarnation of `broker` must wait until the old one is fenced, as in Kafka.
+    ///
+    /// Its registration removes the broker from its ISRs. Another member that is paused or down
+    /// could then become the only eligible leader, although it has fewer records or never returns.
+    /// A silence timeout opts out of Kafka's order, and fences a paused member soon.
+    pub(super) fn defers_registration(&self, image: &Image, broker: &Broker, now: Now) -> bool {
+        if broker.fenced || self.policy.is_enabled && self.policy.silence.is_some() {
+            return false;
+        }
+        let is_silent = |id: &BrokerId| {
+            let last_request = self.last_requests.get(id);
+            *id != broker.id && last_request.is_none_or(|at| at.after(RECENT_REQUEST) <= now)
+        };
+        let mut partitions = image.topics().with_in_isr(broker.id);
+        partitions.any(|(_, partition)| partition.isr().iter().any(is_silent))
+    }
+
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
     /// requests.
     ///
@@ -281,7 +310,9 @@ impl FailureDetector {
         handled_until: Now,
         now: Now,
     ) {
-        self.monitored.retain(|id, _| cluster.broker(*id).is_some());
+        let is_registered = |id: &BrokerId| cluster.broker(*id).is_some();
+        self.monitored.retain(|id, _| is_registered(id));
+        self.last_requests.retain(|id, _| is_registered(id));
         let suspects = self.candidates(cluster).filter(|(_, it)| {
             it.last_contact.is_some()
                 && !it.is_in_contact(self.policy.contact_window, handled_until)

@@ -224,6 +224,31 @@ async fn new_incarnation_registers_at_once_after_a_controller_restart() {
 }
 
 #[tokio::test]
+async fn new_incarnation_does_not_leave_its_isr_to_a_broker_that_is_down() {
+    let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let brokers = [
+        cluster.scripted_broker(1).await,
+        cluster.scripted_broker(2).await,
+    ];
+    share_isr(&cluster, &[1, 2]).await;
+    cluster.stop(CONTROLLER).await;
+    drop(brokers);
+    cluster.start(CONTROLLER).await;
+    let mut one = cluster.unregistered_broker(1, 2).await;
+    one.follower.fetch_until_fenced(1, false).await;
+    let error = one.register().await.unwrap_err().to_string();
+    assert!(error.contains("DUPLICATE_BROKER_REGISTRATION"), "{error}");
+
+    let mut two = cluster.unregistered_broker(2, 2).await;
+    eventually("the registration", async || {
+        two.follower.fetch(0).await;
+        one.register().await
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn new_incarnation_that_registers_at_once_causes_no_unclean_election() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;

@@ -429,3 +429,29 @@ fn only_fencing_proves_that_an_incarnation_is_gone() {
     let states = brokers.map(|broker| harness.detector.incarnation(&harness.fixture.image, broker));
     assert!(states.eq([EarlierRun::Connected, EarlierRun::Unknown, EarlierRun::Gone]));
 }
+
+#[test]
+fn registration_waits_while_another_isr_member_is_silent() {
+    // Broker 2 is paused, or has exited together with broker 1.
+    for (is_closed, grace) in [(false, None), (true, None), (true, Some(Duration::ZERO))] {
+        let mut harness = Harness::with(3, |it| {
+            it.config.silence_timeout = None;
+            it.config.connection_loss_grace = grace;
+        });
+        let defers = |it: &Harness| {
+            let image = &it.fixture.image;
+            let broker = image.cluster().broker(BrokerId(1)).unwrap();
+            it.detector.defers_registration(image, broker, it.now)
+        };
+        assert!(!defers(&harness));
+        match is_closed {
+            true => harness.disconnect(2, Inconclusive),
+            false => harness.silence(2, Unanswered),
+        }
+        harness.run_until(1_000);
+        assert!(defers(&harness), "{is_closed}, {grace:?}");
+        // Broker 2 has restarted too, and asks to be registered.
+        harness.detector.record_request(BrokerId(2), harness.now);
+        assert!(!defers(&harness), "{is_closed}, {grace:?}");
+    }
+}
