@@ -89,6 +89,11 @@ impl ControllerSettings {
                 format!("can fence a paused or silent broker {LOSS}"),
             ),
             (
+                SILENCE_TIMEOUT,
+                self.silence_timeout().filter(|_| !probes),
+                format!("fences no broker while {GRACE} is 0"),
+            ),
+            (
                 STALL_TIMEOUT,
                 self.stall_timeout().filter(fences_early),
                 format!("can fence a broker with a stalled disk {LOSS}"),

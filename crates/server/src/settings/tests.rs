@@ -126,6 +126,9 @@ fn only_settings_that_add_risk_are_reported() {
         assert_eq!(risks.len(), usize::from(is_risk), "{line}");
         assert!(risks.iter().all(|risk| risk.starts_with(line)), "{risks:?}");
     }
+    let lines = "klamm.broker.silence.timeout.ms=9000\nklamm.broker.connection.loss.grace.ms=0";
+    let risks = read(lines).failure_detection_risks();
+    assert!(risks[0].contains("fences no broker"), "{risks:?}");
 }
 
 #[test]
