@@ -1,5 +1,10 @@
 //! Encodes and decodes the same messages alternately with klamm and with the `kafka-protocol`
 //! crate.
+//!
+//! A row is timed only after both codecs have produced identical bytes, and includes dropping the
+//! result. The peer's time is the faster of encoding into a growing and a presized buffer. Rows
+//! with records or long strings are bounded by atomic reference counts or by copying, and the
+//! others by UTF-8 validation and writing fields.
 
 mod measure;
 mod messages;

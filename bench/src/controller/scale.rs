@@ -1,5 +1,12 @@
 //! klamm's controller with 100 scripted brokers: its probe traffic, fencing time, rack and power
 //! failures, and memory.
+//!
+//! - Probe traffic is that of the busiest broker over ten seconds, in both directions.
+//! - Fencing runs from closing a broker's sockets until the fencing has committed.
+//! - In the rack failure, 30 brokers fail at once, and the active controller must keep its
+//!   leadership. Then 100 more connections each request up to 8 MiB and never read the response,
+//!   like frozen brokers.
+//! - Recovery follows a power failure of all brokers, and runs until all partitions have leaders.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,8 @@
 //! Measurements with scripted brokers. Both controllers run throughout, and receive requests
 //! alternately.
+//!
+//! klamm gets one request per operation. Apache Kafka limits a request to 10,000 records, so it
+//! gets several.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //! This crate is pure: no clock, socket, file or randomness. Handlers read the cluster's
 //! [`Image`](klamm_metadata::Image) and return records; they never modify it.
 //!
-//! - [`Candidates::elect`] is the only function that selects a leader.
+//! - [`Candidates::elect`] applies Kafka's rules for choosing a leader.
 //! - [`WantedChange`] turns a partition change into a record, including the resulting election,
 //!   ELR, epoch bumps, directories and reassignment completion.
 //! - A handler reads a [`View`] and returns a [`Decision`]: records, a response, and the reason for

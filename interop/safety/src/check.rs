@@ -1,4 +1,8 @@
 //! The invariants that every run must satisfy, whatever faults were injected.
+//!
+//! Each submodule has one subject, and is tested with deliberately corrupted histories. A run also
+//! requires that replicas are byte-for-byte identical, that the cluster recovers within minutes of
+//! healing, and that no process panics or exits by itself.
 
 mod leaders;
 mod metadata;

@@ -1,5 +1,20 @@
 //! The lifecycle scenario: logs are trimmed, recreated and uncleanly elected during outages, under
 //! Java and librdkafka producers with default settings.
+//!
+//! Each of three rounds takes down one to three brokers in turn, often after a pause or a disk
+//! stall. Afterwards, every broker in turn becomes the leader of all partitions, and a consumer
+//! reads them:
+//!
+//! - Every acknowledged record is at its offset, unless it was deleted, has expired, or was
+//!   acknowledged before an unclean election of its partition.
+//! - A recreated topic has no record of its predecessor.
+//! - The Java producer's sends succeed, and its records are unique and in order, except for those
+//!   sent before a recreation or an unclean election. librdkafka is not idempotent by default.
+//! - As in Apache Kafka, a leader without a producer's state accepts any sequence number, so a
+//!   first batch that a later one overtakes times out. Sends may therefore fail until the first
+//!   acknowledgement after a recreation, a `DeleteRecords` or an unclean election.
+//! - Both producers resume writing. The librdkafka producer is restarted after a recreation,
+//!   because of a client fault that docs/reference/tested-clients.md describes.
 
 mod check;
 mod cluster;

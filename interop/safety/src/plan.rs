@@ -1,4 +1,19 @@
 //! Fault plans. A plan is fully determined by its seed.
+//!
+//! Up to four faults are active at a time:
+//!
+//! - A broker or controller is killed and restarted, or paused and resumed. The quorum may lose its
+//!   majority.
+//! - In a quarter of the plans, one broker loses power: each of its logs is truncated somewhere
+//!   after the flushed position. No other broker is killed in these plans, because two brokers may
+//!   hold the only copies of a record.
+//! - Links are cut, which closes their connections, or stalled, which delays data. Each directed
+//!   link between nodes has a proxy. Clients connect directly, so an isolated leader still receives
+//!   writes.
+//! - Preferred leader elections are requested.
+//!
+//! The seed also selects a static or dynamic quorum, compression, limits, timeouts, snapshot
+//! intervals, retention, and the evidence on which brokers are fenced.
 
 mod draw;
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! The controllers' memory, file descriptors and disk use.
+//!
+//! They are sampled every two seconds. Controller 101 is frozen instead of killed or stopped, so
+//! that no restart hides a leak, and its growth is checked in runs of at least 30 minutes.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -7,8 +7,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from crates/metadata/facts/node-configs.tsv: UPDATE_EXPECT=1 cargo test -p klamm-metadata reference -->
 
 These are all the keys of `server.properties`. [Configuration](configuration.md) explains precedence, errors and warnings.
-The update mode says where a dynamic value may be stored. klamm's nodes apply dynamic values only of topic defaults, key stores and
-trust stores; they read the other keys from the file, at startup.
+The update mode says where a dynamic value may be stored. klamm's nodes apply dynamic values only of topic defaults, connection limits,
+key stores and trust stores; they read the other keys from the file, at startup.
 ";
 
 const SECTIONS: [(&[Support], &str); 5] = [
