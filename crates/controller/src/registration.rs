@@ -43,7 +43,7 @@ pub enum EarlierRun {
     /// open connection with this broker id proves nothing: the new incarnation also connects, to
     /// fetch metadata before it registers.
     Unknown,
-    /// The previous incarnation is still connected, or must keep its session for another reason.
+    /// The previous incarnation is still connected.
     Connected,
 }
 

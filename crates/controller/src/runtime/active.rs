@@ -358,9 +358,7 @@ impl<T> Active<'_, T> {
             version,
             cluster_id: &self.config.cluster_id,
             next_offset: self.raft.log().end(),
-            earlier: known.map_or(EarlierRun::Gone, |it| {
-                detector.incarnation(self.image(), it)
-            }),
+            earlier: known.map_or(EarlierRun::Gone, |it| detector.incarnation(it)),
         };
         let pending = match registration.decide(&self.view()?, &detector.sessions, now) {
             Ok(_) if is_deferred => return Ok(self.read(Err(RegistrationError::Duplicate(id)))),

@@ -102,15 +102,6 @@ impl Liveness {
         self.disconnected_at.is_none() && self.last_contact.is_some_and(is_recent)
     }
 
-    /// Whether the broker seems to have failed at least `window` before the `other` one.
-    fn failed_before(&self, other: &Self, window: Duration, now: Now) -> bool {
-        match (self.disconnected_at, other.disconnected_at) {
-            (None, _) => !self.is_in_contact(window, now),
-            (Some(own), Some(other)) => own.after(window) <= other,
-            (Some(_), None) => false,
-        }
-    }
-
     /// Whether the broker responded to a liveness probe, but has sent no request to this controller
     /// since the controller became active. Such a broker is alive and is expected to connect.
     fn is_expected(&self) -> bool {
@@ -266,11 +257,8 @@ impl FailureDetector {
 
     /// Returns the connection state of the broker's registered incarnation. The state is used to
     /// decide whether a new incarnation may register with the same broker id.
-    pub(super) fn incarnation(&self, image: &Image, broker: &Broker) -> EarlierRun {
-        // A registration ends the session early, so it follows the same order as fencing.
-        let keeps_session = self.is_connected(broker)
-            || !broker.fenced && self.is_last_to_fail(image, broker.id, self.last_check);
-        match (keeps_session, broker.fenced) {
+    pub(super) fn incarnation(&self, broker: &Broker) -> EarlierRun {
+        match (self.is_connected(broker), broker.fenced) {
             (true, _) => EarlierRun::Connected,
             (false, true) => EarlierRun::Gone,
             // A lost connection does not prove that the process has exited.
@@ -287,12 +275,19 @@ impl FailureDetector {
         if broker.fenced || self.policy.is_enabled && self.policy.silence.is_some() {
             return false;
         }
-        let is_silent = |id: &BrokerId| {
-            let last_request = self.last_requests.get(id);
-            *id != broker.id && last_request.is_none_or(|at| at.after(RECENT_REQUEST) <= now)
+        let is_silent = |other: &Broker| {
+            let last_request = self.last_requests.get(&other.id);
+            self.policy.local_broker != Some(other.id)
+                && last_request.is_none_or(|at| at.after(RECENT_REQUEST) <= now)
         };
+        let awaited: BTreeSet<_> = unfenced(image.cluster())
+            .filter(|it| it.id != broker.id)
+            .filter(|it| is_silent(it) || self.failed_before(it, broker, now))
+            .map(|it| it.id)
+            .collect();
         let mut partitions = image.topics().with_in_isr(broker.id);
-        partitions.any(|(_, partition)| partition.isr().iter().any(is_silent))
+        !awaited.is_empty()
+            && partitions.any(|(_, it)| it.isr().iter().any(|id| awaited.contains(id)))
     }
 
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
@@ -407,21 +402,27 @@ impl FailureDetector {
     /// Whether all other members of one of the broker's ISRs seem to have failed before it. Fencing
     /// it first would leave the partition to a broker that has fewer records, and may never return.
     fn is_last_to_fail(&self, image: &Image, broker: BrokerId, now: Now) -> bool {
-        let Some(own) = self.monitored.get(&broker) else {
+        let Some(own) = image.cluster().broker(broker) else {
             return false;
         };
-        let earlier: BTreeSet<_> = self
-            .candidates(image.cluster())
-            .filter(|(id, it)| {
-                *id != broker && it.failed_before(own, self.policy.contact_window, now)
-            })
-            .map(|(id, _)| id)
-            .collect();
+        let earlier = unfenced(image.cluster()).filter(|it| self.failed_before(it, own, now));
+        let earlier: BTreeSet<_> = earlier.map(|it| it.id).collect();
         let is_left_to_them = |isr: &[BrokerId]| {
             isr.len() > 1 && isr.iter().all(|id| *id == broker || earlier.contains(id))
         };
         let mut partitions = image.topics().with_in_isr(broker);
         !earlier.is_empty() && partitions.any(|(_, it)| is_left_to_them(it.isr()))
+    }
+
+    /// Whether `other` seems to have failed, and Kafka would fence it before `broker`. Only the
+    /// heartbeats show that order: a broker may have been paused long before it exits.
+    fn failed_before(&self, other: &Broker, broker: &Broker, now: Now) -> bool {
+        let is_silent = |it: &Liveness| !it.is_in_contact(self.policy.contact_window, now);
+        let has_failed =
+            !self.is_connected(other) || self.monitored.get(&other.id).is_some_and(is_silent);
+        self.policy.local_broker != Some(other.id)
+            && has_failed
+            && self.sessions.unheard_for(other, now) > self.sessions.unheard_for(broker, now)
     }
 
     /// Whether so many brokers are suspect that none is fenced before its session expires.

@@ -252,10 +252,14 @@ async fn new_incarnation_does_not_leave_its_isr_to_a_broker_that_is_down() {
 async fn new_incarnation_that_registers_at_once_causes_no_unclean_election() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
-    let (one, _two, mut observer) = out_of_sync(&cluster).await;
+    let (one, two, mut observer) = out_of_sync(&cluster).await;
     drop(one);
     let mut second = cluster.unregistered_broker(1, 2).await;
-    eventually("the registration", async || second.register().await).await;
+    eventually("the registration", async || {
+        two.heartbeat().await;
+        second.register().await
+    })
+    .await;
     observer.fetch_until_fenced(1, true).await;
     assert_eq!(observer.partition("orders", 0).leader(), BrokerId(-1));
     second.register().await.unwrap();

@@ -246,10 +246,12 @@ fn last_isr_member_to_fail_is_fenced_last() {
         harness.run_until(5_000);
         harness.disconnect(1, Refused);
         harness.run_until(6_000);
-        let image = &harness.fixture.image;
+        // Broker 2 is killed and restarts, which does not change the order.
+        harness.disconnect(2, Inconclusive);
+        harness.detector.record_request(BrokerId(2), harness.now);
+        let (image, detector) = (&harness.fixture.image, &harness.detector);
         let broker = image.cluster().broker(BrokerId(1)).unwrap();
-        let state = harness.detector.incarnation(image, broker);
-        assert_eq!(state, EarlierRun::Connected, "{is_closed}");
+        assert!(detector.defers_registration(image, broker, harness.now));
         harness.run_until(2 * SESSION_MS);
         let order = Vec::from_iter(harness.fenced.iter().map(|it| (it.0, it.1)));
         assert_eq!(order, [(2, None), (1, Some(ProbesRefused))], "{is_closed}");
@@ -426,7 +428,7 @@ fn only_fencing_proves_that_an_incarnation_is_gone() {
     harness.fixture.fence(3, true);
     harness.detector.fenced_early(BrokerId(3), at(0));
     let brokers = harness.fixture.image.cluster().brokers();
-    let states = brokers.map(|broker| harness.detector.incarnation(&harness.fixture.image, broker));
+    let states = brokers.map(|broker| harness.detector.incarnation(broker));
     assert!(states.eq([EarlierRun::Connected, EarlierRun::Unknown, EarlierRun::Gone]));
 }
 
@@ -450,8 +452,8 @@ fn registration_waits_while_another_isr_member_is_silent() {
         }
         harness.run_until(1_000);
         assert!(defers(&harness), "{is_closed}, {grace:?}");
-        // Broker 2 has restarted too, and asks to be registered.
-        harness.detector.record_request(BrokerId(2), harness.now);
+        harness.in_contact.insert(2);
+        harness.run_until(1_100);
         assert!(!defers(&harness), "{is_closed}, {grace:?}");
     }
 }
