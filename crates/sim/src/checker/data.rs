@@ -211,6 +211,12 @@ impl Data {
         partition.losses += 1;
     }
 
+    /// Whether an unclean election has superseded the leader of `epoch`.
+    pub(crate) fn is_superseded(&self, place: Place, epoch: LeaderEpoch) -> bool {
+        let partition = self.partitions.get(&place);
+        partition.is_some_and(|partition| epoch < partition.from_epoch)
+    }
+
     /// How often records of a partition may have been lost.
     pub(crate) fn losses(&self, place: Place) -> u32 {
         let partition = self.partitions.get(&place);

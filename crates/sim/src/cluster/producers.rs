@@ -38,6 +38,8 @@ struct Producer {
     /// The partition's count of possible data losses when this producer was created. If that count
     /// has since grown, the leader may have lost this producer's sequence numbers.
     losses: u32,
+    /// Whether a leader acknowledged a batch after an unclean election had replaced it.
+    has_stale_ack: bool,
 }
 
 impl Producer {
@@ -49,6 +51,7 @@ impl Producer {
             sent: VecDeque::new(),
             epoch: LeaderEpoch(-1),
             losses,
+            has_stale_ack: false,
         }
     }
 
@@ -156,6 +159,7 @@ impl Cluster {
             Ok(()) => {
                 producer.sent.retain(|(_, batch)| !is_it(batch));
                 producer.epoch = producer.epoch.max(epoch);
+                producer.has_stale_ack |= self.truth.data.is_superseded(place, epoch);
             }
             Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) => {
                 let first = producer.sent.front();
@@ -164,7 +168,7 @@ impl Cluster {
                 if !is_next || epoch < producer.epoch {
                     return;
                 }
-                if losses == producer.losses {
+                if losses == producer.losses && !producer.has_stale_ack {
                     let what = format!(
                         "{place}: the leader of epoch {epoch} rejected the next batch: {producer:?}"
                     );
