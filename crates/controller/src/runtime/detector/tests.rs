@@ -435,10 +435,10 @@ fn only_fencing_proves_that_an_incarnation_is_gone() {
 #[test]
 fn registration_waits_while_another_isr_member_is_silent() {
     // Broker 2 is paused, or has exited together with broker 1.
-    for (is_closed, grace) in [(false, None), (true, None), (true, Some(Duration::ZERO))] {
+    for (is_closed, fences_early) in [(false, true), (true, true), (true, false)] {
         let mut harness = Harness::with(3, |it| {
             it.config.silence_timeout = None;
-            it.config.connection_loss_grace = grace;
+            it.config.probes = fences_early;
         });
         let defers = |it: &Harness| {
             let image = &it.fixture.image;
@@ -451,9 +451,9 @@ fn registration_waits_while_another_isr_member_is_silent() {
             false => harness.silence(2, Unanswered),
         }
         harness.run_until(1_000);
-        assert!(defers(&harness), "{is_closed}, {grace:?}");
+        assert!(defers(&harness), "{is_closed}, {fences_early}");
         harness.in_contact.insert(2);
         harness.run_until(1_100);
-        assert!(!defers(&harness), "{is_closed}, {grace:?}");
+        assert!(!defers(&harness), "{is_closed}, {fences_early}");
     }
 }
