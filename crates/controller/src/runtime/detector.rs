@@ -240,12 +240,6 @@ impl FailureDetector {
 
     pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
         if let Some(liveness) = self.monitored.get_mut(&probe.broker) {
-            let outcome = match outcome {
-                // A connection limit does not explain why the broker's own connections closed. A
-                // broker that has not found this controller yet has had none.
-                ProbeOutcome::Closed if liveness.last_contact.is_some() => ProbeOutcome::Refused,
-                outcome => outcome,
-            };
             liveness.suspicion.probe_finished(probe, outcome, now);
         }
     }

@@ -2,7 +2,7 @@ use klamm_protocol::data::metadata::RegisterBrokerRecord;
 use klamm_protocol::data::metadata::register_broker_record::BrokerEndpoint;
 
 use super::Evidence::{GraceExpired, ProbesRefused, Unresponsive};
-use super::ProbeOutcome::{Answered, Closed, Inconclusive, Refused, Unanswered};
+use super::ProbeOutcome::{Answered, Inconclusive, Refused, Unanswered};
 use super::*;
 use crate::runtime::testing::registration;
 use crate::testing::{Fixture, NODE};
@@ -163,7 +163,6 @@ fn decision_depends_on_connections_probes_and_grace() {
     for (is_closed, listener, grace, evidence, millis) in [
         (true, Refused, None, Some(ProbesRefused), 30),
         (true, Refused, Some(5_000), Some(ProbesRefused), 5_030),
-        (true, Closed, None, Some(ProbesRefused), 30),
         (true, Answered, None, None, SESSION_MS),
         (true, Answered, Some(300), None, SESSION_MS),
         (true, Unanswered, None, Some(Unresponsive), 2_750),
@@ -191,14 +190,14 @@ fn decision_depends_on_connections_probes_and_grace() {
 #[test]
 fn without_a_silence_timeout_only_a_refused_connection_fences_early() {
     for is_closed in [true, false] {
-        for listener in [Answered, Closed, Inconclusive, Refused, Unanswered] {
+        for listener in [Answered, Inconclusive, Refused, Unanswered] {
             let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
             match is_closed {
                 true => harness.disconnect(1, listener),
                 false => harness.silence(1, listener),
             }
             harness.run_until(2 * SESSION_MS);
-            let expected = match is_closed && [Closed, Refused].contains(&listener) {
+            let expected = match is_closed && listener == Refused {
                 true => (1, Some(ProbesRefused), 30),
                 false => (1, None, SESSION_MS),
             };
@@ -348,8 +347,6 @@ fn new_controller_fences_only_a_minority_that_refuses_probes() {
     for (listeners, expected) in [
         ([Refused, Answered, Answered], &[(1, ProbesRefused, 30)][..]),
         ([Unanswered, Answered, Answered], &[]),
-        // A live broker at its connection limit closes the probes too.
-        ([Closed, Answered, Answered], &[]),
         ([Refused, Refused, Answered], &[]),
         ([Refused, Unanswered, Unanswered], &[]),
     ] {
