@@ -3,6 +3,7 @@ package klamm.interop;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
@@ -68,7 +69,17 @@ final class Clusters {
     }
 
     private JsonNode quorum(JsonNode args) throws Exception {
-        QuorumInfo info = get(admin(args).describeMetadataQuorum().quorumInfo());
+        QuorumInfo info;
+        try {
+            info = get(admin(args).describeMetadataQuorum().quorumInfo());
+        } catch (Exception e) {
+            // A client that has bootstrapped from starting controllers may never recover.
+            Admin failed = admins.remove(key(args));
+            if (failed != null) {
+                failed.close(Duration.ZERO);
+            }
+            throw e;
+        }
         ObjectNode out = Peer.NODES.objectNode();
         out.put("leader", info.leaderId());
         out.put("epoch", info.leaderEpoch());
