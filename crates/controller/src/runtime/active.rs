@@ -445,7 +445,12 @@ impl<T> Active<'_, T> {
     /// detector suspects that the broker has failed.
     pub fn connection_closed(&mut self, connection: ConnectionId) {
         let now = self.now();
-        self.state.detector.connection_closed(connection, now);
+        let suspect = self.state.detector.connection_closed(connection, now);
+        if suspect.is_some_and(|id| self.image().cluster().is_active(id)) {
+            // A new record completes the other brokers' pending fetches. Their next ones prove
+            // that they can take over.
+            self.state.schedule.reschedule(Task::NoOp, true, now);
+        }
     }
 
     pub(super) fn write_activation(&mut self, records: &[Record]) -> Result<(), WriteError> {

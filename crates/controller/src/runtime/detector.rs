@@ -229,17 +229,30 @@ impl FailureDetector {
         self.last_requests.insert(broker, now);
     }
 
-    pub(super) fn connection_closed(&mut self, connection: ConnectionId, now: Now) {
-        if let Some(broker) = self.connections.close(connection)
-            && let Some(liveness) = self.monitored.get_mut(&broker)
-        {
-            liveness.disconnected_at = Some(now);
-            liveness.suspicion.clear();
-        }
+    /// Returns the broker that is now a suspect, if this was its last connection.
+    pub(super) fn connection_closed(
+        &mut self,
+        connection: ConnectionId,
+        now: Now,
+    ) -> Option<BrokerId> {
+        let broker = self.connections.close(connection)?;
+        let liveness = self.monitored.get_mut(&broker)?;
+        liveness.disconnected_at = Some(now);
+        liveness.suspicion.clear();
+        Some(broker)
     }
 
     pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
         if let Some(liveness) = self.monitored.get_mut(&probe.broker) {
+            // A connection limit closes probes too, but does not explain why the broker's own
+            // connections closed, or why it has not found a new controller in time.
+            let is_overdue = |since: Now| since.after(self.policy.contact_window) <= now;
+            let is_missing =
+                liveness.last_contact.is_some() || liveness.disconnected_at.is_some_and(is_overdue);
+            let outcome = match outcome {
+                ProbeOutcome::Closed if is_missing => ProbeOutcome::Refused,
+                outcome => outcome,
+            };
             liveness.suspicion.probe_finished(probe, outcome, now);
         }
     }
@@ -393,7 +406,7 @@ impl FailureDetector {
             && !self.is_last_to_fail(image, suspect, now)
     }
 
-    /// Whether all other members of one of the broker's ISRs seem to have failed before it. Fencing
+    /// Whether all other members of one of the broker's ISRs may have failed before it. Fencing
     /// it first would leave the partition to a broker that has fewer records, and may never return.
     fn is_last_to_fail(&self, image: &Image, broker: BrokerId, now: Now) -> bool {
         let Some(own) = image.cluster().broker(broker) else {
@@ -408,10 +421,15 @@ impl FailureDetector {
         !earlier.is_empty() && partitions.any(|(_, it)| is_left_to_them(it.isr()))
     }
 
-    /// Whether `other` seems to have failed, and Kafka would fence it before `broker`. Only the
+    /// Whether `other` may have failed, and Kafka would fence it before `broker`. Only the
     /// heartbeats show that order: a broker may have been paused long before it exits.
+    ///
+    /// Only a request since `broker` disconnected proves that `other` has outlived it.
     fn failed_before(&self, other: &Broker, broker: &Broker, now: Now) -> bool {
-        let is_silent = |it: &Liveness| !it.is_in_contact(self.policy.contact_window, now);
+        let disconnected_at = (self.monitored.get(&broker.id)).and_then(|it| it.disconnected_at);
+        let is_silent = |it: &Liveness| {
+            !it.is_in_contact(self.policy.contact_window, now) || it.last_contact < disconnected_at
+        };
         let has_failed =
             !self.is_connected(other) || self.monitored.get(&other.id).is_some_and(is_silent);
         self.policy.local_broker != Some(other.id)

@@ -78,12 +78,15 @@ fn uses_tls(endpoint: &Endpoint) -> bool {
 pub enum ProbeOutcome {
     /// The listener sent an ApiVersions response or a TLS record.
     Answered,
-    /// The connection was refused, or closed without a response.
+    /// The connection was refused.
     Refused,
     /// The probe timed out, or the host is unreachable.
     Unanswered,
     /// The probe failed for a reason that says nothing about the broker, such as a DNS error.
     Inconclusive,
+    /// The connection was accepted, and closed without a response. A proxy does this for a broker
+    /// that has exited, and so does a live broker at its connection limit.
+    Closed,
 }
 
 /// Creates probes, and tracks which listener of each unfenced broker responds to them.

@@ -111,7 +111,7 @@ async fn exchange(
     let mut response = Vec::with_capacity(16 << 10);
     while response.len() < header_len {
         if stream.read_buf(&mut response).await? == 0 {
-            return Ok(ProbeOutcome::Refused);
+            return Ok(ProbeOutcome::Closed);
         }
     }
     let is_expected = match tls {
@@ -129,7 +129,7 @@ async fn exchange(
 /// inconclusive because it says nothing about the broker.
 fn classify(error: &io::Error) -> ProbeOutcome {
     match error.kind() {
-        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => ProbeOutcome::Refused,
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => ProbeOutcome::Closed,
         ErrorKind::HostUnreachable | ErrorKind::TimedOut => ProbeOutcome::Unanswered,
         _ => ProbeOutcome::Inconclusive,
     }
@@ -230,8 +230,8 @@ mod tests {
             (true, b"\x15\x03\x03\0\x02\x02\x28", ProbeOutcome::Answered),
             (false, b"HTTP/1.1 503", ProbeOutcome::Inconclusive),
             (true, b"HTTP/1.1 503", ProbeOutcome::Inconclusive),
-            (false, b"", ProbeOutcome::Refused),
-            (true, b"\x16", ProbeOutcome::Refused),
+            (false, b"", ProbeOutcome::Closed),
+            (true, b"\x16", ProbeOutcome::Closed),
         ] {
             let (client, mut server) = tokio::io::duplex(1024);
             server.write_all(response).await.unwrap();

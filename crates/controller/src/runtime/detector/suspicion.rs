@@ -76,7 +76,7 @@ impl Suspicion {
                 self.discard_evidence();
                 self.last_response = now;
             }
-            ProbeOutcome::Inconclusive => self.discard_evidence(),
+            ProbeOutcome::Inconclusive | ProbeOutcome::Closed => self.discard_evidence(),
             ProbeOutcome::Refused => self.consecutive_refusals += 1,
             ProbeOutcome::Unanswered => self.consecutive_refusals = 0,
         }

@@ -2,7 +2,7 @@ use klamm_protocol::data::metadata::RegisterBrokerRecord;
 use klamm_protocol::data::metadata::register_broker_record::BrokerEndpoint;
 
 use super::Evidence::{GraceExpired, ProbesRefused, Unresponsive};
-use super::ProbeOutcome::{Answered, Inconclusive, Refused, Unanswered};
+use super::ProbeOutcome::{Answered, Closed, Inconclusive, Refused, Unanswered};
 use super::*;
 use crate::runtime::testing::registration;
 use crate::testing::{Fixture, NODE};
@@ -163,6 +163,7 @@ fn decision_depends_on_connections_probes_and_grace() {
     for (is_closed, listener, grace, evidence, millis) in [
         (true, Refused, None, Some(ProbesRefused), 30),
         (true, Refused, Some(5_000), Some(ProbesRefused), 5_030),
+        (true, Closed, None, Some(ProbesRefused), 30),
         (true, Answered, None, None, SESSION_MS),
         (true, Answered, Some(300), None, SESSION_MS),
         (true, Unanswered, None, Some(Unresponsive), 2_750),
@@ -190,14 +191,14 @@ fn decision_depends_on_connections_probes_and_grace() {
 #[test]
 fn without_a_silence_timeout_only_a_refused_connection_fences_early() {
     for is_closed in [true, false] {
-        for listener in [Answered, Inconclusive, Refused, Unanswered] {
+        for listener in [Answered, Closed, Inconclusive, Refused, Unanswered] {
             let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
             match is_closed {
                 true => harness.disconnect(1, listener),
                 false => harness.silence(1, listener),
             }
             harness.run_until(2 * SESSION_MS);
-            let expected = match is_closed && listener == Refused {
+            let expected = match is_closed && [Closed, Refused].contains(&listener) {
                 true => (1, Some(ProbesRefused), 30),
                 false => (1, None, SESSION_MS),
             };
@@ -254,6 +255,27 @@ fn last_isr_member_to_fail_is_fenced_last() {
         harness.run_until(2 * SESSION_MS);
         let order = Vec::from_iter(harness.fenced.iter().map(|it| (it.0, it.1)));
         assert_eq!(order, [(2, None), (1, Some(ProbesRefused))], "{is_closed}");
+    }
+}
+
+#[test]
+fn only_a_broker_that_outlives_the_crash_takes_over() {
+    for silence in [100, 500, 1_000, 2_000] {
+        for resumes in [false, true] {
+            let mut harness = Harness::with(4, |it| {
+                it.config.silence_timeout = None;
+                it.fixture.topic("pair", &[&[1, 2]]);
+            });
+            harness.silence(2, Unanswered);
+            harness.run_until(silence);
+            harness.disconnect(1, Refused);
+            harness.run_until(silence + 3_000);
+            assert_eq!(harness.fenced, [], "{silence}");
+            harness.in_contact.extend(resumes.then_some(2));
+            harness.run_until(2 * SESSION_MS);
+            let first = if resumes { 1 } else { 2 };
+            assert_eq!(harness.fenced[0].0, first, "{silence}");
+        }
     }
 }
 
@@ -354,6 +376,23 @@ fn new_controller_fences_only_a_minority_that_refuses_probes() {
         harness.activate();
         harness.listeners.extend((1..).zip(listeners));
         assert_eq!(harness.early_fencings(), expected, "{listeners:?}");
+    }
+}
+
+/// A proxy closes the probes of a broker that has exited, and so does a live broker at its
+/// connection limit.
+#[test]
+fn closed_probe_counts_once_the_broker_is_overdue_at_a_new_controller() {
+    for (is_alive, expected) in [(true, &[][..]), (false, &[(1, ProbesRefused)])] {
+        let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
+        harness.activate();
+        harness.listeners.insert(1, Closed);
+        harness.in_contact.extend([2, 3]);
+        harness.run_until(2_200);
+        assert_eq!(harness.fenced, []);
+        harness.in_contact.extend(is_alive.then_some(1));
+        let fenced = harness.early_fencings().into_iter().map(|it| (it.0, it.1));
+        assert_eq!(Vec::from_iter(fenced), expected);
     }
 }
 

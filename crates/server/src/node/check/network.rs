@@ -241,6 +241,7 @@ async fn probe_broker(broker: Broker, connector: Arc<dyn Connector>) -> Option<S
         let outcome = match probe_listener(&*connector, &address, probe.uses_tls()).await {
             ProbeOutcome::Answered => return None,
             ProbeOutcome::Refused => "refused the connection",
+            ProbeOutcome::Closed => "closed the connection",
             ProbeOutcome::Unanswered => "did not respond",
             _ => "does not resolve, or is not a Kafka listener",
         };
