@@ -167,6 +167,8 @@ impl Reset {
 
 #[cfg(test)]
 mod tests {
+    use klamm_testkit::eventually_blocking;
+
     use super::*;
 
     /// A thread that waits for a CPU has the same state as the one that calls [`silence`].
@@ -182,12 +184,18 @@ mod tests {
             ("data-plane-kafka-request-handler-0", false),
             ("ReplicaFetcherThread-0-2", false),
         ] {
-            let silence = thread::scope(|scope| {
-                let thread = thread::Builder::new().name(runnable.to_owned());
-                let thread = thread.spawn_scoped(scope, || silence(&process).unwrap());
-                thread.unwrap().join().unwrap()
-            });
-            assert_eq!(silence.is_some(), is_silent, "{runnable}");
+            let has_silence = || {
+                thread::scope(|scope| {
+                    let thread = thread::Builder::new().name(runnable.to_owned());
+                    let thread = thread.spawn_scoped(scope, || silence(&process).unwrap());
+                    thread.unwrap().join().unwrap().is_some()
+                })
+            };
+            match is_silent {
+                // Other tests in this process run brokers, whose threads count too.
+                true => eventually_blocking("a silent process", has_silence),
+                false => assert!(!has_silence(), "{runnable}"),
+            }
         }
     }
 }
