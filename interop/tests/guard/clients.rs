@@ -14,7 +14,7 @@ use std::time::UNIX_EPOCH;
 use klamm_harness::Process;
 use klamm_harness::java::Java;
 
-use crate::cluster::{Cluster, FAST_START};
+use crate::cluster::Cluster;
 use crate::sandbox::{self, SUITE_DIR};
 
 const PARTITIONS: i32 = 6;
@@ -107,7 +107,7 @@ impl Library {
         match self {
             Self::Java => {
                 let class = "klamm.interop.OutageClients";
-                let java = Java::prepared().command(class, 256, &FAST_START);
+                let java = Java::prepared().command(class, 256, &[]);
                 let mut command = sandbox::as_client(java.get_program());
                 command.args(java.get_args());
                 command

@@ -19,11 +19,6 @@ pub(crate) const CLUSTER_ID: &str = "guard-trials-clusterAA";
 pub(crate) const DEADLINE: Duration = Duration::from_secs(240);
 /// Each check reads the metadata log.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Starting JVMs takes much of the suite's CPU time.
-pub(crate) const FAST_START: [&str; 2] = [
-    "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:-BytecodeVerificationRemote",
-];
 /// The log cleaner's buffer takes 128 MiB.
 const HEAP_MIB: u32 = 512;
 
@@ -56,10 +51,9 @@ impl Cluster {
                 let log_dirs = variant.log_dirs(role, &node_dir);
                 disks.insert(id, log_dirs.iter().map(|dir| Disk::create(dir)).collect());
             }
-            let options = FAST_START.iter().chain(&["-Dklamm.log.level=INFO"]);
             let launch = Launch {
                 heap_mib: HEAP_MIB,
-                jvm_options: options.map(|it| it.to_string()).collect(),
+                jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
                 user: is_broker.then_some(USER),
                 classpath: Some(classpath.clone()),
                 ..Launch::default()

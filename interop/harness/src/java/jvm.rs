@@ -117,6 +117,11 @@ impl Java {
                 "-XX:TieredStopAtLevel=1",
                 "-XX:-UsePerfData",
             ])
+            // Verifying the classes takes much of a node's start.
+            .args([
+                "-XX:+UnlockDiagnosticVMOptions",
+                "-XX:-BytecodeVerificationRemote",
+            ])
             .args([
                 "-Xshare:auto",
                 "-Djava.awt.headless=true",
