@@ -21,7 +21,7 @@ Exit status:
   2         invalid arguments or an unreadable plan file
   128+N     interrupted by signal N; run the command again to finish
 
-Reference: docs/guides/moving-leadership.md"
+Reference: docs/reference/plan-commands.md"
     )
 }
 

@@ -21,7 +21,8 @@ const SECTIONS: [(&[Support], &str); 5] = [
     (
         &[Support::Security],
         "TLS and SASL\n\n[The guide](../guides/node-security.md) lists the ones that klamm \
-         supports. A node warns about each one that it does not use.",
+         supports, and the one default that differs from Kafka's below. A node warns about each \
+         key that it does not use.",
     ),
     (
         &[Support::Refused],
