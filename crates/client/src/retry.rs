@@ -132,7 +132,7 @@ mod tests {
                 let range = millis(expected * 8 / 10)..=millis(expected * 12 / 10);
                 assert!(
                     range.contains(&pause),
-                    "backoff of {pause:?} after {failures} failures"
+                    "backoff of {pause:?} after {failures} failures is outside the jitter range"
                 );
             }
         }
@@ -140,7 +140,7 @@ mod tests {
             let pause = backoff.after(failures);
             assert!(
                 (millis(800)..=millis(1_000)).contains(&pause),
-                "backoff of {pause:?} after {failures} failures"
+                "backoff of {pause:?} after {failures} failures must be near the maximum"
             );
         }
         assert_eq!(
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn elapsed_time_near_the_timeout_is_rounded_up() {
+    async fn connect_timeout_error_rounds_elapsed_time_up_to_a_nearby_deadline() {
         let second = Duration::from_secs(1);
         let reported = |deadline: &Deadline, millis| {
             let cause = Cause::ConnectTimeout {
@@ -168,7 +168,7 @@ mod tests {
             };
             match deadline.round_up_elapsed(error).cause {
                 Cause::ConnectTimeout { after } => after.as_millis(),
-                cause => panic!("{cause}"),
+                cause => panic!("expected a connect timeout: {cause}"),
             }
         };
         let deadline = Deadline::after(second);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn server_timeout_leaves_a_margin() {
+    async fn request_timeout_ms_is_shorter_than_the_client_deadline() {
         let after = |seconds| server_timeout_ms(Instant::now() + Duration::from_secs(seconds));
         assert_eq!(after(30), 29_000);
         assert_eq!(after(1), 900);

@@ -324,6 +324,10 @@ mod tests {
     /// The node limit assumes this size, excluding heap-allocated names and notes.
     #[test]
     fn tree_node_takes_at_most_320_bytes() {
-        assert!(size_of::<Node>() <= 320, "{}", size_of::<Node>());
+        assert!(
+            size_of::<Node>() <= 320,
+            "tree node is too large: {} bytes",
+            size_of::<Node>()
+        );
     }
 }

@@ -155,14 +155,17 @@ mod tests {
                 .into_iter()
                 .chain(&schema.structs)
                 .find(|candidate| candidate.name == *owner)
-                .unwrap_or_else(|| panic!("{message}.{owner}"));
+                .unwrap_or_else(|| panic!("unknown struct {message}.{owner}"));
             assert!(
                 found.fields.iter().any(|f| f.name == *field),
-                "{message}.{owner}.{field}"
+                "unknown field {message}.{owner}.{field}"
             );
         }
         for message in CONFIGS {
-            assert!(crate::schema(message).is_some(), "{message}");
+            assert!(
+                crate::schema(message).is_some(),
+                "unknown message {message}"
+            );
         }
     }
 
@@ -182,14 +185,14 @@ mod tests {
             "ssl.truststore.certificates",
             "ssl.truststore.password",
         ] {
-            assert!(is_secret_config(name), "{name}");
+            assert!(is_secret_config(name), "config {name} must be secret");
         }
         for name in [
             "cleanup.policy",
             "sasl.oauthbearer.token.endpoint.url",
             "ssl.truststore.location",
         ] {
-            assert!(!is_secret_config(name), "{name}");
+            assert!(!is_secret_config(name), "config {name} must not be secret");
         }
     }
 }

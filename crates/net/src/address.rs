@@ -152,7 +152,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn addresses_round_trip() {
+    fn server_addresses_round_trip_through_text() {
         for text in [
             "localhost:9092",
             "10.0.0.1:1",
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_skip_empty_and_duplicate_entries() {
+    fn address_list_skips_empty_and_duplicate_entries() {
         let list = ServerAddress::parse_list(" a:1, b:2,,a:1 ,").unwrap();
         assert_eq!(
             list,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_host_in_a_list_is_localhost() {
+    fn empty_host_in_an_address_list_defaults_to_localhost() {
         let list = ServerAddress::parse_list(":1,PLAINTEXT://:2").unwrap();
         assert_eq!(
             list,

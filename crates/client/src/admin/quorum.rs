@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_that_waits_for_its_disk_is_not_caught_up() {
+    fn quorum_leader_with_an_old_caught_up_timestamp_is_not_caught_up() {
         let voter = |replica_id, last_caught_up_timestamp| ReplicaState {
             replica_id,
             last_fetch_timestamp: 9_000,

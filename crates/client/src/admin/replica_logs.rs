@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_epoch_is_not_the_last_epoch() {
+    fn leader_epoch_without_records_is_not_the_last_epoch_of_a_log() {
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
     }
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_epochs_do_not_affect_the_search() {
+    fn last_epoch_is_found_after_earlier_epochs_are_deleted() {
         assert_eq!(search(&[(900, 19)], 19..20, 1023), (Some(900), 10));
     }
 

@@ -94,7 +94,11 @@ async fn each_unresponsive_server_delays_bootstrap_by_one_second() {
         connect(&cluster.network, "hangs:1,silent:2,broker-1:9092")
             .await
             .unwrap();
-        assert!(start.elapsed() < 3 * SECOND, "{:?}", start.elapsed());
+        assert!(
+            start.elapsed() < 3 * SECOND,
+            "bootstrap took too long: {:?}",
+            start.elapsed()
+        );
     }
 }
 

@@ -25,7 +25,7 @@ async fn topics_are_created_expanded_and_deleted() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: CreateTopicsRequest| {
         let [first, second] = &request.topics[..] else {
-            panic!("{request:?}")
+            panic!("expected exactly two topics: {request:?}")
         };
         assert_eq!((first.num_partitions, first.replication_factor), (3, -1));
         assert_eq!(first.configs[0].value.as_deref(), Some("compact"));

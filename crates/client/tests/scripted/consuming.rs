@@ -254,7 +254,7 @@ async fn consumer_starts_a_new_fetch_session_after_a_session_error() {
                 .iter()
                 .skip(1)
                 .any(|fetch| fetch.1 == 0 && fetch.2 == 1),
-            "{last:?}"
+            "expected a full fetch that starts a new session; last fetch: {last:?}"
         );
     }
 }

@@ -281,7 +281,7 @@ async fn election_is_retried_after_a_lost_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_results_before_a_controller_timeout_are_kept() {
+async fn election_keeps_partition_results_received_before_a_controller_timeout() {
     let timed_out = ErrorCode::REQUEST_TIMED_OUT;
     let cluster = Cluster::new(1);
     let mut asked = 0;
@@ -315,7 +315,7 @@ async fn partition_results_before_a_controller_timeout_are_kept() {
         .unwrap_err();
     expect!["broker-1:9092: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs; 1 partition had already been processed"].assert_eq(&error.to_string());
     let ElectLeadersError::Call { decided, .. } = error else {
-        panic!("{error:?}")
+        panic!("expected ElectLeadersError::Call: {error:?}")
     };
     assert_eq!(
         decided.into_iter().collect::<Vec<_>>(),

@@ -20,7 +20,7 @@ async fn look(admin: &Admin) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_latest_common_version_is_used() {
+async fn client_uses_the_latest_api_version_that_both_sides_support() {
     let cluster = Cluster::offering(1, &modern_but(ApiKey::METADATA, VersionRange::new(0, 9)));
     let admin = cluster.admin().await;
     look(&admin).await;

@@ -55,8 +55,11 @@ async fn error_after_a_possible_append_reports_an_unknown_outcome() {
                 Reply::Answer(refusal(request, code))
             })
             .await;
-            assert!(is_there, "{code}");
-            assert!(error.is_outcome_unknown(), "{code}, {later}: {error}");
+            assert!(is_there, "{code}: the record must be in the log");
+            assert!(
+                error.is_outcome_unknown(),
+                "{code}, then {later}: outcome must be unknown: {error}"
+            );
         }
     }
 }
@@ -85,7 +88,10 @@ async fn error_before_append_reports_a_definite_failure() {
     ] {
         let (error, is_there) =
             sent(move |_, _, request| Reply::Answer(refusal(request, code))).await;
-        assert!(!is_there && !error.is_outcome_unknown(), "{code}: {error}");
+        assert!(
+            !is_there && !error.is_outcome_unknown(),
+            "{code}: expected a definite failure with nothing appended: {error}"
+        );
     }
 }
 

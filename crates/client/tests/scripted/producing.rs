@@ -66,7 +66,10 @@ async fn producer_batches_records_and_writes_them_once_in_order() {
         }
         let expected: Vec<_> = (0..2_000).map(|n| n.to_string()).collect();
         assert_eq!(logs.values(0), expected);
-        assert!(logs.logs()[&0].taken.len() < 20, "{compression}");
+        assert!(
+            logs.logs()[&0].taken.len() < 20,
+            "{compression}: records must be sent in fewer than 20 batches"
+        );
         let versions = cluster.broker(1).versions_of(ApiKey::PRODUCE);
         let expected = if id == 0 { 12 } else { 13 };
         assert!(versions.iter().all(|version| *version == expected));
@@ -169,7 +172,7 @@ async fn producer_follows_leader_hint_without_backoff() {
     delivery.await.unwrap();
     assert!(
         start.elapsed() < Duration::from_millis(50),
-        "{:?}",
+        "following the leader hint took too long: {:?}",
         start.elapsed()
     );
     assert_eq!(logs.values(0), ["1"]);
@@ -214,7 +217,7 @@ async fn producer_fails_over_from_an_unresponsive_or_disconnected_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn isolated_leader_with_stale_metadata_is_abandoned() {
+async fn producer_fails_over_from_an_isolated_leader_with_stale_metadata() {
     // Broker 9 is another address of broker 1.
     for bootstrap in [1, 9] {
         let (cluster, logs) = two_brokers();
@@ -281,7 +284,11 @@ async fn delivery_timeout_reports_an_unknown_outcome() {
     let start = Instant::now();
     let error = send(&producer, "1").await.await.unwrap_err();
     assert!(error.is_outcome_unknown());
-    assert!(start.elapsed() < 47 * SECOND, "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < 47 * SECOND,
+        "delivery timeout expired too late: {:?}",
+        start.elapsed()
+    );
     assert!(
         error
             .to_string()

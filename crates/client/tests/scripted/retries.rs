@@ -53,7 +53,7 @@ async fn retry_backoff_grows_exponentially() {
     for (pause, expected) in pauses.iter().zip([100, 200, 400, 800, 1_000]) {
         assert!(
             (expected * 8 / 10..=expected * 12 / 10 + 1).contains(pause),
-            "{pauses:?}"
+            "backoffs are outside the jitter range: {pauses:?}"
         );
     }
     assert_eq!(pauses.len(), 5);
@@ -255,7 +255,7 @@ async fn client_reconnects_after_a_broker_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn final_error_names_the_unreachable_broker() {
+async fn error_after_the_last_retry_includes_the_unreachable_broker_address() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)

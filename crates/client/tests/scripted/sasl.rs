@@ -86,7 +86,7 @@ async fn describe(admin: &Admin) -> Result<(), ClientError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_is_renewed_once_even_if_the_triggering_call_is_cancelled() {
+async fn reauthentication_happens_once_even_if_the_triggering_call_is_cancelled() {
     let cluster = cluster(2);
     let admin = connect(&cluster).await.unwrap();
     sleep(80 * SECOND).await;
@@ -126,7 +126,7 @@ async fn rejected_credentials_are_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listener_that_requires_sasl_is_recognized_quickly() {
+async fn missing_sasl_configuration_is_reported_within_a_second() {
     let cluster = cluster(0);
     cluster.broker(1).on(|_, _: MetadataRequest| Reply::Close);
     let start = Instant::now();
@@ -155,7 +155,7 @@ async fn consumer_reports_credentials_that_are_rejected_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn non_ascii_password_is_also_tried_as_kafka_reads_it() {
+async fn rejected_non_ascii_password_is_retried_decoded_as_latin_1() {
     let (utf8, latin1) = ("a§", "aÂ§");
     for (stored, expected) in [
         (utf8, &[utf8, utf8][..]),
@@ -190,7 +190,7 @@ async fn non_ascii_password_is_also_tried_as_kafka_reads_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn quorum_is_described_without_alter_on_the_cluster() {
+async fn describe_quorum_does_not_require_the_cluster_alter_permission() {
     let cluster = Cluster::new(2);
     for (id, code) in [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER), (2, ErrorCode::NONE)] {
         cluster.broker(id).on(|_, _: DescribeClusterRequest| {

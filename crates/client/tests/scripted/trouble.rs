@@ -68,11 +68,15 @@ async fn random_transient_failures_neither_lose_nor_duplicate_records() {
         for delivery in deliveries {
             delivery
                 .await
-                .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                .unwrap_or_else(|error| panic!("seed {seed}: delivery failed: {error}"));
         }
         for partition in 0..3 {
             let expected: Vec<_> = (0..100).map(|n| (3 * n + partition).to_string()).collect();
-            assert_eq!(logs.values(partition), expected, "seed {seed}");
+            assert_eq!(
+                logs.values(partition),
+                expected,
+                "seed {seed}: records were lost, duplicated or reordered"
+            );
         }
     }
 }

@@ -233,7 +233,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_count_is_independent_of_partition_count() {
+async fn health_check_request_count_is_independent_of_partition_count() {
     let mut counts = Vec::new();
     for partitions in [1, 2_000] {
         let (cluster, start) = (healthy(&modern(), partitions), Instant::now());
@@ -274,7 +274,7 @@ async fn newer_metadata_overrides_a_stale_bootstrap_broker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transient_metadata_disagreement_is_rechecked() {
+async fn transient_metadata_disagreement_does_not_fail_the_health_check() {
     let cluster = healthy(&modern(), 1);
     freeze_metadata(&cluster, 1, 3 * SECOND);
     elect_second_replica(&cluster);
@@ -341,7 +341,7 @@ async fn unresponsive_broker_is_classified_by_its_metadata_fetches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_is_unsafe_while_a_restarted_broker_is_not_listening() {
+async fn stopping_a_broker_is_unsafe_while_a_restarted_broker_is_not_listening() {
     let cluster = healthy(&modern(), 1);
     cluster.network.remove(&broker(2));
     let fence = async {
@@ -385,7 +385,11 @@ async fn metadata_concurrency_limit_ignores_unresponsive_brokers() {
     let (admin, start) = (cluster.admin().await, Instant::now());
     let (_, unverified) = observe_merged(&admin, &TopicSelection::All).await.unwrap();
     assert_eq!(unverified.len(), 40);
-    assert!(start.elapsed() < 4 * SECOND, "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < 4 * SECOND,
+        "fetching metadata took too long: {:?}",
+        start.elapsed()
+    );
     let arrivals = arrivals.lock().unwrap();
     assert_eq!(
         arrivals.iter().filter(|&&it| it < start + SECOND).count(),
@@ -394,7 +398,7 @@ async fn metadata_concurrency_limit_ignores_unresponsive_brokers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replica_on_a_broker_without_the_clients_listener_blocks_a_recovery() {
+async fn replica_on_a_broker_without_the_client_listener_is_unreadable_for_recovery() {
     let cluster = healthy(&modern(), 1);
     cluster.add_topic("offline", [-1]);
     cluster.metadata().brokers.remove(1);
@@ -406,7 +410,7 @@ async fn replica_on_a_broker_without_the_clients_listener_blocks_a_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn frozen_bootstrap_broker_does_not_use_up_the_timeout() {
+async fn health_check_does_not_wait_for_the_api_timeout_on_a_frozen_bootstrap_broker() {
     let cluster = healthy(&modern(), 1);
     let admin = cluster.admin_with(|config| config.default_api_timeout = 30 * SECOND);
     let admin = admin.await;
@@ -418,7 +422,11 @@ async fn frozen_bootstrap_broker_does_not_use_up_the_timeout() {
         statuses(&health_view(&admin).await),
         [Silent, Responding, Responding]
     );
-    assert!(start.elapsed() < 8 * SECOND, "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < 8 * SECOND,
+        "health check took too long: {:?}",
+        start.elapsed()
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -439,7 +447,7 @@ async fn advertised_addresses_of_another_cluster_are_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_is_healthy_only_if_it_reaches_the_leaders_earlier_offset() {
+async fn follower_is_healthy_only_if_it_reaches_a_previous_leader_end_offset() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 1, || 1_000);
     let hung = view(&cluster).await;
@@ -505,7 +513,7 @@ async fn only_unauthorized_topics_are_reported_as_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_describe_log_dirs_response_leaves_a_stop_unverified() {
+async fn broker_stop_check_is_unverified_after_an_empty_describe_log_dirs_response() {
     let cluster = healthy(&modern(), 1);
     let denied = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
     cluster.broker(1).on(denied);
@@ -560,7 +568,7 @@ async fn recently_stopped_voter_does_not_count_towards_the_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn view_includes_brokers_and_partitions_without_a_quorum() {
+async fn cluster_view_lists_brokers_and_partitions_when_the_quorum_is_unavailable() {
     let cluster = healthy(&modern(), 1);
     for server in &cluster.brokers {
         server.on(|_, _: DescribeQuorumRequest| Reply::Silence);

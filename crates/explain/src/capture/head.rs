@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_start_is_found_mid_stream() {
+    fn request_boundary_is_found_in_the_middle_of_a_tcp_stream() {
         let request = crate::smallest_frame(
             ApiVersion {
                 key: ApiKey::ELECT_LEADERS,

@@ -121,7 +121,10 @@ mod tests {
     fn approximate_median_has_bounded_error() {
         for nanos in [0, 1, 63, 64, 65, 1_000, 123_456_789, u64::MAX / 3, u64::MAX] {
             let close = middle(bucket(nanos));
-            assert!(close.abs_diff(nanos) <= nanos / 64, "{nanos}: {close}");
+            assert!(
+                close.abs_diff(nanos) <= nanos / 64,
+                "approximation of {nanos} is too inaccurate: {close}"
+            );
         }
         let mut latency = Latency::default();
         assert_eq!(latency.median(), None);

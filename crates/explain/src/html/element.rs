@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_and_attributes_are_escaped() {
+    fn html_text_and_attributes_are_escaped() {
         let mut html = Html::new();
         let hostile = "<script>'\"&\0</script>";
         html.element("p", &[("title", hostile), ("hidden", "")], |html| {

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn format_names_are_unique() {
+    fn input_format_names_are_unique() {
         let names: std::collections::BTreeSet<_> = Form::ALL.map(Form::name).into();
         assert_eq!(names.len(), Form::ALL.len());
     }

@@ -76,6 +76,9 @@ mod tests {
             }
             assert!(smallest_record(kind, kind.value.valid_versions.max + 1).is_none());
         }
-        assert!(count >= RecordType::all().count(), "{count}");
+        assert!(
+            count >= RecordType::all().count(),
+            "expected at least one record per type, checked {count}"
+        );
     }
 }

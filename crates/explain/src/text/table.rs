@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_aligned() {
+    fn table_columns_are_aligned() {
         expect![[r#"
             PARTITION            LEADS  ERROR
             orders.europe.v1-0       7

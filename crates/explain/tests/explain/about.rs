@@ -38,7 +38,7 @@ fn every_message_field_and_error_has_a_description() {
             missing.push(code.to_string());
         }
     }
-    assert!(missing.is_empty(), "{missing:#?}");
+    assert!(missing.is_empty(), "missing descriptions: {missing:#?}");
 }
 
 #[test]

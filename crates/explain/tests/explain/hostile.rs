@@ -22,7 +22,7 @@ fn truncated_frames_are_partially_decoded() {
                 let place = format!("{api} {} cut at {len}", direction.name());
                 let tree = explain(frame.slice(..len), api, direction);
                 assert_tiles(&tree, &place);
-                assert!(!tree.is_sound(), "{place}");
+                assert!(!tree.is_sound(), "{place}: truncation was not detected");
                 assert!(
                     tree.problems.iter().all(|p| p.offset <= len),
                     "{place}: {:?}",
@@ -160,7 +160,11 @@ fn json_for_large_input_is_written_in_small_chunks() {
     struct Pieces(usize);
     impl std::fmt::Write for Pieces {
         fn write_str(&mut self, piece: &str) -> std::fmt::Result {
-            assert!(piece.len() <= 16 << 10, "a chunk has {} bytes", piece.len());
+            assert!(
+                piece.len() <= 16 << 10,
+                "JSON chunk of {} bytes exceeds 16 KiB",
+                piece.len()
+            );
             self.0 += piece.len();
             Ok(())
         }

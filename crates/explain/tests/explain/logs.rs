@@ -65,7 +65,11 @@ fn every_internal_topic_record_type_is_decoded() {
                     "{topic}: {:?}",
                     entry.problems()
                 );
-                assert!(entry.version.is_some(), "{topic}: {}", entry.kind);
+                assert!(
+                    entry.version.is_some(),
+                    "{topic}: record has no version: {}",
+                    entry.kind
+                );
                 let line: serde_json::Value =
                     serde_json::from_str(&json::log_entry(batch, entry, 0).to_string()).unwrap();
                 assert!(line["value"]["fields"].is_object(), "{line}");
@@ -121,7 +125,11 @@ fn truncated_segments_are_partially_decoded() {
                 assert_tiles(&tree, &format!("cut at {len}"));
                 if let Ok(batch) = Batch::new(piece.bytes, Contents::Transactions, true) {
                     let result = batch.entries(&Options::default(), &mut |_| Ok::<(), ()>(()));
-                    assert_eq!(result, Ok(None), "truncated to {len} bytes");
+                    assert_eq!(
+                        result,
+                        Ok(None),
+                        "batch truncated to {len} bytes must decode without an error"
+                    );
                 }
             }
         }

@@ -46,7 +46,9 @@ impl Markup {
             let tag = &rest[at + 1..end];
             rest = &rest[end + 1..];
             if let Some(name) = tag.strip_prefix('/') {
-                let index = open.pop().unwrap_or_else(|| panic!("{place}: </{name}>"));
+                let index = open
+                    .pop()
+                    .unwrap_or_else(|| panic!("{place}: </{name}> has no opening tag"));
                 assert_eq!(markup.elements[index].tag, name, "{place}");
                 continue;
             }
@@ -65,7 +67,7 @@ impl Markup {
                 }
                 assert!(
                     !name.starts_with("on") && name != "style",
-                    "{place}: {name}"
+                    "{place}: inline handler or style attribute {name} is not allowed"
                 );
             }
             let name = element.tag.clone();
@@ -81,7 +83,10 @@ impl Markup {
                 open.push(markup.elements.len() - 1);
             }
         }
-        assert!(rest.trim().is_empty(), "{place}: {rest}");
+        assert!(
+            rest.trim().is_empty(),
+            "{place}: text after the last tag: {rest}"
+        );
         assert!(open.is_empty(), "{place}: unclosed elements");
         markup
     }
@@ -109,12 +114,18 @@ impl Markup {
 fn element(tag: &str, depth: usize, place: &str) -> Element {
     let (name, mut rest) = tag.split_once(' ').unwrap_or((tag, ""));
     let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    assert!(name.chars().all(is_name), "{place}: <{tag}>");
+    assert!(
+        name.chars().all(is_name),
+        "{place}: invalid element name in <{tag}>"
+    );
     let mut attributes = Vec::new();
     while !rest.is_empty() {
         let end = rest.find(['=', ' ']).unwrap_or(rest.len());
         let key = &rest[..end];
-        assert!(key.chars().all(is_name), "{place}: <{tag}>");
+        assert!(
+            key.chars().all(is_name),
+            "{place}: invalid attribute name in <{tag}>"
+        );
         let mut value = String::new();
         rest = &rest[end..];
         if let Some(quoted) = rest.strip_prefix("=\"") {
@@ -126,7 +137,7 @@ fn element(tag: &str, depth: usize, place: &str) -> Element {
         }
         assert!(
             attributes.iter().all(|(known, _)| known != key),
-            "{place}: <{tag}>"
+            "{place}: duplicate attribute in <{tag}>"
         );
         attributes.push((key.to_owned(), value));
         rest = rest.strip_prefix(' ').unwrap_or(rest);
@@ -153,7 +164,7 @@ fn unescaped(text: &str, place: &str) -> String {
             "gt" => '>',
             "quot" => '"',
             "#39" => '\'',
-            _ => panic!("{place}: &{name};"),
+            _ => panic!("{place}: unknown character reference &{name};"),
         });
         out.push_str(rest);
     }

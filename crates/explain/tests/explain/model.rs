@@ -46,7 +46,7 @@ fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
                     ]
                     .iter()
                     .any(|field| problem.path.contains(field));
-                    assert!(is_opened, "{place}: {problem}");
+                    assert!(is_opened, "{place}: unexpected problem: {problem}");
                 }
             }
         }

@@ -31,7 +31,7 @@ fn bytes(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn output_of_dump_tools_is_parsed() {
+fn hex_dump_tool_output_is_parsed() {
     for dump in dumps("sample") {
         assert!(is_text(dump.as_bytes()));
         let squeeze = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
@@ -47,7 +47,7 @@ fn output_of_dump_tools_is_parsed() {
 }
 
 #[test]
-fn dump_with_a_missing_row_is_rejected() {
+fn hex_dump_with_a_missing_row_is_rejected() {
     for dump in dumps("sample")
         .iter()
         .filter(|dump| dump.starts_with("000000"))
@@ -56,7 +56,10 @@ fn dump_with_a_missing_row_is_rejected() {
         // Without its second row, the output of `hexdump` is valid output of `od -x`.
         let has_words = lines[0].starts_with("0000000 00c8");
         lines.remove(if has_words { 3 } else { 1 });
-        assert!(parse_or_base64(&lines.join("\n")).is_err(), "{dump}");
+        assert!(
+            parse_or_base64(&lines.join("\n")).is_err(),
+            "hex dump must be rejected after removing a row: {dump}"
+        );
     }
 }
 
@@ -97,7 +100,7 @@ fn packet_dumps_are_parsed_as_a_capture_or_a_payload() {
 }
 
 #[test]
-fn notations_of_common_languages_are_parsed() {
+fn byte_array_literals_of_common_programming_languages_are_parsed() {
     for text in [
         "0000   00 0a 27 c8",
         "0040   00 0a 27 c8   ··'·",
@@ -143,7 +146,7 @@ fn hex_grouped_by_field_is_not_mistaken_for_a_dump() {
 }
 
 #[test]
-fn invalid_and_ambiguous_text_is_rejected() {
+fn invalid_or_ambiguous_text_input_is_rejected() {
     for (text, reason) in [
         ("0000: 00 0g 00", "line 1"),
         ("0000: 6261  ab", "same bytes as text"),
@@ -171,7 +174,7 @@ fn invalid_and_ambiguous_text_is_rejected() {
 }
 
 #[test]
-fn arbitrary_text_stays_within_the_size_limit() {
+fn bytes_parsed_from_random_text_are_no_longer_than_the_text() {
     let pieces: Vec<_> = "0000~0~00~a~x~: ~  ~\n~*~|~é~\\~\"~'~[~]~,~-~/~b~="
         .split('~')
         .collect();
@@ -183,7 +186,7 @@ fn arbitrary_text_stays_within_the_size_limit() {
         if let Ok(parsed) = parse_or_base64(&text) {
             assert!(
                 parsed.bytes.len() <= text.len() || text.contains('*'),
-                "{text}"
+                "parsed bytes must not be longer than the text: {text}"
             );
         }
     }
@@ -201,12 +204,18 @@ fn missing_size_prefix_is_distinguished_from_truncation() {
         for version in key.coded_versions().iter() {
             let api = ApiVersion { key, version };
             let frame = smallest_frame(api, Direction::Request).unwrap();
-            assert!(!is_text(&frame) && !is_text(&frame[4..]), "{api}");
+            assert!(
+                !is_text(&frame) && !is_text(&frame[4..]),
+                "{api}: binary frame was mistaken for text"
+            );
             if first(frame.clone()).is_sound() {
                 assert_eq!(first(frame.slice(4..)).bytes, frame, "{api}");
             }
             for len in 1..frame.len() {
-                assert!(!first(frame.slice(..len)).is_sound(), "{api}, {len} bytes");
+                assert!(
+                    !first(frame.slice(..len)).is_sound(),
+                    "{api}: truncation to {len} bytes was not detected"
+                );
             }
         }
     }

@@ -14,7 +14,7 @@ const HEAVIEST: usize = 200_000;
 const SITES: [Site; 2] = [Site { served: false }, Site { served: true }];
 
 #[test]
-fn pages_are_well_formed_and_all_links_resolve() {
+fn html_pages_are_well_formed_and_all_links_resolve() {
     for site in SITES {
         let assets = site.assets();
         let pages: BTreeMap<String, Markup> = site
@@ -31,9 +31,12 @@ fn pages_are_well_formed_and_all_links_resolve() {
                 let target = resolved(path, page);
                 let is_asset = assets.iter().any(|asset| asset.path == target);
                 let target = pages.get(&target);
-                assert!(target.is_some() || is_asset, "{path}: {link}");
+                assert!(target.is_some() || is_asset, "{path}: broken link {link}");
                 if !anchor.is_empty() {
-                    assert!(target.unwrap().ids.contains(anchor), "{path}: {link}");
+                    assert!(
+                        target.unwrap().ids.contains(anchor),
+                        "{path}: missing anchor for {link}"
+                    );
                 }
             }
             let headings = markup.find("h1", "");
@@ -50,13 +53,21 @@ fn pages_are_well_formed_and_all_links_resolve() {
         for entry in found {
             let link = entry[2].as_str().unwrap();
             let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = pages.get(page).unwrap_or_else(|| panic!("{link}"));
-            assert!(anchor.is_empty() || target.ids.contains(anchor), "{link}");
+            let target = pages
+                .get(page)
+                .unwrap_or_else(|| panic!("search index links to a missing page: {link}"));
+            assert!(
+                anchor.is_empty() || target.ids.contains(anchor),
+                "search index links to a missing anchor: {link}"
+            );
         }
         for (name, places) in names["fields"].as_object().unwrap() {
             for place in places.as_array().unwrap() {
                 let page = place.as_u64().unwrap() as usize / 4;
-                assert!(page < found.len(), "{name}");
+                assert!(
+                    page < found.len(),
+                    "search index entry {name} refers to a missing page"
+                );
             }
         }
     }
@@ -70,7 +81,10 @@ fn resolved(path: &str, link: &str) -> String {
     let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
     match link.strip_prefix("../") {
         Some(link) => {
-            assert!(!folder.is_empty(), "{path}: {link}");
+            assert!(
+                !folder.is_empty(),
+                "{path}: link {link} leaves the site root"
+            );
             link.to_owned()
         }
         None if folder.is_empty() => link.to_owned(),
@@ -79,18 +93,22 @@ fn resolved(path: &str, link: &str) -> String {
 }
 
 #[test]
-fn every_page_is_within_the_size_limit() {
+fn every_html_page_is_within_the_size_limit() {
     for site in SITES {
         let assets: usize = site.assets().iter().map(|asset| asset.content.len()).sum();
         for page in site.pages() {
             let weight = assets + site.render(page).len();
-            assert!(weight < HEAVIEST, "{}: {weight} bytes", page.path());
+            assert!(
+                weight < HEAVIEST,
+                "page {} exceeds the size limit: {weight} bytes",
+                page.path()
+            );
         }
     }
 }
 
 #[test]
-fn page_rendering_is_deterministic() {
+fn html_page_rendering_is_deterministic() {
     let site = Site::default();
     for page in site.pages() {
         assert_eq!(site.render(page), site.render(page), "{}", page.path());
@@ -128,7 +146,10 @@ fn hex_table_and_field_table_agree_in_every_version() {
         }
         let shown = panels.last().unwrap();
         let is_latest = key.coded_versions().max == key.stable_versions().max;
-        assert!(!is_latest || html.contains(shown.as_str()), "{key}");
+        assert!(
+            !is_latest || html.contains(shown.as_str()),
+            "{key}: the page must show the latest version"
+        );
     }
     assert_eq!(count, 618);
 }
@@ -176,7 +197,10 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
         }
         assert_eq!(at, *offset, "{place}");
         for (_, class) in &cells[at..at + length] {
-            assert_eq!(class, part, "{place}, byte {at}");
+            assert_eq!(
+                class, part,
+                "{place}: byte {at} must have the CSS class of its field"
+            );
         }
         at += length;
     }
@@ -192,7 +216,10 @@ fn standalone_page_has_no_external_links() {
     let html = api_page(api).unwrap();
     let markup = Markup::read(&html, "page");
     for link in &markup.links {
-        assert!(link.starts_with('#'), "{link}");
+        assert!(
+            link.starts_with('#'),
+            "standalone page has an external link: {link}"
+        );
     }
     assert!(html.contains("ElectLeadersRequest v1"));
     let missing = ApiVersion { version: 9, ..api };

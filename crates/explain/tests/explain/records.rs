@@ -96,7 +96,7 @@ fn batches_are_decoded_with_every_compression_codec() {
 }
 
 #[test]
-fn truncated_trailing_batch_is_only_a_notice() {
+fn truncated_trailing_batch_is_reported_as_a_notice_not_an_error() {
     for compression in [Compression::None, Compression::Zstd] {
         let whole = batch(compression, 2);
         for len in 1..whole.len() {

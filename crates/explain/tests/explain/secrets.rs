@@ -59,7 +59,7 @@ fn truncated_secret_is_still_redacted() {
             let tree = decode::request(bytes.into(), &Options::default());
             assert!(
                 !text_of(&tree.root).contains("hunt"),
-                "truncated to {len} bytes"
+                "secret leaked from a frame truncated to {len} bytes"
             );
         }
     }

@@ -30,7 +30,7 @@ fn titles(stream: Stream) -> Vec<String> {
 /// As in captures, the frames between SaslHandshake v0 and the next request are raw SASL tokens
 /// (KIP-43), and are redacted.
 #[test]
-fn frames_after_a_v0_sasl_handshake_request_are_redacted_tokens() {
+fn frames_after_a_v0_sasl_handshake_request_are_redacted_as_sasl_tokens() {
     let secret = b"\0me\0hunter2";
     let request = |api| smallest_frame(api, Direction::Request).unwrap();
     let frames = [
@@ -62,7 +62,7 @@ fn frames_after_a_v0_sasl_handshake_request_are_redacted_tokens() {
 }
 
 #[test]
-fn frames_after_a_v0_sasl_handshake_response_are_tokens() {
+fn frames_after_a_v0_sasl_handshake_response_are_decoded_as_sasl_tokens() {
     let frames = [
         smallest_frame(HANDSHAKE, Direction::Response).unwrap(),
         token(b"r=nonce,s=salt,i=4096"),

@@ -68,7 +68,10 @@ fn assert_covers(node: &Node, place: &str) {
     if !node.children.is_empty() {
         assert_covered(node.offset, node.end(), &node.children, place);
     }
-    assert!(node.prefix <= node.len, "{place}: {node:?}");
+    assert!(
+        node.prefix <= node.len,
+        "{place}: length prefix is longer than its node: {node:?}"
+    );
     if let Some(region) = &node.inside {
         let Region { nodes, bytes, .. } = &**region;
         assert_covered(0, bytes.len(), nodes, place);
@@ -112,7 +115,7 @@ pub(crate) fn assert_struct(
                     }
                 }
             }
-            _ => panic!("{place}: {node:?}"),
+            _ => panic!("{place}: unexpected node {node:?}"),
         }
     }
     let (mut plain, mut tagged) = (plain.into_iter(), tagged.into_iter());
@@ -131,7 +134,10 @@ pub(crate) fn assert_struct(
             .unwrap_or_else(|| panic!("{place}: missing field {}", field.name));
         assert_field(schema, version, field, &field.ty, node, value, place);
     }
-    assert!(plain.next().is_none(), "{place}");
+    assert!(
+        plain.next().is_none(),
+        "{place}: decoded tree has an extra field"
+    );
     tagged_values.sort_by_key(|(tag, ..)| *tag);
     let mut next = tagged.next();
     for (_, field, value) in tagged_values {
@@ -141,12 +147,12 @@ pub(crate) fn assert_struct(
             next = tagged.next();
         }
     }
-    assert!(next.is_none(), "{place}: {next:?}");
+    assert!(next.is_none(), "{place}: unexpected tagged field {next:?}");
     let unknown: Vec<_> = unknown
         .iter()
         .map(|(tag, node)| match &node.value {
             Value::Bytes(bytes) => (tag.to_string(), bytes.to_vec()),
-            other => panic!("{place}: {other:?}"),
+            other => panic!("{place}: expected bytes in an unknown tagged field, found {other:?}"),
         })
         .collect();
     let expected: Vec<_> = value
@@ -181,7 +187,7 @@ fn assert_field(
         (value::Value::Array(values), Value::Count(count)) => {
             assert_eq!(values.len(), *count, "{place}");
             let Type::Array(element) = ty else {
-                panic!("{place}: {ty}")
+                panic!("{place}: expected an array type, found {ty}")
             };
             let elements = node
                 .children
@@ -195,6 +201,6 @@ fn assert_field(
             let owner = schema.find(ty.struct_name().unwrap()).unwrap();
             assert_struct(schema, version, owner, &node.children, value, place);
         }
-        (a, b) => panic!("{place}: {a:?} is shown as {b:?}"),
+        (a, b) => panic!("{place}: expected value {a:?}, decoded {b:?}"),
     }
 }

@@ -150,11 +150,17 @@ fn assert_singular(text: &str) {
         "bytes", "records", "batches", "entries", "messages", "packets", "nodes", "fields", "are",
     ];
     for pair in words.windows(2) {
-        assert!(!(pair[0] == "1" && MANY.contains(&pair[1])), "{text}");
+        assert!(
+            !(pair[0] == "1" && MANY.contains(&pair[1])),
+            "plural after a count of one: {text}"
+        );
     }
     for three in words.windows(3) {
         let is_one = three[0] == "1" && three[1] == "byte";
-        assert!(!(is_one && matches!(three[2], "are" | "follow")), "{text}");
+        assert!(
+            !(is_one && matches!(three[2], "are" | "follow")),
+            "plural verb after a count of one: {text}"
+        );
     }
 }
 

@@ -40,7 +40,7 @@ async fn frames_are_reassembled_from_chunks_of_any_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_read_loses_no_data() {
+async fn cancelled_frame_read_loses_no_data() {
     let (near, mut far) = duplex(1_000);
     let mut frames = FrameReader::new(near, LIMIT);
     let bytes = framed(&[b"hello", b"world"]);
@@ -68,13 +68,13 @@ async fn size_prefix_does_not_preallocate_the_frame() {
         let capacity = frames.buffer.capacity();
         assert!(
             capacity <= most * 1024,
-            "buffer capacity is {capacity} bytes after writing {come} more bytes"
+            "buffer grew too large: {capacity} bytes after writing {come} more bytes"
         );
     }
 }
 
 #[tokio::test]
-async fn invalid_frames_and_other_protocols_are_diagnosed() {
+async fn invalid_frame_sizes_and_non_kafka_protocols_get_descriptive_errors() {
     let mut texts = String::new();
     for bytes in [
         &b"\0\0\0\0"[..],
@@ -133,7 +133,7 @@ async fn buffer_segments_stay_in_order_across_partial_writes() {
 }
 
 #[tokio::test]
-async fn reader_does_not_retain_a_preallocated_frame() {
+async fn preallocated_frame_does_not_share_the_read_buffer() {
     let long = vec![7; 100_000];
     for chunk in [5, 1_000, 1 << 20] {
         let mut frames = reader(framed(&[&long, b"next"]), chunk);

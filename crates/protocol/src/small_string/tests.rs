@@ -22,7 +22,7 @@ fn texts() -> Vec<String> {
 }
 
 #[test]
-fn all_constructors_produce_equal_strings() {
+fn small_string_constructors_produce_equal_strings() {
     for text in texts() {
         let made = SmallString::from(text.as_str());
         assert_eq!(made.as_str(), text);
@@ -40,7 +40,7 @@ fn all_constructors_produce_equal_strings() {
 }
 
 #[test]
-fn set_short_ignores_bytes_after_the_string() {
+fn small_string_set_short_ignores_bytes_beyond_the_given_length() {
     for text in texts() {
         for after in [
             &[][..],
@@ -62,15 +62,21 @@ fn set_short_ignores_bytes_after_the_string() {
 }
 
 #[test]
-fn invalid_utf8_is_rejected() {
+fn small_string_rejects_invalid_utf8() {
     for len in 1..80usize {
         for at in 0..len {
             let mut bytes = Vec::from_iter((0..len).map(|i| b'!' + i as u8 % 90));
             bytes[at] |= 0x80;
             if len <= SmallString::INLINE_MAX {
                 let mut string = SmallString::new();
-                assert!(!string.set_short(&bytes, len), "{len} {at}");
-                assert!(!string.set_short(&bytes[..at], len), "{len} {at}");
+                assert!(
+                    !string.set_short(&bytes, len),
+                    "invalid UTF-8 at byte {at} of {len} must be rejected"
+                );
+                assert!(
+                    !string.set_short(&bytes[..at], len),
+                    "input with only {at} of {len} bytes must be rejected"
+                );
                 assert_eq!(string, "");
             }
             assert!(SmallString::try_from(Bytes::from(bytes)).is_err());
@@ -79,7 +85,7 @@ fn invalid_utf8_is_rejected() {
 }
 
 #[test]
-fn ordering_and_hashing_match_str() {
+fn small_string_ordering_and_hashing_match_str() {
     let texts = texts();
     let map: BTreeMap<SmallString, usize> = texts
         .iter()
@@ -97,7 +103,7 @@ fn ordering_and_hashing_match_str() {
 }
 
 #[test]
-fn display_and_debug_match_str() {
+fn small_string_display_and_debug_match_str() {
     for text in ["", "orders", "say \"ä\"\n", &"long ".repeat(20)] {
         let made = SmallString::from(text);
         assert_eq!(made.to_string(), text);

@@ -18,7 +18,7 @@ fn check(codec: &Codec, bytes: &Bytes, version: i16) -> u64 {
     });
     assert!(
         info.bytes_max <= limit(bytes.len()),
-        "{} version {version}: allocated {} bytes for a frame of {} bytes: {bytes:?}",
+        "{} v{version}: allocation of {} bytes exceeds the limit for {} bytes: {bytes:?}",
         codec.name,
         info.bytes_max,
         bytes.len()
@@ -27,7 +27,7 @@ fn check(codec: &Codec, bytes: &Bytes, version: i16) -> u64 {
 }
 
 #[test]
-fn decoding_allocates_within_the_limit() {
+fn decoding_allocation_is_bounded_by_the_frame_size() {
     let mut rng = fastrand::Rng::with_seed(5);
     for subject in subjects() {
         for version in subject.codec.versions.iter() {
@@ -49,7 +49,7 @@ fn decoding_allocates_within_the_limit() {
 /// Worst-case inputs for allocation: long runs in which any byte can be read as an array length,
 /// for every element size and nesting depth.
 #[test]
-fn large_malicious_frames_allocate_within_the_limit() {
+fn allocation_for_large_malicious_frames_is_bounded_by_the_frame_size() {
     const LEN: usize = 256 * 1024;
     let mut frames: Vec<Vec<u8>> = Vec::new();
     // A repeated array length of 100,000, as a varint and as an int32; then small lengths.

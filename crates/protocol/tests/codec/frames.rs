@@ -155,7 +155,7 @@ fn fetched(lens: &[Option<usize>]) -> FetchResponse {
 }
 
 #[test]
-fn response_with_external_records_matches_the_in_memory_encoding() {
+fn fetch_response_with_records_spliced_in_matches_the_in_memory_encoding() {
     let lens = [Some(0), Some(3), None, Some(1_500), Some(70_000), Some(127)];
     let response = fetched(&lens);
     for version in FetchRequest::VERSIONS.iter() {
@@ -185,7 +185,10 @@ fn response_with_external_records_matches_the_in_memory_encoding() {
                 filled.extend((0..len).map(|at| at as u8));
             }
             filled.extend_from_slice(&gapped.last.into_bytes());
-            assert_eq!(filled, whole, "version {version}, {elsewhere:?}");
+            assert_eq!(
+                filled, whole,
+                "v{version}: encoding differs with external records {elsewhere:?}"
+            );
         }
     }
 }

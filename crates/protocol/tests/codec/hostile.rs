@@ -14,7 +14,7 @@ fn truncated_message_is_a_decode_error() {
                 let result = subject.codec.transcode(&bytes.slice(..end), version);
                 assert!(
                     matches!(result, Err(TranscodeError::Decode(_))),
-                    "{} version {version} truncated to {end} of {} bytes: {result:?}",
+                    "{} v{version} truncated to {end} of {} bytes must fail to decode: {result:?}",
                     subject.codec.name,
                     bytes.len()
                 );
@@ -47,7 +47,7 @@ fn corrupt_message_that_decodes_can_be_reencoded() {
                     }
                     Err(TranscodeError::Decode(_)) => {}
                     Err(error @ TranscodeError::Encode(_)) => panic!(
-                        "{} version {version}, KLAMM_SEED={seed}: {error}",
+                        "failed to re-encode {} v{version}, KLAMM_SEED={seed}: {error}",
                         subject.codec.name
                     ),
                 }

@@ -1,7 +1,7 @@
 use crate::support::{instances, seed, subjects};
 
 #[test]
-fn random_values_decode_and_encode_to_the_same_bytes() {
+fn random_messages_decode_and_reencode_to_the_same_bytes() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut checked = 0;
@@ -25,7 +25,7 @@ fn random_values_decode_and_encode_to_the_same_bytes() {
     }
     assert!(
         checked >= 618 * instances(),
-        "only {checked} values were checked"
+        "too few messages were checked to cover every version: {checked}"
     );
 }
 

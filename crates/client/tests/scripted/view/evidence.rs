@@ -130,7 +130,7 @@ async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
         assert_eq!(
             causes(&view(&replicating(rows)).await),
             [cause],
-            "case {index}"
+            "case {index}: wrong cause for the stalled replication"
         );
     }
 
@@ -140,7 +140,7 @@ async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttled_replicas_are_not_hung() {
+async fn throttled_replicas_are_not_reported_as_hung() {
     let (throttled, hung) = (Cause::Throttled(BrokerId(2)), faulty(2, Hung));
     let (follower, leader) = (FOLLOWER_THROTTLE, LEADER_THROTTLE);
     for isr in [ALL, &[1, 3]] {
@@ -183,7 +183,7 @@ async fn broker_that_hangs_on_describe_log_dirs_is_reported_as_slow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn response_from_the_wrong_broker_does_not_verify_a_broker() {
+async fn broker_whose_address_reaches_another_broker_is_reported_as_unverified() {
     let alias: fn(&Cluster) = |it| it.network.add(&broker(2), it.broker(1));
     let shared: fn(&Cluster) = |it| it.metadata().brokers[1].host = broker(1).host().into();
     for (misdirect, may_describe, status) in [
@@ -233,7 +233,7 @@ async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery()
 }
 
 #[tokio::test(start_paused = true)]
-async fn starting_broker_cannot_be_ruled_out_in_zookeeper_mode() {
+async fn zookeeper_mode_recovery_cannot_verify_that_no_fenced_broker_is_starting() {
     let cluster = healthy(&zookeeper_mode(), 1);
     cluster.metadata().brokers.remove(1);
     cluster.metadata().topics[0].partitions[0].leader_id = -1;

@@ -88,7 +88,7 @@ fn set_disk(cluster: &Cluster, disk: Disk) -> Arc<Mutex<usize>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disk_faults_stop_a_run_although_working_brokers_list_their_replicas_once() {
+async fn disk_fault_stops_plan_execution_and_healthy_log_dirs_are_described_once() {
     for (disk, finding, elected) in [
         (Disk::Works, None, 3),
         (Disk::SpareFails, None, 3),

@@ -39,7 +39,7 @@ fn responses_are_paired_with_requests() {
 
 /// The summary's scanner must consume random instances of every message to their last byte.
 #[test]
-fn scanner_consumes_every_message_type_completely() {
+fn capture_scanner_consumes_every_message_type_to_its_last_byte() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let all = subjects();
@@ -101,7 +101,7 @@ fn capture_decoding_is_independent_of_chunk_size() {
         assert_eq!(
             read_in_steps(&file, step, options),
             whole,
-            "chunk size {step}"
+            "decoded capture differs with chunk size {step}"
         );
     }
 }

@@ -98,7 +98,7 @@ fn missing_packets_are_reported() {
         let broken_each = 2 + 2 * most / small as usize;
         assert!(
             whole + pieces * broken_each >= original.messages.len(),
-            "{place}: {whole}"
+            "{place}: too few intact messages: {whole}"
         );
     }
 }
@@ -106,7 +106,7 @@ fn missing_packets_are_reported() {
 /// After a gap, payload bytes can resemble the header of a response to any pending request, with
 /// any size. The real responses that follow must still be decoded.
 #[test]
-fn false_response_header_after_a_gap_does_not_hide_later_responses() {
+fn payload_resembling_a_header_after_packet_loss_does_not_hide_later_responses() {
     let metadata = latest(ApiKey::METADATA);
     let decoy = |size: u32, id: i32| {
         let mut bytes = vec![0; 60];
@@ -141,7 +141,7 @@ fn false_response_header_after_a_gap_does_not_hide_later_responses() {
 
 /// After a gap, a response that spans many segments is decoded, whichever bytes they start with.
 #[test]
-fn false_response_header_does_not_interrupt_a_segmented_response() {
+fn payload_resembling_a_header_does_not_interrupt_a_multi_segment_response() {
     let metadata = latest(ApiKey::METADATA);
     let response = frame(metadata, Direction::Response, 2);
     for most in 8..=response.len() {

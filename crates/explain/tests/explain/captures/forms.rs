@@ -67,7 +67,7 @@ fn supported_link_layers_decode_to_the_same_messages() {
 
 /// Padding, an offloaded length, fragments, other protocols.
 #[test]
-fn ip_padding_offloading_and_fragments_are_handled() {
+fn capture_ignores_ip_padding_accepts_offloaded_lengths_and_counts_fragments() {
     let mut file = pcap_header(101);
     for (index, segment) in segments().iter().enumerate() {
         let mut packet = segment.ipv4();

@@ -17,7 +17,7 @@ fn messages() -> Vec<(Message, Bytes)> {
     messages.retain(|message| seen.insert((message.api, message.kind)));
     assert!(
         messages.len() > 40,
-        "only {} messages were found",
+        "expected more than 40 message types in the captures, found {}",
         messages.len()
     );
     let bytes = |message: Message| (message.bytes.clone()).map(|bytes| (message, bytes));
@@ -44,7 +44,7 @@ fn truncated_frames_are_partially_decoded() {
             let place = format!("{:?} {:?} cut at {len}", message.api, message.kind);
             let tree = explain(&message, bytes.slice(..len));
             assert_tiles(&tree, &place);
-            assert!(!tree.is_sound(), "{place}");
+            assert!(!tree.is_sound(), "{place}: truncation was not detected");
         }
     }
 }

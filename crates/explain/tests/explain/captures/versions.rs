@@ -122,7 +122,10 @@ fn connection_that_starts_with_a_removed_api_version_is_detected_as_kafka() {
             assert_eq!(capture.messages[1].client_id.as_deref(), Some("old"));
             let tree = capture.messages[0].explain(&Default::default()).unwrap();
             assert_eq!(tree.subject.header_version, Some(header_version));
-            assert!(tree.problems[0].what.contains("was removed"), "{api}");
+            assert!(
+                tree.problems[0].what.contains("was removed"),
+                "{api}: the error must say that the version was removed"
+            );
         }
     }
 }

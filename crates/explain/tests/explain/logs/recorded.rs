@@ -51,7 +51,11 @@ fn sorted(directory: &Path) -> Vec<PathBuf> {
 fn segments() -> Vec<File> {
     let mut files = files();
     files.retain(|file| matches!(file.form, Form::Log | Form::Snapshot));
-    assert!(files.len() > 8, "only {} segments were found", files.len());
+    assert!(
+        files.len() > 8,
+        "expected more than 8 recorded segments, found {}",
+        files.len()
+    );
     files
 }
 
@@ -94,7 +98,11 @@ fn every_recorded_record_decodes_without_problems() {
         }
         let tree = decode::records(file.bytes, file.contents, &Options::default());
         assert_tiles(&tree, &file.place);
-        assert!(tree.problems.is_empty(), "{}", file.place);
+        assert!(
+            tree.problems.is_empty(),
+            "{}: records must decode without problems",
+            file.place
+        );
     }
     expect_file!["../../snapshots/logs.txt"].assert_eq(&shown);
 }
@@ -116,9 +124,15 @@ fn truncated_batches_are_partially_decoded() {
                 let cut = whole.slice(..len);
                 let tree = decode::records(cut.clone(), file.contents, &Options::default());
                 assert_tiles(&tree, &place);
-                assert!(!tree.problems.is_empty(), "{place}");
+                assert!(
+                    !tree.problems.is_empty(),
+                    "{place}: truncation was not detected"
+                );
                 let here = records(cut, file.contents, true);
-                assert!(here.len() >= before && here.len() < all.len(), "{place}");
+                assert!(
+                    here.len() >= before && here.len() < all.len(),
+                    "{place}: wrong number of records decoded from the truncated batch"
+                );
                 before = here.len();
                 for (here, whole) in here.iter().zip(&all) {
                     assert_eq!(
@@ -129,7 +143,11 @@ fn truncated_batches_are_partially_decoded() {
                     assert_eq!(here.says(), whole.says(), "{place}");
                 }
             }
-            assert!(is_compressed || before == all.len() - 1, "{}", file.place);
+            assert!(
+                is_compressed || before == all.len() - 1,
+                "{}: all records before the truncated one must be decoded",
+                file.place
+            );
         }
     }
 }
@@ -179,7 +197,10 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
                     .map(|bytes| producers(bytes, &Options::default()));
                 for tree in trees {
                     assert_tiles(&tree, &format!("{place}, {len}, KLAMM_SEED={seed}"));
-                    assert!(!tree.is_sound(), "{place}, {len}, KLAMM_SEED={seed}");
+                    assert!(
+                        !tree.is_sound(),
+                        "{place}: damage at byte {len} was not detected, KLAMM_SEED={seed}"
+                    );
                 }
             }
         } else if let Some(kind) = form.index_kind() {
@@ -198,7 +219,10 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
         }
         count += 1;
     }
-    assert!(count > 10, "only {count} files were checked");
+    assert!(
+        count > 10,
+        "expected more than 10 snapshots and indexes, checked {count}"
+    );
 }
 
 /// If the topic is not specified, it is inferred from the segment's records.
@@ -210,12 +234,15 @@ fn internal_topic_is_inferred_from_the_records() {
         // A segment with only control records does not identify its topic.
         assert!(
             guess == file.contents || guess == Contents::Opaque,
-            "{}: {guess:?}",
+            "{}: wrong topic inferred: {guess:?}",
             file.place
         );
         told += usize::from(guess != Contents::Opaque);
     }
-    assert!(told >= 5, "{told}");
+    assert!(
+        told >= 5,
+        "topic was inferred for only {told} segments, expected at least 5"
+    );
     assert_eq!(Contents::guess(b""), Contents::Opaque);
     assert_eq!(
         Contents::guess(&klamm_explain::EMPTY_BATCH),

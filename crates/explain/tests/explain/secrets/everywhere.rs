@@ -153,7 +153,7 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
         assert_eq!(
             tree_tells(&tree),
             [false; 2],
-            "{place}, truncated to {len} bytes"
+            "{place}: secret leaked from a frame truncated to {len} bytes"
         );
     }
 }
@@ -186,12 +186,19 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
             ..Ask::default()
         };
         let page = page_tells(&page(file.clone(), &ask).html);
-        assert_eq!([told[0], told[1], page], [is_told; 3], "{place}, capture");
+        assert_eq!(
+            [told[0], told[1], page],
+            [is_told; 3],
+            "{place}: capture output must show the secret only if requested"
+        );
         let lines = [
             text::summary(&summary, Default::default()),
             json::summary(&summary),
         ];
-        assert!(!lines.iter().any(|text| tells(text)), "{place}");
+        assert!(
+            !lines.iter().any(|text| tells(text)),
+            "{place}: secret leaked in the capture summary"
+        );
     }
 }
 
@@ -246,7 +253,10 @@ fn secrets_in_requests_and_responses_are_redacted() {
             check_capture(&outer.into_bytes(), &answer.into_bytes(), &place);
         }
     }
-    assert!(checked > 25, "{checked}");
+    assert!(
+        checked > 25,
+        "expected more than 25 cases with a secret, checked {checked}"
+    );
 }
 
 fn batch(value: &[u8], compression: Compression) -> Bytes {
@@ -326,7 +336,10 @@ fn secrets_in_metadata_records_are_redacted() {
             }
         }
     }
-    assert!(checked >= 2, "{checked}");
+    assert!(
+        checked >= 2,
+        "expected at least 2 cases with a secret, checked {checked}"
+    );
 }
 
 fn legacy_message(magic: u8, attributes: u8, value: &[u8]) -> Vec<u8> {
@@ -356,7 +369,7 @@ fn compressed_legacy_message_is_masked() {
                 assert_eq!(
                     log_tells(&bytes.slice(..len), &DEFAULT),
                     [false; 4],
-                    "magic {magic}, {len} bytes"
+                    "magic {magic}: secret leaked from a message truncated to {len} bytes"
                 );
             }
         }

@@ -31,7 +31,7 @@ async fn finished(resolver: &Resolver) {
 }
 
 #[tokio::test]
-async fn slow_lookups_finish_and_serve_later_attempts() {
+async fn result_of_a_slow_dns_lookup_is_cached_for_later_connection_attempts() {
     let (resolver, replies) = scripted(Duration::from_millis(1));
     for _ in 0..3 {
         let abandoned = timeout(Duration::ZERO, resolver.resolve(&server())).await;

@@ -61,7 +61,7 @@ fn batch_iterator_stops_at_an_incomplete_tail_without_error() {
 }
 
 #[test]
-fn parse_requires_exactly_one_batch() {
+fn record_batch_parse_requires_exactly_one_batch() {
     let batch = built(options(), &[b"a"]);
     let bytes = batch.bytes();
     assert_eq!(RecordBatch::parse(bytes.clone()), Ok(batch.clone()));
@@ -131,7 +131,7 @@ fn record_values_share_the_batch_buffer() {
 }
 
 #[test]
-fn restamping_updates_offsets_and_timestamps_with_a_valid_crc() {
+fn rewriting_batch_offsets_and_timestamps_keeps_the_crc_valid() {
     for codec in CODECS {
         let batch = built(
             BatchOptions {
@@ -176,7 +176,7 @@ fn restamping_updates_offsets_and_timestamps_with_a_valid_crc() {
 }
 
 #[test]
-fn restamping_an_unshared_batch_does_not_copy() {
+fn rewriting_the_header_of_an_unshared_batch_does_not_copy_it() {
     let batch = built(options(), &[b"a"]);
     let at = batch.bytes().as_ptr();
     let stamp = Stamp {

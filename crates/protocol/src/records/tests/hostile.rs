@@ -216,7 +216,7 @@ fn decompression_bomb_stops_at_the_limit() {
         // A growing buffer briefly holds both its old and its new allocation.
         assert!(
             measured.bytes_max as usize <= 2 * LIMIT.0 + (64 << 10),
-            "{compression}"
+            "{compression}: decompression exceeded the allocation limit"
         );
     }
 }
@@ -236,7 +236,11 @@ fn declared_gzip_extra_field_length_is_not_allocated() {
         let records = batch.records(LIMIT);
         assert!(matches!(records, Err(RecordsError::Decompress { .. })));
     });
-    assert!(measured.bytes_max < 16 * 1024, "{}", measured.bytes_max);
+    assert!(
+        measured.bytes_max < 16 * 1024,
+        "allocated {} bytes, expected less than 16 KiB",
+        measured.bytes_max
+    );
 }
 
 #[test]
@@ -254,7 +258,11 @@ fn reading_uncompressed_records_allocates_less_than_1_kib() {
             10_000
         );
     });
-    assert!(measured.bytes_total < 1024, "{}", measured.bytes_total);
+    assert!(
+        measured.bytes_total < 1024,
+        "allocated {} bytes, expected less than 1 KiB",
+        measured.bytes_total
+    );
 }
 
 fn count(batch: &Batch) -> usize {
@@ -273,7 +281,7 @@ proptest! {
     })]
 
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {
+    fn arbitrary_record_bytes_never_panic(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {
         read_anything(bytes.clone().into(), LIMIT);
         // Repeat with a valid batch length and magic.
         let mut bytes = bytes;

@@ -153,7 +153,7 @@ fn java_client_message_sets_are_read() {
 /// The frame declares a window size of 128 MiB.
 #[cfg(feature = "compression")]
 #[test]
-fn zstd_level_22_batch_is_read_within_a_small_limit() {
+fn zstd_level_22_batch_is_read_within_a_small_decompression_limit() {
     let batch = one_batch("zstd22");
     let records = batch.records(DecompressLimit(1000)).unwrap();
     assert_eq!(
