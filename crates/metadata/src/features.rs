@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_clusters_get_the_highest_level_that_their_version_allows() {
+    fn features_default_to_the_highest_level_that_the_metadata_version_allows() {
         let elr = Feature::ELIGIBLE_LEADER_REPLICAS_VERSION;
         let version = |text: &str| text.parse::<MetadataVersion>().unwrap();
         assert_eq!(elr.default_level(version("4.0")), 0);

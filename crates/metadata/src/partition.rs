@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_is_small() {
+    fn partition_struct_is_at_most_88_bytes() {
         // 100,000 of them are 9 MB, and 64 bytes each for the directories of three replicas.
         assert!(size_of::<Partition>() <= 88, "{}", size_of::<Partition>());
     }

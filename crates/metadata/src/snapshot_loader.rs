@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_load_in_any_order() {
+    fn snapshot_partitions_load_in_any_order() {
         let ascending = load(&[0, 1, 2, 3]).unwrap();
         assert_eq!(ascending.topics().partition_count(), 8);
         for order in [[1, 0, 3, 2], [3, 2, 1, 0], [0, 2, 3, 1]] {
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn gap_in_the_partition_indexes_is_an_error() {
+    fn snapshot_with_a_gap_in_the_partition_indexes_is_rejected() {
         for order in [[2, 0], [0, -1]] {
             assert!(matches!(
                 load(&order),

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_and_names_are_kafkas() {
+    fn metadata_version_levels_and_names_match_apache_kafka() {
         assert_eq!(MetadataVersion::MINIMUM.to_string(), "3.3-IV3");
         assert_eq!(MetadataVersion::LATEST_PRODUCTION.to_string(), "4.4-IV2");
         assert_eq!(
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_stands_for_its_last_version() {
+    fn release_version_parses_to_its_latest_metadata_version() {
         let parse = |text: &str| {
             text.parse::<MetadataVersion>()
                 .map(|version| version.to_string())
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_downgrade_may_lose() {
+    fn metadata_format_changes_between_versions_are_detected() {
         let version = |text: &str| text.parse::<MetadataVersion>().unwrap();
         assert!(version("4.4-IV2").metadata_changed_since(version("4.4-IV0")));
         assert!(version("4.4-IV0").metadata_changed_since(version("4.4-IV2")));

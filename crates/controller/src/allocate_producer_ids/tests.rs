@@ -15,7 +15,7 @@ fn ask(
 }
 
 #[test]
-fn blocks_are_consecutive_across_brokers() {
+fn producer_id_blocks_are_consecutive_across_brokers() {
     let mut fixture = Fixture::new(2);
     fixture.fence(2, true);
     for (broker, start) in [(1, 0), (2, 1000), (1, 2000)] {
@@ -30,7 +30,7 @@ fn blocks_are_consecutive_across_brokers() {
 }
 
 #[test]
-fn stale_broker_epoch_is_rejected() {
+fn allocate_producer_ids_rejects_a_stale_broker_epoch() {
     let fixture = Fixture::new(1);
     for (broker, epoch) in [(1, 0), (1, 2), (2, 2), (-1, -1)] {
         let decision = ask(&fixture, broker, epoch);
@@ -43,7 +43,7 @@ fn stale_broker_epoch_is_rejected() {
 }
 
 #[test]
-fn allocation_stops_before_overflow() {
+fn producer_id_allocation_fails_instead_of_overflowing() {
     let mut fixture = Fixture::new(1);
     for (next, code) in [
         (i64::MAX - 1000, ErrorCode::NONE),

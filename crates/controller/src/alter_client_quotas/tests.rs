@@ -85,7 +85,7 @@ fn only_changed_quotas_are_written() {
 }
 
 #[test]
-fn entities_are_users_and_clients_or_addresses() {
+fn only_user_client_id_and_ip_quota_entities_are_accepted() {
     let rate = [(RATE, Some(5.0))];
     let connections = [("connection_creation_rate", Some(5.0))];
     for right in [
@@ -122,7 +122,7 @@ fn entities_are_users_and_clients_or_addresses() {
 }
 
 #[test]
-fn values_are_positive_and_whole_where_they_have_to_be() {
+fn quota_values_must_be_positive_and_fit_their_type() {
     for (key, value, told) in [
         (RATE, 5.0, ""),
         (
@@ -163,7 +163,7 @@ fn values_are_positive_and_whole_where_they_have_to_be() {
 }
 
 #[test]
-fn duplicate_entries_change_nothing() {
+fn duplicate_quota_entities_and_keys_are_rejected() {
     let fixture = Fixture::new(0);
     let rate = [(RATE, Some(5.0))];
     let bob = ("user", Some("bob"));

@@ -39,7 +39,7 @@ fn decide(
 }
 
 #[test]
-fn omitted_keys_are_deleted() {
+fn alter_configs_deletes_omitted_keys() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     fixture.config(TOPIC, "t", "flush.ms", "7");
@@ -63,7 +63,7 @@ fn omitted_keys_are_deleted() {
 }
 
 #[test]
-fn required_election_config_cannot_be_deleted_by_omission() {
+fn alter_configs_cannot_delete_the_cluster_min_isr_while_elr_is_enabled() {
     let mut fixture = Fixture::new(1);
     fixture.config(NODE, "", "min.insync.replicas", "2");
     let code = |fixture: &Fixture| {
@@ -78,7 +78,7 @@ fn required_election_config_cannot_be_deleted_by_omission() {
 }
 
 #[test]
-fn each_resource_gets_one_result() {
+fn alter_configs_returns_one_result_per_resource() {
     let mut fixture = Fixture::new(1);
     for topic in ["t", "hidden"] {
         fixture.topic(topic, &[&[1]]);

@@ -72,7 +72,7 @@ fn the_leader_shrinks_and_expands_the_isr() {
 }
 
 #[test]
-fn version_2_names_brokers_without_epochs() {
+fn alter_partition_v2_accepts_an_isr_without_broker_epochs() {
     let fixture = cluster();
     let mut request = request(&fixture, &[]);
     request.topics[0].partitions[0].new_isr = SmallVec::from_slice(&[1, 2]);
@@ -86,7 +86,7 @@ fn version_2_names_brokers_without_epochs() {
 }
 
 #[test]
-fn invalid_requests_are_rejected() {
+fn invalid_alter_partition_requests_are_rejected() {
     let refused = |change: &dyn Fn(&mut AlterPartitionRequest), code: ErrorCode| {
         let mut fixture = cluster();
         // Bump the epochs so that stale values exist.
@@ -167,7 +167,7 @@ fn invalid_requests_are_rejected() {
 }
 
 #[test]
-fn unknown_replica_broker_epoch_is_accepted() {
+fn alter_partition_accepts_an_isr_member_with_an_unknown_broker_epoch() {
     let fixture = cluster();
     let mut request = request(&fixture, &[1, 2]);
     request.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch = -1;
@@ -175,7 +175,7 @@ fn unknown_replica_broker_epoch_is_accepted() {
 }
 
 #[test]
-fn a_stale_broker_epoch_is_refused_as_a_whole() {
+fn stale_broker_epoch_fails_the_whole_alter_partition_request() {
     let fixture = cluster();
     let mut request = request(&fixture, &[1]);
     for (id, epoch) in [(1, 0), (9, 9)] {
@@ -255,7 +255,7 @@ fn isr_cannot_expand_during_leader_recovery() {
 }
 
 #[test]
-fn the_same_partition_twice_changes_once() {
+fn alter_partition_applies_only_the_first_entry_of_a_duplicate_partition() {
     let fixture = cluster();
     let mut request = request(&fixture, &[1, 2]);
     let again = request.topics[0].partitions[0].clone();

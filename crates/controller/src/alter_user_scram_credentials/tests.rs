@@ -43,7 +43,7 @@ fn codes(decision: &Decision<AlterUserScramCredentialsResponse>) -> Vec<(&str, E
 }
 
 #[test]
-fn credentials_are_set_and_deleted() {
+fn scram_credentials_are_upserted_and_deleted() {
     let mut fixture = Fixture::new(0);
     let decision = decide(
         &fixture,
@@ -68,7 +68,7 @@ fn credentials_are_set_and_deleted() {
 }
 
 #[test]
-fn a_user_changes_once_in_a_request() {
+fn altering_a_scram_user_twice_in_one_request_is_rejected() {
     let mut fixture = Fixture::new(0);
     let decision = decide(&fixture, vec![], vec![set("a", 1, 4096), set("b", 1, 4096)]);
     fixture.apply_decision(&decision);
@@ -102,7 +102,7 @@ fn a_user_changes_once_in_a_request() {
 }
 
 #[test]
-fn invalid_credentials_are_rejected() {
+fn invalid_scram_credentials_are_rejected() {
     let mut fixture = Fixture::new(0);
     let code = |fixture: &Fixture, requested| codes(&decide(fixture, vec![], vec![requested]))[0].1;
     let unacceptable = ErrorCode::UNACCEPTABLE_CREDENTIAL;
@@ -127,7 +127,7 @@ fn invalid_credentials_are_rejected() {
 }
 
 #[test]
-fn records_per_request_are_limited() {
+fn scram_alterations_beyond_the_record_limit_are_rejected() {
     // This version has SCRAM but no metadata transactions, so the limit is 10,000 records.
     let mut fixture = Fixture::new(0);
     fixture.feature("metadata.version", 11);

@@ -87,7 +87,7 @@ fn a_replica_in_an_offline_directory_leaves_the_isr() {
 
 /// The log in the new directory may be incomplete, so the move must not elect the replica.
 #[test]
-fn a_replica_whose_directory_has_failed_does_not_lead_from_another() {
+fn replica_moved_from_a_failed_directory_is_not_elected() {
     for (before, leader) in [
         (directory::LOST, -1),
         (OFFLINE, -1),
@@ -112,7 +112,7 @@ fn a_replica_whose_directory_has_failed_does_not_lead_from_another() {
 }
 
 #[test]
-fn invalid_assignments_are_rejected() {
+fn invalid_directory_assignments_are_rejected() {
     let fixture = cluster();
     let t = topic_id("t");
     let directories = [
@@ -135,7 +135,7 @@ fn invalid_assignments_are_rejected() {
 }
 
 #[test]
-fn a_stale_epoch_or_an_old_cluster_is_refused_as_a_whole() {
+fn directory_assignment_fails_on_a_stale_broker_epoch_or_old_metadata_version() {
     let mut fixture = cluster();
     let requested = request(&[(ONLINE, topic_id("t"), 0)]);
     let stale = AssignReplicasToDirsRequest {

@@ -54,12 +54,12 @@ fn ids(ids: &[i32]) -> Replicas {
 
 fn after(partition: &Partition, change: Option<Change>) -> Partition {
     partition
-        .changed_by(&change.expect("a change").record)
+        .changed_by(&change.expect("the partition should change").record)
         .unwrap()
 }
 
 #[test]
-fn empty_change_produces_no_record() {
+fn empty_partition_change_produces_no_record() {
     let partition = from(&partition(&[1, 2, 3], &[1, 2, 3]));
     assert_eq!(
         WantedChange::new(place(), &partition, rules()).build(all_live, unassigned),
@@ -68,7 +68,7 @@ fn empty_change_produces_no_record() {
 }
 
 #[test]
-fn the_last_in_sync_replica_that_fails_stays_eligible() {
+fn failed_last_isr_member_stays_in_the_elr_or_isr() {
     let partition = from(&partition(&[1, 2], &[1]));
     let fail = |elr_enabled| {
         let rules = ChangeRules {
@@ -92,7 +92,7 @@ fn the_last_in_sync_replica_that_fails_stays_eligible() {
 }
 
 #[test]
-fn a_shrunk_isr_raises_the_leader_epoch_for_old_brokers_only() {
+fn isr_shrink_bumps_the_leader_epoch_only_before_metadata_version_3_6() {
     let partition = from(&partition(&[1, 2, 3], &[1, 2, 3]));
     for (version, epoch) in [("3.5-IV2", 6), ("3.6-IV0", 5), ("4.4-IV2", 5)] {
         let metadata_version = version.parse().unwrap();
@@ -124,7 +124,7 @@ fn a_shrunk_isr_raises_the_leader_epoch_for_old_brokers_only() {
 }
 
 #[test]
-fn an_unclean_shutdown_ends_eligibility() {
+fn unclean_shutdown_removes_the_replica_from_the_elr() {
     let mut record = partition(&[1, 2, 3], &[1]);
     record.eligible_leader_replicas = Some([2][..].into());
     let partition = from(&record);
@@ -156,7 +156,7 @@ fn reassignment_completes_when_added_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_shrinking_reassignment_waits_for_all_that_stay() {
+fn shrinking_reassignment_waits_for_all_target_replicas_in_the_isr() {
     let mut record = partition(&[1, 2, 3], &[1]);
     record.removing_replicas = [3][..].into();
     let partition = from(&record);
@@ -182,7 +182,7 @@ fn a_shrinking_reassignment_waits_for_all_that_stay() {
 }
 
 #[test]
-fn a_removed_replica_always_raises_the_leader_epoch() {
+fn removing_a_replica_always_bumps_the_leader_epoch() {
     let partition = from(&partition(&[1, 2, 3], &[1, 2, 3]));
     let wanted = WantedChange::new(place(), &partition, rules());
     let none = Replicas::NONE;
@@ -251,7 +251,7 @@ fn reordered_elr_produces_no_record() {
 }
 
 #[test]
-fn the_leader_reports_that_it_has_recovered() {
+fn partition_change_records_the_recovered_state_and_keeps_the_leader() {
     let mut record = partition(&[1, 2], &[1]);
     record.leader_recovery_state = 1;
     let partition = from(&record);

@@ -31,7 +31,7 @@ fn request(listeners: Vec<Listener>) -> ControllerRegistrationRequest {
 }
 
 #[test]
-fn the_last_registration_counts() {
+fn new_controller_registration_replaces_the_previous_one() {
     let mut fixture = Fixture::new(0);
     for name in ["OLD", "NEW"] {
         let decision = register_controller(&fixture.view(), &request(vec![listener(name, 0)]));
@@ -54,7 +54,7 @@ fn the_last_registration_counts() {
 }
 
 #[test]
-fn invalid_registrations_are_rejected() {
+fn invalid_controller_registrations_are_rejected() {
     let mut fixture = Fixture::new(0);
     let code = |fixture: &Fixture, listeners| {
         let decision = register_controller(&fixture.view(), &request(listeners));

@@ -135,7 +135,7 @@ fn invalid_acls_are_rejected_individually() {
 }
 
 #[test]
-fn hosts_may_be_ranges_from_4_4_on() {
+fn acl_hosts_accept_cidr_ranges_since_4_4() {
     let mut fixture = Fixture::new(0);
     let host = |host: &str| AclCreation {
         host: host.into(),
@@ -185,7 +185,7 @@ fn hosts_may_be_ranges_from_4_4_on() {
 }
 
 #[test]
-fn without_an_authorizer_there_are_no_acls() {
+fn create_acls_without_an_authorizer_returns_security_disabled() {
     let fixture = Fixture::new(0);
     let request = CreateAclsRequest {
         creations: vec![creation("t"), creation("u")],

@@ -68,7 +68,7 @@ fn new_partitions_keep_the_replication_factor() {
 }
 
 #[test]
-fn invalid_requests_are_rejected() {
+fn invalid_create_partitions_requests_are_rejected() {
     let mut fixture = cluster();
     fixture.fence(3, true);
     let code = |topic: CreatePartitionsTopic| {
@@ -118,7 +118,7 @@ fn invalid_requests_are_rejected() {
 }
 
 #[test]
-fn duplicate_topic_is_rejected_once() {
+fn create_partitions_returns_one_error_for_a_duplicate_topic() {
     let mut fixture = cluster();
     fixture.topic("u", &[&[1]]);
     let topics = vec![
@@ -136,7 +136,7 @@ fn duplicate_topic_is_rejected_once() {
 }
 
 #[test]
-fn validate_only_changes_nothing() {
+fn validate_only_creates_no_partitions() {
     let decision = decide(&cluster(), vec![topic("t", 2, None)], true);
     assert_eq!(codes(&decision), [("t".to_owned(), 0)]);
     assert_eq!(decision.records, []);

@@ -106,7 +106,7 @@ fn new_topic_gets_replicas_and_leaders() {
 }
 
 #[test]
-fn unspecified_counts_use_configured_defaults() {
+fn unspecified_partition_count_and_replication_factor_use_the_defaults() {
     let mut fixture = Fixture::new(3);
     fixture.config.num_partitions = 4;
     fixture.config.default_replication_factor = 2;
@@ -121,7 +121,7 @@ fn unspecified_counts_use_configured_defaults() {
 }
 
 #[test]
-fn manual_assignment_is_preserved() {
+fn manual_replica_assignment_is_preserved() {
     let mut fixture = Fixture::new(3);
     fixture.fence(2, true);
     let decision = decide(&fixture, vec![assigned("t", &[(1, &[3, 1]), (0, &[2, 3])])]);
@@ -138,7 +138,7 @@ fn manual_assignment_is_preserved() {
 }
 
 #[test]
-fn invalid_assignment_is_rejected() {
+fn invalid_replica_assignment_is_rejected() {
     let mut fixture = Fixture::new(3);
     fixture.fence(3, true);
     let invalid = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
@@ -210,7 +210,7 @@ fn broker_in_controlled_shutdown_gets_no_replicas_until_fenced() {
 }
 
 #[test]
-fn invalid_counts_are_rejected() {
+fn invalid_partition_count_or_replication_factor_is_rejected() {
     let fixture = Fixture::new(2);
     let factor = ErrorCode::INVALID_REPLICATION_FACTOR;
     for wrong in [topic("t", 1, 0), topic("t", 1, -2), topic("t", 1, 3)] {
@@ -238,7 +238,7 @@ fn invalid_counts_are_rejected() {
 }
 
 #[test]
-fn names_are_checked() {
+fn invalid_or_colliding_topic_names_are_rejected() {
     let mut fixture = Fixture::new(1);
     fixture.topic("a.b", &[&[1]]);
     let invalid = ErrorCode::INVALID_TOPIC_EXCEPTION;
@@ -265,7 +265,7 @@ fn names_are_checked() {
 }
 
 #[test]
-fn a_topic_that_fails_does_not_hold_up_the_others() {
+fn create_topics_returns_a_separate_error_for_each_topic() {
     let fixture = Fixture::new(1);
     let topics = vec![
         topic("t", 1, 9),
@@ -289,7 +289,7 @@ fn a_topic_that_fails_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn configs_are_checked_and_stored_between_topic_and_partitions() {
+fn topic_configs_are_validated_and_written_before_the_partition_records() {
     let fixture = Fixture::new(1);
     let kinds = |decision: &Decision<CreateTopicsResponse>| {
         let kinds = decision.records.iter().map(|record| record.kind().1);
@@ -325,7 +325,7 @@ fn configs_are_checked_and_stored_between_topic_and_partitions() {
 }
 
 #[test]
-fn response_includes_inherited_configs() {
+fn create_topics_response_includes_inherited_configs() {
     let mut fixture = Fixture::new(1);
     let file = [
         ("log.retention.hours", "2"),
@@ -362,7 +362,7 @@ fn response_includes_inherited_configs() {
 }
 
 #[test]
-fn validate_only_changes_nothing() {
+fn validate_only_creates_no_topics() {
     let fixture = Fixture::new(1);
     let request = CreateTopicsRequest {
         topics: vec![topic("t", 1, 1), topic("u", 1, 9)],
@@ -392,7 +392,7 @@ fn response_lists_an_internal_config_only_if_it_is_set() {
 }
 
 #[test]
-fn existing_topic_is_reported_with_the_message_of_kafka() {
+fn topic_already_exists_message_matches_apache_kafka() {
     let mut fixture = Fixture::new(1);
     fixture.topic("orders", &[&[1]]);
     let response = decide(&fixture, vec![topic("orders", 1, 1)]).response;

@@ -107,7 +107,7 @@ fn new_token_has_an_owner_and_an_expiry() {
 }
 
 #[test]
-fn token_creation_checks_the_requester() {
+fn token_creation_authorizes_the_requester() {
     let fixture = Fixture::new(0);
     let code = |decision: Decision<CreateDelegationTokenResponse>| {
         let code = ErrorCode(decision.response.error_code);
@@ -153,7 +153,7 @@ fn token_creation_checks_the_requester() {
 }
 
 #[test]
-fn renewal_is_capped_at_the_max_lifetime() {
+fn token_renewal_is_capped_at_the_max_lifetime() {
     let (fixture, hmac) = cluster();
     assert_eq!(
         renew(&fixture, &hmac, asks(ALICE, NOW + 50), 0),
@@ -220,7 +220,7 @@ fn tokens_that_have_expired_are_removed() {
 }
 
 #[test]
-fn describe_returns_only_visible_tokens() {
+fn describe_delegation_token_returns_only_authorized_tokens() {
     let (fixture, hmac) = cluster();
     let seen = |owners: Option<&[&str]>, who, of_owner: bool| {
         let owners = owners.map(|owners| {
@@ -253,6 +253,6 @@ fn describe_returns_only_visible_tokens() {
 }
 
 #[test]
-fn the_secret_key_is_not_printed() {
+fn token_secret_key_is_redacted_in_debug_output() {
     assert!(!format!("{:?}", config()).contains("secret\""));
 }

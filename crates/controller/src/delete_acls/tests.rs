@@ -89,7 +89,7 @@ fn is_meant(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
 
 /// DeleteAcls, DescribeAcls and the model agree on random filters and ACLs.
 #[test]
-fn filters_match_the_model() {
+fn acl_filters_match_the_reference_model() {
     let mut rng = Rng::with_seed(11);
     let mut meant_at_all = 0;
     for _ in 0..400 {
@@ -146,7 +146,7 @@ fn described(fixture: &Fixture, filter: &DeleteAclsFilter) -> usize {
 }
 
 #[test]
-fn unknown_filter_deletes_nothing() {
+fn acl_filter_with_an_unknown_type_deletes_nothing() {
     let mut fixture = Fixture::new(0);
     fixture.apply(acl(&mut Rng::with_seed(1)).to_record(Uuid::from_bytes([1; 16])));
     let unknown = [
@@ -204,7 +204,7 @@ fn unknown_filter_deletes_nothing() {
 }
 
 #[test]
-fn overlapping_filters_cannot_inflate_the_response() {
+fn overlapping_acl_filters_cannot_exceed_the_response_limit() {
     let mut fixture = Fixture::new(0);
     let mut rng = Rng::with_seed(1);
     for number in 1..=1_000u128 {

@@ -83,7 +83,7 @@ fn a_topic_is_deleted_by_name_or_id() {
 }
 
 #[test]
-fn unknown_or_ambiguous_topic_is_rejected() {
+fn delete_topics_rejects_an_unknown_or_ambiguous_topic() {
     let fixture = cluster();
     let other = Uuid::from_bytes([1; 16]);
     let invalid = ErrorCode::INVALID_REQUEST;
@@ -115,7 +115,7 @@ fn unknown_or_ambiguous_topic_is_rejected() {
 }
 
 #[test]
-fn a_topic_given_by_name_and_id_is_not_deleted() {
+fn topic_listed_by_both_name_and_id_is_not_deleted() {
     let fixture = cluster();
     let decision = decide(
         &fixture,
@@ -141,7 +141,7 @@ fn a_topic_given_by_name_and_id_is_not_deleted() {
 }
 
 #[test]
-fn response_does_not_reveal_unauthorized_topics() {
+fn delete_topics_response_does_not_reveal_unauthorized_topics() {
     let fixture = cluster();
     let refused = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let answer = |state| only_owned(&decide(&fixture, vec![state]));

@@ -23,7 +23,7 @@ fn ask(fixture: &Fixture, resource_type_filter: i8, is_enabled: bool) -> Describ
 }
 
 #[test]
-fn acls_are_grouped_by_resource() {
+fn describe_acls_groups_acls_by_resource() {
     let mut fixture = Fixture::new(0);
     let resources = [("u", "User:a"), ("t", "User:b"), ("u", "User:c")];
     for (number, (name, principal)) in (1u8..).zip(resources) {

@@ -51,7 +51,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn filters_select_matching_entities() {
+fn quota_filters_select_matching_entities() {
     let fixture = cluster();
     let count = |components: Vec<ComponentData>, strict| {
         ask(&fixture, components, strict).entries.unwrap().len()
@@ -78,7 +78,7 @@ fn filters_select_matching_entities() {
 }
 
 #[test]
-fn invalid_filters_are_rejected() {
+fn invalid_quota_filters_are_rejected() {
     let fixture = cluster();
     let code = |components| {
         let told = ask(&fixture, components, false);

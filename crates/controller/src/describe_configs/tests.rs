@@ -82,7 +82,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn topic_lists_overrides_and_inherited_values() {
+fn topic_configs_include_overrides_and_inherited_values() {
     let result = describe(&cluster(), TOPIC, "t");
     assert_eq!(
         of(&result, "cleanup.policy"),
@@ -112,7 +112,7 @@ fn topic_lists_overrides_and_inherited_values() {
 }
 
 #[test]
-fn local_node_lists_every_key_and_hides_secrets() {
+fn local_node_configs_include_every_key_and_hide_sensitive_values() {
     let result = describe(&cluster(), NODE, "100");
     assert!(result.configs.len() > 340);
     assert_eq!(of(&result, "message.max.bytes"), Some((Some("70000"), 2)));
@@ -133,7 +133,7 @@ fn local_node_lists_every_key_and_hides_secrets() {
 }
 
 #[test]
-fn groups_and_subscriptions_have_defaults() {
+fn group_and_client_metrics_configs_include_defaults() {
     let mut fixture = cluster();
     fixture.config(GROUP, "g", "share.session.timeout.ms", "50000");
     fixture.config(CLIENT_METRICS, "m", "interval.ms", "1000");
@@ -158,7 +158,7 @@ fn groups_and_subscriptions_have_defaults() {
 }
 
 #[test]
-fn only_requested_keys_are_returned() {
+fn describe_configs_returns_only_the_requested_keys() {
     let fixture = cluster();
     let wanted = describe_with(&fixture, TOPIC, "t", Some(&["flush.ms", "no.such.key"]));
     assert_eq!(wanted.configs.len(), 1);
@@ -170,7 +170,7 @@ fn only_requested_keys_are_returned() {
 }
 
 #[test]
-fn invalid_resources_are_rejected() {
+fn describe_configs_rejects_invalid_resources() {
     let fixture = cluster();
     for (kind, name, expected) in [
         (TOPIC, "u", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
@@ -193,7 +193,7 @@ fn invalid_resources_are_rejected() {
 }
 
 #[test]
-fn invalid_stored_values_are_skipped_and_negative_retention_is_unlimited() {
+fn invalid_stored_configs_are_ignored_and_negative_retention_is_unlimited() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     fixture.config.properties = [("log.retention.hours".into(), "-1".into())].into();
@@ -236,7 +236,7 @@ fn repeated_resource_is_described_once_with_all_requested_keys() {
 }
 
 #[test]
-fn resources_other_than_topics_are_limited() {
+fn describe_configs_limits_the_number_of_non_topic_resources() {
     let resources = (0..=MAX_NON_TOPIC_RESOURCES)
         .map(|name| resource(CLIENT_METRICS, &name.to_string(), None))
         .chain([resource(TOPIC, "t", None)]);

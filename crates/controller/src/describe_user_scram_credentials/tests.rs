@@ -5,7 +5,7 @@ use super::*;
 use crate::testing::Fixture;
 
 #[test]
-fn each_user_is_listed_once_with_its_credentials() {
+fn each_scram_user_is_described_once_with_its_credentials() {
     let mut fixture = Fixture::new(0);
     for (name, mechanism) in [("b", 1), ("a", 2), ("a", 1)] {
         fixture.apply(UserScramCredentialRecord {

@@ -84,7 +84,7 @@ fn leaderless(elr: &[i32], last_known: &[i32]) -> PartitionChangeRecord {
 }
 
 #[test]
-fn the_preferred_leader_is_elected_where_it_is_in_sync() {
+fn preferred_replica_is_elected_if_it_is_in_the_isr() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2, 3], &[1, 2, 3]]);
     fixture.change("t", 1, led_by(2));
@@ -125,7 +125,7 @@ fn a_preferred_leader_that_is_fenced_or_out_of_sync_is_not_available() {
 }
 
 #[test]
-fn a_preferred_election_may_give_a_leaderless_partition_another_leader() {
+fn preferred_election_of_a_leaderless_partition_falls_back_to_the_elr() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2, 3], &[1]]);
     fixture.change("t", 0, leaderless(&[1, 3], &[1]));
@@ -153,7 +153,7 @@ fn the_last_known_leader_needs_no_unclean_election() {
 }
 
 #[test]
-fn an_unclean_election_is_for_partitions_without_a_leader() {
+fn unclean_election_applies_only_to_leaderless_partitions() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2], &[1, 2], &[1], &[1, 2]]);
     fixture.change("t", 1, leaderless(&[1], &[1]));
@@ -185,7 +185,7 @@ fn an_unclean_election_is_for_partitions_without_a_leader() {
 }
 
 #[test]
-fn a_null_list_stands_for_every_partition_that_needs_an_election() {
+fn null_topic_list_selects_every_partition_that_needs_an_election() {
     let mut fixture = Fixture::new(3);
     fixture.topic("a", &[&[1, 2], &[2, 1]]);
     fixture.topic("b", &[&[1, 2]]);
@@ -206,7 +206,7 @@ fn a_null_list_stands_for_every_partition_that_needs_an_election() {
 }
 
 #[test]
-fn empty_lists_get_empty_results() {
+fn elect_leaders_returns_empty_results_for_empty_lists() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     assert_eq!(answers(&decide(&fixture, PREFERRED, Some(&[]))), []);
@@ -215,7 +215,7 @@ fn empty_lists_get_empty_results() {
 }
 
 #[test]
-fn unknown_partition_does_not_block_the_others() {
+fn unknown_partition_does_not_block_other_elections() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, led_by(2));
@@ -233,7 +233,7 @@ fn unknown_partition_does_not_block_the_others() {
 }
 
 #[test]
-fn duplicate_topic_or_partition_is_invalid() {
+fn elect_leaders_rejects_a_duplicate_topic_or_partition() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.topic("u", &[&[1, 2], &[1, 2]]);
@@ -278,7 +278,11 @@ fn refused(change: fn(&mut ElectLeadersRequest), authorized: bool, code: ErrorCo
                 ],
                 None => vec![],
             };
-            assert_eq!(answers(&decision), expected, "version {version}");
+            assert_eq!(
+                answers(&decision),
+                expected,
+                "wrong partition errors in ElectLeaders v{version}"
+            );
             assert_eq!(decision.records, []);
             klamm_protocol::encode(&decision.response, version).unwrap();
         }
@@ -286,7 +290,7 @@ fn refused(change: fn(&mut ElectLeadersRequest), authorized: bool, code: ErrorCo
 }
 
 #[test]
-fn authorization_is_checked_first() {
+fn elect_leaders_checks_authorization_before_validation() {
     let everything_wrong = |request: &mut ElectLeadersRequest| {
         request.election_type = 9;
         request.timeout_ms = -1;
@@ -299,7 +303,7 @@ fn authorization_is_checked_first() {
 }
 
 #[test]
-fn expired_request_times_out() {
+fn expired_elect_leaders_request_times_out() {
     refused(
         |request| request.timeout_ms = 0,
         true,
@@ -341,7 +345,7 @@ fn an_unknown_election_type_is_invalid() {
 }
 
 #[test]
-fn there_is_no_limit_of_ten_thousand() {
+fn elect_leaders_handles_more_than_10_000_partitions() {
     let mut fixture = Fixture::new(2);
     let assignment: Vec<&[i32]> = vec![&[1, 2]; 10_001];
     fixture.topic("t", &assignment);
@@ -355,7 +359,7 @@ fn there_is_no_limit_of_ten_thousand() {
 }
 
 #[test]
-fn errors_do_not_repeat_an_overlong_topic_name() {
+fn election_errors_do_not_echo_an_overlong_topic_name() {
     let name = "t".repeat(30_000);
     let decision = decide(&Fixture::new(1), PREFERRED, Some(&[(&name, &[0, 1, 1])]));
     for result in &decision.response.replica_election_results[0].partition_result {

@@ -66,7 +66,7 @@ fn by_the_table(state: &State, kind: ElectionKind) -> (i32, How) {
 }
 
 #[test]
-fn every_small_state_is_decided_by_the_table() {
+fn elections_match_the_decision_table_for_all_small_partitions() {
     let orders: [&[i32]; 4] = [&[1], &[2, 1], &[1, 2, 3], &[3, 1, 2]];
     let sets = || (0u8..16).step_by(2);
     let mut decided = [0u32; 6];

@@ -65,7 +65,7 @@ fn fencing_moves_leadership_to_other_replicas() {
 }
 
 #[test]
-fn the_last_in_sync_replica_comes_back_as_the_leader() {
+fn last_isr_member_is_reelected_when_it_is_unfenced() {
     for (elr, left) in [
         (1, (-1, vec![], vec![1], vec![1])),
         (0, (-1, vec![1], vec![], vec![])),
@@ -96,7 +96,7 @@ fn unfenced_out_of_sync_broker_is_not_elected() {
 }
 
 #[test]
-fn with_unclean_elections_a_live_replica_leads_at_once() {
+fn unclean_election_elects_a_live_replica_immediately() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
@@ -149,7 +149,7 @@ fn unregistered_broker_leaves_every_isr() {
 /// Under random failures, restarts and shutdowns with unclean elections disabled, the leader is
 /// always in the ISR and no out-of-sync replica is elected.
 #[test]
-fn no_history_of_failures_elects_outside_the_rules() {
+fn random_failures_never_elect_an_out_of_sync_or_inactive_replica() {
     for seed in 0..200u64 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut fixture = Fixture::new(4);
@@ -170,7 +170,10 @@ fn no_history_of_failures_elects_outside_the_rules() {
             };
             fixture.apply_decision(&decision);
             for change in &decision.leader_changes {
-                assert!(change.how != How::Unclean, "seed {seed}: {change:?}");
+                assert!(
+                    change.how != How::Unclean,
+                    "seed {seed}: elections must be clean: {change:?}"
+                );
             }
             for (index, partition) in fixture.image.topics().iter().flat_map(|t| t.partitions()) {
                 let leader = partition.leader();

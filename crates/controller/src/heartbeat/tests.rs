@@ -75,7 +75,7 @@ fn shut_down(request: &mut BrokerHeartbeatRequest) {
 }
 
 #[test]
-fn a_broker_is_unfenced_when_it_has_seen_its_registration() {
+fn broker_is_unfenced_once_it_has_replayed_its_registration_record() {
     let mut cluster = Cluster::new(0);
     cluster.fixture.register(1, 80, true);
     let (id, epoch) = (BrokerId(1), BrokerEpoch(80));
@@ -93,7 +93,7 @@ fn a_broker_is_unfenced_when_it_has_seen_its_registration() {
 }
 
 #[test]
-fn a_stale_epoch_or_an_unknown_broker_is_refused() {
+fn heartbeat_with_a_stale_epoch_or_unknown_broker_is_rejected() {
     let cluster = Cluster::new(1);
     for (id, epoch) in [(1, 0), (1, 2), (7, 7), (-1, -1)] {
         let request = BrokerHeartbeatRequest {
@@ -152,7 +152,7 @@ fn controlled_shutdown_waits_until_brokers_see_the_new_leaders() {
 }
 
 #[test]
-fn a_new_controller_takes_over_a_controlled_shutdown() {
+fn controlled_shutdown_completes_after_a_controller_failover() {
     let mut cluster = Cluster::new(2);
     cluster.fixture.topic("t", &[&[1, 2]]);
     cluster.beat(shut_down, 1);
@@ -190,7 +190,7 @@ fn new_controller_resumes_a_partial_controlled_shutdown() {
 /// As in Apache Kafka, permitted unclean elections run when a controlled shutdown starts, but not
 /// on later heartbeats.
 #[test]
-fn pending_shutdown_causes_no_further_unclean_elections() {
+fn repeated_shutdown_heartbeat_triggers_no_unclean_election() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2]]);
     cluster
@@ -216,7 +216,7 @@ fn pending_shutdown_causes_no_further_unclean_elections() {
 }
 
 #[test]
-fn a_broker_that_leads_nothing_stops_at_once() {
+fn broker_without_leaderships_may_shut_down_immediately() {
     let mut cluster = Cluster::new(2);
     cluster.fixture.topic("t", &[&[2, 1]]);
     let decision = cluster.beat(shut_down, 1);
@@ -243,7 +243,7 @@ fn broker_can_request_fencing_and_immediate_shutdown() {
 }
 
 #[test]
-fn a_failed_directory_takes_its_replicas_out_of_sync() {
+fn log_directory_failure_moves_leadership_off_its_replicas() {
     let mut cluster = Cluster::new(2);
     let (good, bad) = (Uuid::from_bytes([0x71; 16]), Uuid::from_bytes([0x99; 16]));
     cluster.fixture.apply(BrokerRegistrationChangeRecord {
@@ -284,7 +284,7 @@ fn a_failed_directory_takes_its_replicas_out_of_sync() {
 }
 
 #[test]
-fn cordoned_directories_are_written_down_when_they_change() {
+fn cordoned_directories_are_persisted_only_when_they_change() {
     let mut cluster = Cluster::new(1);
     let dirs = |cordoned: &[u8]| {
         let ids = cordoned

@@ -83,7 +83,7 @@ fn cluster() -> Fixture {
 
 /// Compares random changes with a map as the reference model.
 #[test]
-fn random_changes_match_a_map_model() {
+fn random_incremental_config_changes_match_the_reference_model() {
     const KEYS: [&str; 3] = [
         "ssl.cipher.suites",
         "sasl.enabled.mechanisms",
@@ -142,7 +142,7 @@ fn random_changes_match_a_map_model() {
 }
 
 #[test]
-fn unchanged_value_is_rewritten_only_for_nodes() {
+fn unchanged_config_value_is_rewritten_only_for_broker_resources() {
     let mut fixture = cluster();
     for (kind, name, key, written) in [
         (TOPIC, "t", "flush.ms", 0),
@@ -160,7 +160,7 @@ fn unchanged_value_is_rewritten_only_for_nodes() {
 }
 
 #[test]
-fn resources_change_atomically_and_independently() {
+fn config_resources_are_altered_atomically_and_independently() {
     let fixture = cluster();
     let decision = decide(
         &fixture,
@@ -194,7 +194,7 @@ fn resources_change_atomically_and_independently() {
 }
 
 #[test]
-fn invalid_resources_are_rejected() {
+fn incremental_alter_configs_rejects_invalid_resources() {
     let fixture = cluster();
     let set: &[_] = &[("flush.ms", SET, Some("7"))];
     let refused = |kind, name, expected| {
@@ -223,7 +223,7 @@ fn invalid_resources_are_rejected() {
 }
 
 #[test]
-fn duplicate_alterable_resource_gets_one_result() {
+fn duplicate_config_resource_gets_one_result_if_its_type_is_alterable() {
     let fixture = cluster();
     let set = &[("k", SET, Some("v"))];
     for (kind, name, answers) in [
@@ -242,7 +242,7 @@ fn duplicate_alterable_resource_gets_one_result() {
 }
 
 #[test]
-fn invalid_operations_are_rejected() {
+fn invalid_config_operations_are_rejected() {
     let fixture = cluster();
     let invalid = ErrorCode::INVALID_REQUEST;
     for (op, value, expected) in [
@@ -290,7 +290,7 @@ fn changing_min_isr_clears_the_elr() {
 }
 
 #[test]
-fn directories_are_cordoned_by_their_broker() {
+fn cordoning_a_directory_requires_a_request_forwarded_by_a_broker() {
     let mut fixture = cluster();
     let requested = |value| vec![resource(NODE, "1", &[("cordoned.log.dirs", SET, value)])];
     let code = |fixture: &Fixture, value, forwarded| {

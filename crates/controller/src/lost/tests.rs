@@ -82,7 +82,7 @@ fn new_controller_treats_fenced_brokers_as_early_fenced() {
 }
 
 #[test]
-fn unrelated_partitions_are_elected_normally() {
+fn partition_without_an_early_fenced_replica_is_elected_normally() {
     let (mut fixture, lost) = lost(1);
     fixture.topic("bills", &[&[3, 2]]);
     let topic = fixture.image.topics().by_name("bills").unwrap();
@@ -92,7 +92,7 @@ fn unrelated_partitions_are_elected_normally() {
 }
 
 #[test]
-fn deferral_ends_on_session_expiry_or_unfencing() {
+fn unclean_election_deferral_ends_on_session_expiry_or_unfencing() {
     let (mut fixture, mut awaited) = lost(1);
     assert_eq!(awaited.next_deadline(), Some(at(9)));
     assert!(!awaited.end_sessions(fixture.image.cluster(), at(8)));
@@ -105,7 +105,7 @@ fn deferral_ends_on_session_expiry_or_unfencing() {
     fixture.fence(1, false);
     assert!(
         awaited.end_sessions(fixture.image.cluster(), at(1)),
-        "deferred elections may now run"
+        "unfencing must end the deferral of unclean elections"
     );
     assert_eq!(awaited.next_deadline(), None);
 

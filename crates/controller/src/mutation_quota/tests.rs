@@ -64,7 +64,7 @@ impl Cluster {
 }
 
 #[test]
-fn bucket_admits_a_burst_and_refills_up_to_its_capacity() {
+fn token_bucket_admits_a_burst_and_refills_up_to_its_capacity() {
     let mut cluster = Cluster::new(&[(USER, None)], 2.0);
     assert_eq!(cluster.charge("alice", "", 20), Ok(()));
     assert_eq!(cluster.charge("alice", "", 30), Ok(()));
@@ -79,7 +79,7 @@ fn bucket_admits_a_burst_and_refills_up_to_its_capacity() {
 }
 
 #[test]
-fn most_specific_entity_applies() {
+fn mutation_quota_of_the_most_specific_entity_applies() {
     let (user, any_user) = ((USER, Some("alice")), (USER, None));
     let (client, any_client) = ((CLIENT_ID, Some("app")), (CLIENT_ID, None));
     let mut cluster = Cluster::new(&[(USER, Some("bob"))], 100.0);
@@ -105,7 +105,7 @@ fn most_specific_entity_applies() {
 }
 
 #[test]
-fn entity_types_decide_which_clients_share_a_bucket() {
+fn quota_entity_type_determines_which_clients_share_a_token_bucket() {
     let (user, client) = ((USER, None), (CLIENT_ID, None));
     for (entity, expected) in [
         (&[user][..], [true, false, true]),
@@ -121,7 +121,7 @@ fn entity_types_decide_which_clients_share_a_bucket() {
 }
 
 #[test]
-fn new_client_ids_neither_exhaust_memory_nor_cancel_a_debt() {
+fn new_client_ids_neither_exhaust_quota_memory_nor_reset_throttling() {
     let mut cluster = Cluster::new(&[(CLIENT_ID, None)], 1.0);
     assert_eq!(cluster.charge("alice", "app", 20), Ok(()));
     for client_id in 0..MAX_BUCKETS + 10 {
@@ -149,7 +149,7 @@ fn assert_strict_since(
 }
 
 #[test]
-fn create_topics_is_charged_even_if_it_only_validates() {
+fn create_topics_consumes_mutation_quota_even_with_validate_only() {
     let topic = |name: &str| CreatableTopic {
         name: name.into(),
         num_partitions: 15,
@@ -178,7 +178,7 @@ fn create_topics_is_charged_even_if_it_only_validates() {
 }
 
 #[test]
-fn create_partitions_is_charged_for_the_new_partitions() {
+fn create_partitions_consumes_mutation_quota_per_new_partition() {
     let topic = |name: &str| CreatePartitionsTopic {
         name: name.into(),
         count: 30,
@@ -203,7 +203,7 @@ fn create_partitions_is_charged_for_the_new_partitions() {
 }
 
 #[test]
-fn delete_topics_is_charged_for_the_deleted_partitions() {
+fn delete_topics_consumes_mutation_quota_per_deleted_partition() {
     let request = DeleteTopicsRequest {
         topic_names: vec!["a".into(), "b".into()],
         ..Default::default()

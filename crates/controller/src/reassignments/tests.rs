@@ -72,7 +72,7 @@ fn isr(fixture: &mut Fixture, isr: &[i32]) {
 }
 
 #[test]
-fn a_reassignment_begins_with_all_replicas_old_and_new() {
+fn reassignment_starts_with_the_union_of_old_and_new_replicas() {
     let mut fixture = cluster();
     assert_eq!(move_to(&mut fixture, Some(&[5, 4, 2])), ErrorCode::NONE);
     let moving = (
@@ -109,7 +109,7 @@ fn reassignment_without_new_replicas_completes_immediately() {
 }
 
 #[test]
-fn another_target_replaces_the_first() {
+fn new_reassignment_replaces_the_ongoing_one() {
     let mut fixture = cluster();
     move_to(&mut fixture, Some(&[4, 2, 3]));
     move_to(&mut fixture, Some(&[4, 5, 3]));
@@ -128,7 +128,7 @@ fn another_target_replaces_the_first() {
 }
 
 #[test]
-fn cancellation_restores_the_original_replicas() {
+fn cancelling_a_reassignment_restores_the_original_replicas() {
     let mut fixture = cluster();
     assert_eq!(
         move_to(&mut fixture, None),
@@ -141,7 +141,7 @@ fn cancellation_restores_the_original_replicas() {
 }
 
 #[test]
-fn to_cancel_when_only_new_replicas_are_in_sync_is_unclean() {
+fn cancelling_with_only_adding_replicas_in_the_isr_requires_an_unclean_election() {
     let mut fixture = cluster();
     move_to(&mut fixture, Some(&[4, 5, 6]));
     isr(&mut fixture, &[4, 5]);
@@ -159,7 +159,7 @@ fn to_cancel_when_only_new_replicas_are_in_sync_is_unclean() {
 }
 
 #[test]
-fn a_leaderless_partition_can_be_cancelled() {
+fn reassignment_of_a_leaderless_partition_can_be_cancelled() {
     let mut fixture = cluster();
     move_to(&mut fixture, Some(&[4, 5, 6]));
     fixture.change(
@@ -268,7 +268,7 @@ fn ongoing_reassignments_are_listed() {
 }
 
 #[test]
-fn success_has_no_error_message() {
+fn successful_reassignment_responses_have_a_null_error_message() {
     let fixture = cluster();
     let moved = alter_partition_reassignments(&fixture.view(), &request("t", &[]));
     assert_eq!(moved.response.error_message, None);
@@ -278,7 +278,7 @@ fn success_has_no_error_message() {
 }
 
 #[test]
-fn cancelling_does_not_elect_a_removed_last_known_leader() {
+fn cancelling_a_reassignment_does_not_elect_a_removed_last_known_leader() {
     let mut fixture = cluster();
     assert_eq!(move_to(&mut fixture, Some(&[4, 5])), ErrorCode::NONE);
     let offline = PartitionChangeRecord {
@@ -293,7 +293,7 @@ fn cancelling_does_not_elect_a_removed_last_known_leader() {
 }
 
 #[test]
-fn error_does_not_repeat_an_overlong_topic_name() {
+fn reassignment_error_does_not_echo_an_overlong_topic_name() {
     let request = request(&"t".repeat(30_000), &[(0, None)]);
     let decision = alter_partition_reassignments(&cluster().view(), &request);
     let result = &decision.response.responses[0].partitions[0];

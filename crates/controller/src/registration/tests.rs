@@ -75,7 +75,7 @@ fn a_new_broker_is_registered_and_fenced() {
 }
 
 #[test]
-fn same_incarnation_keeps_its_epoch_and_state() {
+fn reregistration_of_the_same_incarnation_keeps_its_epoch_and_state() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     let again = request(1, 1);
@@ -89,7 +89,7 @@ fn same_incarnation_keeps_its_epoch_and_state() {
 }
 
 #[test]
-fn new_incarnation_waits_until_the_previous_one_is_gone() {
+fn new_incarnation_is_rejected_until_the_previous_one_expires_or_disconnects() {
     let fixture = Fixture::new(1);
     let other = request(1, 9);
     let sessions = sessions(&fixture);
@@ -112,7 +112,7 @@ fn new_incarnation_waits_until_the_previous_one_is_gone() {
 }
 
 #[test]
-fn new_incarnation_also_waits_for_a_fenced_one() {
+fn new_incarnation_is_rejected_while_a_fenced_one_has_a_session() {
     let mut fixture = Fixture::new(0);
     fixture.register(1, 1, true);
     let other = request(1, 9);
@@ -121,7 +121,10 @@ fn new_incarnation_also_waits_for_a_fenced_one() {
         let now = Now(Duration::from_secs(seconds));
         ask(&other).decide(&fixture.view(), sessions, now)
     };
-    assert!(decide(&sessions, 1).is_ok(), "it has no session");
+    assert!(
+        decide(&sessions, 1).is_ok(),
+        "registration must succeed if the previous incarnation has no session"
+    );
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
     sessions.heard(broker, Offset(1), Now(Duration::from_secs(2)));
     let duplicate = Err(RegistrationError::Duplicate(BrokerId(1)));
@@ -154,7 +157,11 @@ fn shared_log_directory_proves_the_previous_incarnation_exited() {
     let both = [&other[..], &own].concat();
     assert_eq!(decide(unknown, &both), Ok(Some(session_end)));
     assert_eq!(decide(unknown, &other), duplicate);
-    assert_eq!(decide(connected, &own), duplicate, "it is seen alive");
+    assert_eq!(
+        decide(connected, &own),
+        duplicate,
+        "registration must fail while the previous incarnation is connected"
+    );
 }
 
 /// Broker 1 is the only ISR member. Broker 2 could be elected uncleanly.
@@ -183,7 +190,11 @@ fn registration_before_session_expiry_loses_no_records() {
             let (early, late) = (Now::default(), Now(Duration::from_secs(60)));
             let decided = requested.decide(&fixture.view(), &sessions, late).unwrap();
             assert_eq!(decided.response.awaited_until, None);
-            assert_eq!(decided.leader_changes[0].to, BrokerId(2), "Kafka's rule");
+            assert_eq!(
+                decided.leader_changes[0].to,
+                BrokerId(2),
+                "after session expiry, broker 2 must be elected uncleanly"
+            );
 
             let decided = requested.decide(&fixture.view(), &sessions, early).unwrap();
             fixture.apply_decision(&decided);
@@ -266,7 +277,7 @@ fn clean_restart_keeps_the_broker_in_the_elr() {
 }
 
 #[test]
-fn invalid_registrations_are_rejected() {
+fn invalid_broker_registrations_are_rejected() {
     let fixture = Fixture::new(1);
     let code = |change: &dyn Fn(&mut BrokerRegistrationRequest)| {
         let mut request = request(2, 9);

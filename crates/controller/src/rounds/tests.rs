@@ -43,7 +43,7 @@ fn rebalance_elects_preferred_leaders_in_bounded_rounds() {
 }
 
 #[test]
-fn unclean_elections_are_for_topics_that_allow_them() {
+fn periodic_unclean_election_applies_only_to_topics_that_enable_it() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2], &[1, 2], &[1, 2]]);
     for index in 0..2 {

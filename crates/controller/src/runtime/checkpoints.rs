@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn uncommitted_writes_keep_one_checkpoint() {
+    fn only_one_image_checkpoint_is_kept_for_uncommitted_writes() {
         let mut checkpoints = Checkpoints::new(Replay::default());
         (1..=5).for_each(|end| write(&mut checkpoints, 1, INTERVAL_BYTES, end));
         checkpoints.commit(Offset(0));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn other_large_writes_keep_the_committed_checkpoint() {
+    fn large_write_keeps_the_committed_checkpoint_except_for_a_very_large_failover() {
         for (record, partitions) in [
             (
                 Record::from(PartitionChangeRecord::default()),

@@ -85,7 +85,7 @@ mod tests {
     const EPOCH: BrokerEpoch = BrokerEpoch(5);
 
     #[test]
-    fn incarnation_is_connected_from_its_heartbeat_until_the_last_close() {
+    fn broker_is_connected_from_its_first_heartbeat_until_its_last_connection_closes() {
         let mut connections = Connections::default();
         connections.identify(ConnectionId(1), BROKER, None);
         assert!(!connections.is_connected(BROKER, EPOCH));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_belongs_to_the_broker_it_named_last() {
+    fn connection_is_attributed_to_the_most_recent_broker_id() {
         let mut connections = Connections::default();
         for id in 0..100 {
             connections.identify(ConnectionId(1), BrokerId(id), None);

@@ -71,7 +71,7 @@ mod tests {
     use crate::testing::NODE;
 
     #[test]
-    fn enabled_tasks_run_at_their_intervals() {
+    fn enabled_periodic_tasks_run_at_their_intervals() {
         let mut config = Config::new(String::new(), registration(NODE, 1));
         assert_eq!(Schedule::new(&config, Now::default()).next(), None);
         config.rebalance_interval = Some(Duration::from_secs(9));
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn waves_of_preferred_elections_are_paced() {
+    fn next_batch_of_preferred_elections_is_scheduled_after_the_wave_interval() {
         let mut config = Config::new(String::new(), registration(NODE, 1));
         config.rebalance_interval = Some(Duration::from_secs(300));
         let (task, now) = (Task::PreferredElection, Now::default());

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_returns_in_waves() {
+    fn preferred_leaders_are_elected_in_bounded_batches() {
         let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(120));
         let waves = [0; 3].map(|minute| wave(&mut rebalancer, &mut fixture, minute));
         assert_eq!(waves, [(50, true), (50, true), (20, false)]);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn replica_that_never_catches_up_delays_rebalancing_only_for_a_time() {
+    fn lagging_replica_delays_leader_rebalancing_for_at_most_30_minutes() {
         let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(3));
         set_isr(&mut fixture, &[2]);
         let waves = [0, 29, 30].map(|minute| wave(&mut rebalancer, &mut fixture, minute).0);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn suspect_broker_gets_no_leadership_for_a_time() {
+    fn suspect_broker_is_excluded_from_leader_rebalancing_for_30_minutes() {
         let (mut rebalancer, fixture) = (Rebalancer::new(50), unbalanced(3));
         let waves = [0, 29, 30].map(|minute| {
             let now = Now(Duration::from_secs(60 * minute));

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn interval_starts_with_the_first_new_record() {
+    fn snapshot_interval_starts_with_the_first_new_record() {
         let mut policy = SnapshotPolicy::new(u64::MAX, Some(at(10)));
         policy.add_bytes(0, at(1));
         assert_eq!(policy.deadline(), None);

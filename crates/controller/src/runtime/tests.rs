@@ -323,7 +323,7 @@ fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
 }
 
 #[test]
-fn voter_without_a_high_watermark_responds_at_once() {
+fn voter_without_a_high_watermark_responds_to_reads_immediately() {
     let mut node = Node::new(3, &Fixture::new(0));
     node.drain();
     assert_eq!(node.raft.high_watermark(), None);
@@ -373,7 +373,7 @@ fn nothing_is_sent_or_written_after_a_failed_persist() {
 }
 
 #[test]
-fn sessions_expire_only_up_to_the_oldest_queued_request() {
+fn session_expiry_does_not_advance_past_the_oldest_queued_request() {
     let mut node = Node::active();
     for millis in (0..20_000).step_by(100) {
         assert!(node.tick(millis, Some(millis.min(8_999))).is_empty());
@@ -387,7 +387,7 @@ fn sessions_expire_only_up_to_the_oldest_queued_request() {
 }
 
 #[test]
-fn large_failovers_take_one_tick_each() {
+fn brokers_with_many_partitions_are_fenced_one_per_tick() {
     let mut fixture = Fixture::new(3);
     fixture.topic("orders", &vec![&[1, 2, 3][..]; 10_000]);
     let mut node = Node::new(1, &fixture);
@@ -404,13 +404,13 @@ fn large_failovers_take_one_tick_each() {
 }
 
 #[test]
-fn long_pause_is_reported_and_fences_no_broker() {
+fn long_controller_pause_is_reported_and_fences_no_broker() {
     let mut node = Node::active();
     assert!(matches!(node.tick(12_000, None)[..], [Output::Stalled(_)]));
 }
 
 #[test]
-fn rebalance_pauses_after_each_wave() {
+fn leader_rebalance_pauses_after_each_batch_of_elections() {
     let mut fixture = Fixture::new(2);
     fixture.topic("orders", &vec![&[1, 2][..]; 2_500]);
     for index in 0..2_500 {
@@ -488,7 +488,7 @@ fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
 }
 
 #[test]
-fn fencing_does_not_wait_for_a_decision_and_invalidates_it() {
+fn fencing_preempts_and_invalidates_an_in_flight_request_decision() {
     let mut node = Node::active();
     let is_active = |image: &Image| image.cluster().is_active(BrokerId(1));
     let basis = node.runtime.begin_decision();
@@ -504,7 +504,7 @@ fn fencing_does_not_wait_for_a_decision_and_invalidates_it() {
 }
 
 #[test]
-fn step_down_invalidates_a_decision() {
+fn step_down_invalidates_an_in_flight_request_decision() {
     let mut node = Node::active();
     let basis = node.runtime.begin_decision();
     node.raft.resign(node.raft.epoch(), node.now);
@@ -516,7 +516,7 @@ fn step_down_invalidates_a_decision() {
 }
 
 #[test]
-fn periodic_tasks_wait_for_a_decision() {
+fn periodic_tasks_are_deferred_while_a_request_is_being_processed() {
     let mut node = Node::new(1, &Fixture::new(0));
     node.runtime.config.max_idle_interval = Some(Duration::from_millis(10));
     node.bootstrap();

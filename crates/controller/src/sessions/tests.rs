@@ -31,7 +31,7 @@ fn new_controller_gives_unfenced_brokers_a_full_session() {
 }
 
 #[test]
-fn the_deadline_is_when_a_session_has_ended() {
+fn next_deadline_is_the_session_expiry_of_an_unfenced_broker() {
     let mut fixture = Fixture::new(1);
     let sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     let deadline = sessions.next_deadline(fixture.image.cluster()).unwrap();
@@ -43,7 +43,7 @@ fn the_deadline_is_when_a_session_has_ended() {
 }
 
 #[test]
-fn session_belongs_to_one_registration() {
+fn broker_session_does_not_carry_over_to_a_new_registration() {
     let mut fixture = Fixture::new(1);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     sessions.handed_over(BrokerId(1), Offset(5));
@@ -58,7 +58,7 @@ fn session_belongs_to_one_registration() {
 }
 
 #[test]
-fn a_broker_is_caught_up_when_it_has_seen_its_registration() {
+fn broker_is_caught_up_once_it_has_replayed_its_registration_record() {
     let mut fixture = Fixture::new(1);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(40), at(0));
     let is_caught_up = |sessions: &Sessions, fixture: &Fixture, offset| {
@@ -76,7 +76,7 @@ fn a_broker_is_caught_up_when_it_has_seen_its_registration() {
 }
 
 #[test]
-fn shutdown_completes_when_all_active_brokers_have_caught_up() {
+fn controlled_shutdown_completes_when_all_active_brokers_have_caught_up() {
     let mut fixture = Fixture::new(3);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     fixture.apply(

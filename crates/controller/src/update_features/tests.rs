@@ -85,7 +85,7 @@ fn names(records: &[Record]) -> Vec<String> {
 }
 
 #[test]
-fn all_features_change_or_none() {
+fn feature_updates_are_atomic() {
     let mut fixture = cluster(22);
     let good = update("group.version", 1, UPGRADE);
     let bad = update("share.version", 9, UPGRADE);
@@ -108,7 +108,7 @@ fn all_features_change_or_none() {
 }
 
 #[test]
-fn old_versions_return_per_feature_results() {
+fn update_features_returns_per_feature_results_only_before_v2() {
     let fixture = cluster(33);
     let ask = |version| {
         let updates = vec![update("group.version", 1, UPGRADE)];
@@ -121,7 +121,7 @@ fn old_versions_return_per_feature_results() {
 }
 
 #[test]
-fn level_change_must_match_the_upgrade_type() {
+fn feature_level_change_must_match_the_upgrade_type() {
     let fixture = cluster(33);
     let told = |feature, level, kind, part: &str| {
         let text = refused(&fixture, feature, level, kind);
@@ -156,7 +156,7 @@ fn level_change_must_match_the_upgrade_type() {
 }
 
 #[test]
-fn kraft_version_is_raised_by_the_quorum() {
+fn kraft_version_upgrade_is_delegated_to_the_raft_layer() {
     let requested = |kraft_version, updates: &[(&str, i16)]| {
         let updates = updates.iter();
         let updates = updates.map(|(feature, level)| update(feature, *level, UPGRADE));
@@ -183,7 +183,7 @@ fn kraft_version_is_raised_by_the_quorum() {
 }
 
 #[test]
-fn every_node_must_support_the_level() {
+fn feature_upgrade_requires_every_node_to_support_the_level() {
     let mut fixture = cluster(24);
     fixture.register(2, 2, true);
     let text = refused(&fixture, "group.version", 1, UPGRADE);

@@ -5,7 +5,7 @@ const TOPIC: i8 = 2;
 const NODES: i8 = 4;
 
 #[test]
-fn most_specific_config_wins() {
+fn topic_config_overrides_node_cluster_and_static_configs() {
     let key = "unclean.leader.election.enable";
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
@@ -75,7 +75,10 @@ fn elections_depend_only_on_the_declared_configs() {
                 .map(change)
                 .iter()
                 .any(|now| *now != seen(&plain()));
-            assert_eq!(is_seen, is_read, "{key} of {name:?}");
+            assert_eq!(
+                is_seen, is_read,
+                "{key} on {name:?} must affect elections only if it is an election config"
+            );
         }
     }
 }
@@ -104,7 +107,7 @@ fn a_replica_in_a_failed_directory_is_not_live() {
 }
 
 #[test]
-fn a_new_replica_goes_to_the_only_directory() {
+fn new_replica_is_assigned_to_the_only_log_directory_of_its_broker() {
     let fixture = Fixture::new(1);
     assert_eq!(
         fixture.view().default_dir(BrokerId(1)),
@@ -117,7 +120,7 @@ fn a_new_replica_goes_to_the_only_directory() {
 }
 
 #[test]
-fn view_requires_a_metadata_version() {
+fn controller_view_requires_a_metadata_version() {
     let config = ControllerConfig::new(NODE);
     assert!(View::new(&Image::new(), &config).is_none());
 }

@@ -101,7 +101,9 @@ impl Controller {
         let (_, image) = self.image.get_or_insert_with(|| {
             let mut image = Image::new();
             for record in &records {
-                image.apply(record).expect("the model is consistent");
+                image
+                    .apply(record)
+                    .expect("the simulated controller's records should apply to the image");
             }
             (records, Arc::new(image))
         });

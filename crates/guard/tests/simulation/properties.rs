@@ -37,7 +37,11 @@ fn up_to(world: &mut World, max: Duration) -> Duration {
 
 fn assert_no_action(world: &World) {
     for id in 0..world.hosts.len() {
-        assert_eq!(world.actions(id), [], "broker {id}");
+        assert_eq!(
+            world.actions(id),
+            [],
+            "the guard of broker {id} must not act"
+        );
     }
 }
 
@@ -55,7 +59,7 @@ fn assert_recovers(world: &mut World) {
 }
 
 #[test]
-fn incomplete_evidence_causes_no_action() {
+fn guard_does_not_act_on_a_brief_stall_overload_or_slow_disk() {
     for_each_seed(|world| {
         for _ in 0..4 {
             let (id, now) = (any(world), world.now);
@@ -83,7 +87,7 @@ fn incomplete_evidence_causes_no_action() {
 }
 
 #[test]
-fn single_fault_is_fenced_promptly_with_one_heartbeat() {
+fn failed_broker_is_fenced_promptly_with_one_heartbeat() {
     for_each_seed(|world| {
         let (id, delay) = (any(world), up_to(world, secs(2)));
         world.run(delay);
@@ -131,7 +135,7 @@ fn no_guard_acts_while_shared_storage_stalls() {
 /// The hardest case for guards that do not coordinate: a hung peer looks healthy until it is
 /// paused, and the delays exceed the stagger.
 #[test]
-fn concurrent_guards_keep_the_min_isr() {
+fn concurrent_guards_never_take_a_partition_below_min_isr() {
     for_each_seed(|world| {
         world.shares_metadata_disk = false;
         world.max_delay_ms = world.rng.u64(..=600);
@@ -157,7 +161,7 @@ fn concurrent_guards_keep_the_min_isr() {
 
 /// Without guards, only the partitions that the last broker leads would stay unavailable.
 #[test]
-fn disk_that_never_recovers_from_a_shared_stall_keeps_no_other_partition() {
+fn broker_still_hung_after_a_shared_storage_stall_gains_no_leadership() {
     for_each_seed(|world| {
         world.shares_metadata_disk = world.rng.bool();
         let lost = any(world);
@@ -178,7 +182,7 @@ fn disk_that_never_recovers_from_a_shared_stall_keeps_no_other_partition() {
 }
 
 #[test]
-fn any_mix_of_faults_keeps_the_rules_and_heals() {
+fn guard_invariants_hold_and_the_cluster_recovers_under_random_faults() {
     for_each_seed(|world| {
         world.shares_metadata_disk = world.rng.bool();
         world.max_delay_ms = world.rng.u64(..=600);

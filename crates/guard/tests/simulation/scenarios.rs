@@ -28,7 +28,7 @@ fn min_isr(partition: &str, healthy: usize, needed: usize) -> Refusal {
 }
 
 #[test]
-fn starting_process_is_not_tied_to_the_previous_epoch() {
+fn crash_before_registration_does_not_fence_the_previous_broker_epoch() {
     let mut world = cluster(|_| {});
     world.restart(0);
     world.run(secs(2));
@@ -39,7 +39,7 @@ fn starting_process_is_not_tied_to_the_previous_epoch() {
 }
 
 #[test]
-fn registration_from_another_host_is_never_fenced() {
+fn guard_never_fences_a_broker_registered_from_another_host() {
     let mut world = cluster(|_| {});
     world.controller.brokers[0].epoch += 1;
     world.controller.brokers[0].is_on_another_host = true;
@@ -51,7 +51,7 @@ fn registration_from_another_host_is_never_fenced() {
 }
 
 #[test]
-fn broker_in_controlled_shutdown_gets_no_heartbeat_and_no_pause() {
+fn guard_neither_fences_nor_pauses_a_broker_in_controlled_shutdown() {
     for fault in Fault::ALL {
         let mut world = cluster(|_| {});
         world.controller.brokers[0].is_shutting_down = true;
@@ -67,7 +67,7 @@ fn broker_in_controlled_shutdown_gets_no_heartbeat_and_no_pause() {
 }
 
 #[test]
-fn exit_is_fenced_after_a_controller_failover() {
+fn exited_broker_is_fenced_after_a_controller_failover() {
     let mut world = cluster(|_| {});
     world.controller.fail(world.now, secs(5));
     world.hosts[0].has_exited = true;
@@ -77,7 +77,7 @@ fn exit_is_fenced_after_a_controller_failover() {
 }
 
 #[test]
-fn exit_that_is_noticed_late_does_not_renew_the_session() {
+fn guard_sends_no_fencing_heartbeat_for_a_broker_exit_detected_too_late() {
     let mut world = cluster(|_| {});
     world.hosts[0].guard_stalled_until = world.now + secs(4);
     world.hosts[0].has_exited = true;
@@ -87,7 +87,7 @@ fn exit_that_is_noticed_late_does_not_renew_the_session() {
 }
 
 #[test]
-fn exit_does_not_hasten_an_unclean_election() {
+fn exited_broker_is_not_fenced_if_that_could_cause_an_unclean_election() {
     let mut world = cluster(|_| {});
     world.hosts[1].hung_until[1] = NEVER;
     world.controller.add_partition(&[0, 1], 1);
@@ -102,7 +102,7 @@ fn exit_does_not_hasten_an_unclean_election() {
 }
 
 #[test]
-fn frozen_broker_at_the_min_isr_is_reset_only_once_the_controller_has_fenced_it() {
+fn guard_resets_connections_of_a_frozen_broker_at_min_isr_only_once_it_is_fenced() {
     let mut world = cluster(|_| {});
     world.hosts[0].frozen_until = NEVER;
     world.hosts[1].frozen_until = NEVER;
@@ -114,7 +114,7 @@ fn frozen_broker_at_the_min_isr_is_reset_only_once_the_controller_has_fenced_it(
 }
 
 #[test]
-fn live_broker_is_not_fenced_without_the_means_to_reset_it() {
+fn live_broker_is_not_fenced_if_its_connections_cannot_be_reset() {
     let mut world = cluster(|_| {});
     world.hosts[0].seen.process.reset_error = Some("denied".to_owned());
     world.hosts[0].frozen_until = NEVER;
@@ -129,7 +129,7 @@ fn live_broker_is_not_fenced_without_the_means_to_reset_it() {
 }
 
 #[test]
-fn live_broker_is_left_alone_without_a_controller() {
+fn guard_does_not_act_on_a_frozen_broker_during_a_controller_outage() {
     let mut world = cluster(|_| {});
     world.controller.fail(world.now, secs(60));
     world.hosts[0].frozen_until = NEVER;
@@ -139,7 +139,7 @@ fn live_broker_is_left_alone_without_a_controller() {
 }
 
 #[test]
-fn combined_node_is_not_paused() {
+fn guard_does_not_pause_a_combined_broker_and_controller() {
     let mut world = cluster(|settings| settings.is_controller = true);
     world.hosts[0].hung_until[0] = NEVER;
     world.run(secs(10));
@@ -148,7 +148,7 @@ fn combined_node_is_not_paused() {
 }
 
 #[test]
-fn single_replica_blocks_a_pause_only_if_its_directory_works() {
+fn single_replica_partition_blocks_a_broker_pause_only_if_its_directory_is_healthy() {
     paused(|world| world.controller.add_partition(&[0], 0));
 
     let mut world = cluster(|_| {});
@@ -163,7 +163,7 @@ fn single_replica_blocks_a_pause_only_if_its_directory_works() {
 }
 
 #[test]
-fn paused_broker_is_resumed_early_only_for_a_working_directory() {
+fn paused_broker_is_resumed_for_min_isr_only_if_the_replica_directory_is_healthy() {
     for (directory, expected) in [
         (0, vec![]),
         (1, vec![Resumption::Refused(min_isr("t-3", 1, 2))]),
@@ -177,7 +177,7 @@ fn paused_broker_is_resumed_early_only_for_a_working_directory() {
 }
 
 #[test]
-fn operator_overrides_a_pause_for_the_rest_of_the_fault() {
+fn broker_resumed_by_the_operator_is_not_paused_again_for_the_same_fault() {
     for sends_sigterm in [true, false] {
         let mut world = paused(|_| {});
         match sends_sigterm {
@@ -194,7 +194,7 @@ fn operator_overrides_a_pause_for_the_rest_of_the_fault() {
 }
 
 #[test]
-fn controller_outage_ends_a_pause_only_if_a_directory_works() {
+fn long_controller_outage_resumes_a_paused_broker_only_if_a_directory_is_healthy() {
     for (outage, works, is_resumed) in [(3, true, false), (60, true, true), (60, false, false)] {
         let mut world =
             paused(|world| world.hosts[0].hung_until[1] = if works { secs(0) } else { NEVER });
@@ -206,7 +206,7 @@ fn controller_outage_ends_a_pause_only_if_a_directory_works() {
 }
 
 #[test]
-fn resumed_broker_is_reset_until_it_has_read_that_it_was_fenced() {
+fn connections_of_a_resumed_broker_are_reset_until_it_learns_it_was_fenced() {
     let mut world = paused(|_| {});
     world.hosts[0].paused_until = world.now;
     world.run(secs(10));
@@ -217,7 +217,7 @@ fn resumed_broker_is_reset_until_it_has_read_that_it_was_fenced() {
 }
 
 #[test]
-fn exit_does_not_leave_a_partition_to_a_lost_peer() {
+fn exited_broker_is_not_fenced_if_the_other_isr_member_is_unresponsive() {
     let mut world = cluster(|_| {});
     world.controller.add_partition(&[0, 1], 0);
     (
@@ -232,7 +232,7 @@ fn exit_does_not_leave_a_partition_to_a_lost_peer() {
 }
 
 #[test]
-fn silence_between_two_heartbeats_is_no_freeze() {
+fn silence_shorter_than_the_heartbeat_interval_is_not_treated_as_a_freeze() {
     let mut world = cluster(|settings| settings.timeout = secs(1));
     world.hosts[0].overloaded_until = NEVER;
     for _ in 0..5 {
@@ -243,7 +243,7 @@ fn silence_between_two_heartbeats_is_no_freeze() {
 }
 
 #[test]
-fn one_fault_gets_at_most_two_heartbeats() {
+fn guard_sends_at_most_two_fencing_heartbeats_per_fault() {
     let mut world = paused(|_| {});
     for _ in 0..3 {
         world.hosts[0].guard_stalled_until = world.now + secs(1);

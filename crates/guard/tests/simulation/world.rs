@@ -193,17 +193,30 @@ impl World {
         assert!(!(decision.pause && host.settings.is_controller));
         assert!(
             !decision.pause || host.is_hung(now),
-            "paused a working disk"
+            "the guard must not pause a broker whose disk is healthy"
         );
-        assert!(!(is_acting && host.has_exited), "acted on a later process");
+        assert!(
+            !(is_acting && host.has_exited),
+            "the guard must not pause or reset a broker that has exited"
+        );
         if is_acting && !was_acting {
             let has_lasted = host.failed_at.is_some_and(|at| now >= at + TIMEOUT);
-            assert!(has_lasted, "acted on a healthy broker");
+            assert!(
+                has_lasted,
+                "the guard must not act before a fault has lasted for the timeout"
+            );
         }
         let Some(epoch) = decision.fence else { return };
-        assert_eq!(Some(epoch.0), host.epoch, "fenced another incarnation");
+        assert_eq!(
+            Some(epoch.0),
+            host.epoch,
+            "the guard must fence only its own broker's epoch"
+        );
         if !host.has_exited {
-            assert!(!host.is_running(now), "fenced a broker that runs");
+            assert!(
+                !host.is_running(now),
+                "the guard must not fence a running broker"
+            );
             assert!(decision.reset && host.seen.process.reset_at.is_some());
         }
         host.heartbeats += 1;

@@ -49,7 +49,7 @@ use PatternType::*;
 use Permission::*;
 
 #[test]
-fn without_an_acl_about_the_resource_the_configuration_decides() {
+fn allow_everyone_if_no_acl_found_applies_only_to_resources_without_acls() {
     let none = Acls::default();
     assert!(!none.allow(&alice(Read, "t"), &closed()));
     assert!(none.allow(&alice(Read, "t"), &open()));
@@ -64,7 +64,7 @@ fn without_an_acl_about_the_resource_the_configuration_decides() {
 }
 
 #[test]
-fn without_an_authorizer_everybody_may_do_everything() {
+fn all_operations_are_allowed_without_an_authorizer() {
     let acls = acls([acl("t", Literal, All, Deny)]);
     let action = alice(Read, "t");
     let off = Authorizer::new(&acls, None);
@@ -75,7 +75,7 @@ fn without_an_authorizer_everybody_may_do_everything() {
 }
 
 #[test]
-fn super_users_may_do_what_is_denied() {
+fn super_users_bypass_deny_acls() {
     let acls = acls([acl("t", Literal, All, Deny)]);
     let super_users = ["User:alice".to_owned()].into();
     let config = AuthorizerConfig {
@@ -87,7 +87,7 @@ fn super_users_may_do_what_is_denied() {
 }
 
 #[test]
-fn deny_wins_wherever_it_stands() {
+fn deny_acl_overrides_allow_acls_for_every_pattern_type() {
     for deny in [
         acl("ab", Literal, Read, Deny),
         acl("a", Prefixed, Read, Deny),
@@ -103,7 +103,7 @@ fn deny_wins_wherever_it_stands() {
 }
 
 #[test]
-fn allowing_implies_describing_and_denying_does_not() {
+fn allow_acl_implies_describe_but_deny_acl_does_not() {
     for operation in [Read, Write, Delete, Alter] {
         let allowing = acls([acl("t", Literal, operation, Allow)]);
         assert!(allowing.allow(&alice(Describe, "t"), &closed()));
@@ -121,7 +121,7 @@ fn allowing_implies_describing_and_denying_does_not() {
 }
 
 #[test]
-fn principals_and_hosts_match_exactly_or_as_wildcards() {
+fn acl_principals_and_hosts_match_exactly_by_wildcard_or_by_cidr_range() {
     let with = |principal: &str, host: &str| {
         let acl = acl("t", Literal, Read, Allow);
         acls([Acl {
@@ -152,7 +152,7 @@ fn principals_and_hosts_match_exactly_or_as_wildcards() {
 }
 
 #[test]
-fn ipv6_ranges() {
+fn acl_hosts_match_ipv6_addresses_and_cidr_ranges() {
     let ipv6 = "2001:db8::1".parse().unwrap();
     assert!(is_host("2001:db8::/32", ipv6));
     assert!(is_host("::/0", ipv6));
@@ -161,7 +161,7 @@ fn ipv6_ranges() {
 }
 
 #[test]
-fn a_removed_acl_counts_no_more() {
+fn acl_can_be_removed_only_once() {
     let id = Uuid::from_bytes([9; 16]);
     let mut acls = Acls::default();
     acls.add(&acl("t", Literal, Read, Allow).to_record(id))
@@ -176,7 +176,7 @@ fn a_removed_acl_counts_no_more() {
 }
 
 #[test]
-fn matching_agrees_with_looking_at_every_acl() {
+fn acl_lookup_matches_a_linear_scan() {
     let names = [
         "", "a", "b", "ab", "aa", "aba", "abab", "é", "éa", "*", "a*", "ac", "aca",
     ];
@@ -214,15 +214,19 @@ fn matching_agrees_with_looking_at_every_acl() {
             assert_eq!(
                 acls.allow(&action, &closed()),
                 allowed && !denied,
-                "seed {seed}: {name}"
+                "seed {seed}: wrong result for topic {name} when denying by default"
             );
-            assert_eq!(acls.allow(&action, &open()), !denied, "seed {seed}: {name}");
+            assert_eq!(
+                acls.allow(&action, &open()),
+                !denied,
+                "seed {seed}: wrong result for topic {name} when allowing by default"
+            );
         }
     }
 }
 
 #[test]
-fn write_to_any_topic_agrees_with_trying_every_name() {
+fn write_to_any_topic_authorization_matches_a_check_of_each_topic() {
     let mut rng = Rng::with_seed(679);
     let patterns = [
         ("*", Literal),

@@ -27,11 +27,14 @@ fn topic_on(
 
 fn refused(checked: Result<(), String>, part: &str) {
     let text = checked.expect_err(part);
-    assert!(text.contains(part), "{text} does not say {part}");
+    assert!(
+        text.contains(part),
+        "error message {text} should contain {part}"
+    );
 }
 
 #[test]
-fn every_default_is_a_value_of_its_key_and_names_are_there_once() {
+fn config_keys_are_unique_and_have_valid_defaults() {
     for table in [TOPIC_KEYS, GROUP_KEYS, CLIENT_METRICS_KEYS] {
         let names: BTreeSet<&str> = table.iter().map(|key| key.name).collect();
         assert_eq!(names.len(), table.len());
@@ -56,7 +59,7 @@ fn every_default_is_a_value_of_its_key_and_names_are_there_once() {
 }
 
 #[test]
-fn broker_keys_are_those_of_apache_kafka() {
+fn broker_config_keys_match_apache_kafka() {
     // The number of broker configs in Apache Kafka 4.4.0.
     assert_eq!(broker_keys().count(), 382);
     let key = broker_key("log.retention.hours").unwrap();
@@ -92,7 +95,7 @@ fn broker_keys_are_those_of_apache_kafka() {
 }
 
 #[test]
-fn values_are_read_as_java_reads_them() {
+fn config_values_are_parsed_as_in_java() {
     let key = |name| config_key(ConfigResourceKind::TOPIC, name).unwrap();
     let ratio = key("min.cleanable.dirty.ratio");
     for (text, expected) in [
@@ -123,7 +126,7 @@ fn values_are_read_as_java_reads_them() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused() {
+fn unknown_invalid_or_conflicting_topic_configs_are_rejected() {
     assert_eq!(
         topic(&[("flush.ms", "7"), ("internal.segment.bytes", "7")]),
         Ok(())
@@ -151,7 +154,7 @@ fn what_does_not_go_together_is_refused() {
 }
 
 #[test]
-fn remote_storage_needs_what_it_needs() {
+fn inconsistent_tiered_storage_configs_are_rejected() {
     const ON: (&str, &str) = ("remote.storage.enable", "true");
     refused(topic(&[ON]), "Tiered Storage functionality is disabled");
     let file = BTreeMap::from([("remote.log.storage.system.enable", "true")]);
@@ -180,7 +183,7 @@ fn remote_storage_needs_what_it_needs() {
 }
 
 #[test]
-fn groups_keep_to_what_the_node_allows() {
+fn group_configs_are_validated_against_broker_limits() {
     let group = |new: &[(&str, &str)], file: &BTreeMap<&'static str, &'static str>| {
         let checked = validate_group(&new.iter().copied().collect(), &node_of(file));
         checked.map_err(|error| error.to_string())
@@ -241,7 +244,7 @@ fn groups_keep_to_what_the_node_allows() {
 }
 
 #[test]
-fn subscriptions_choose_clients_by_expressions_that_can_be_read() {
+fn client_metrics_match_patterns_and_interval_are_validated() {
     let matches = |value: &str| {
         let new = BTreeMap::from([("match", value)]);
         validate_client_metrics("m", &new).is_ok()
@@ -285,7 +288,7 @@ fn subscriptions_choose_clients_by_expressions_that_can_be_read() {
 
 /// Whatever a client sends is read or refused: texts of characters that mean something somewhere.
 #[test]
-fn no_text_is_too_strange_to_be_judged() {
+fn config_validation_never_panics_on_random_values() {
     const PIECES: &[&str] = &[
         "é",
         "\u{1f600}",

@@ -33,7 +33,10 @@ fn history(seed: u64) -> (Image, Vec<Record>) {
         let before = image.clone();
         match image.apply(&record) {
             Ok(()) => fitting.push(record),
-            Err(error) => assert_eq!(image, before, "seed {seed}: {error}"),
+            Err(error) => assert_eq!(
+                image, before,
+                "seed {seed}: a rejected record must not change the image: {error}"
+            ),
         }
         image.topics.assert_indexes_equal_a_full_scan();
     }
@@ -41,7 +44,7 @@ fn history(seed: u64) -> (Image, Vec<Record>) {
 }
 
 #[test]
-fn a_snapshot_recreates_the_image() {
+fn metadata_image_round_trips_through_a_snapshot() {
     for seed in 0..SEEDS {
         let (image, _) = history(seed);
         let mut recreated = Image::new();
@@ -53,13 +56,16 @@ fn a_snapshot_recreates_the_image() {
             assert_eq!(read, record);
             recreated.apply(&read).unwrap();
         }
-        assert_eq!(recreated, image, "seed {seed}");
+        assert_eq!(
+            recreated, image,
+            "seed {seed}: the snapshot must recreate the image"
+        );
         recreated.topics.assert_indexes_equal_a_full_scan();
     }
 }
 
 #[test]
-fn what_is_frozen_stays_as_it_was() {
+fn frozen_image_is_unaffected_by_later_records() {
     for seed in 0..SEEDS {
         let (mut image, _) = history(seed);
         let frozen = image.freeze();
@@ -69,13 +75,16 @@ fn what_is_frozen_stays_as_it_was() {
             // What does not fit changes nothing.
             let _ = image.apply(&any_record(&mut rng));
         }
-        assert!(frozen.records().eq(records), "seed {seed}");
+        assert!(
+            frozen.records().eq(records),
+            "seed {seed}: the frozen image must not change"
+        );
         image.topics.assert_indexes_equal_a_full_scan();
     }
 }
 
 #[test]
-fn a_change_after_a_copy_copies_little() {
+fn partition_change_after_freezing_the_image_allocates_under_50_kb() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     fill(&mut image, PARTITIONS);
@@ -90,11 +99,15 @@ fn a_change_after_a_copy_copies_little() {
         image.apply(&Record::from(change)).unwrap();
         drop(frozen);
     });
-    assert!(frozen.bytes_total < 50_000, "{} bytes", frozen.bytes_total);
+    assert!(
+        frozen.bytes_total < 50_000,
+        "one partition change allocated {} bytes",
+        frozen.bytes_total
+    );
 }
 
 #[test]
-fn replay_gives_the_same_image() {
+fn replaying_the_records_recreates_the_metadata_image() {
     let mut kinds = std::collections::BTreeSet::new();
     for seed in 0..SEEDS {
         let (image, records) = history(seed);
@@ -106,7 +119,10 @@ fn replay_gives_the_same_image() {
                 .unwrap();
             replayed.apply(&Record::decode(&value).unwrap()).unwrap();
         }
-        assert_eq!(replayed, image, "seed {seed}");
+        assert_eq!(
+            replayed, image,
+            "seed {seed}: replay must recreate the image"
+        );
     }
     // All but those of transactions, and the two that change nothing.
     assert_eq!(kinds.len(), 22, "{kinds:?}");
@@ -137,13 +153,13 @@ fn a_snapshot_can_be_written_at_every_metadata_version() {
 fn a_snapshot_begins_with_the_metadata_version() {
     let (image, _) = history(1);
     let Some(Record::FeatureLevel(first)) = image.snapshot().next() else {
-        panic!("no feature level first");
+        panic!("a snapshot must begin with a FeatureLevelRecord");
     };
     assert_eq!(&*first.name, MetadataVersion::FEATURE);
 }
 
 #[test]
-fn a_leader_in_a_change_raises_the_leader_epoch() {
+fn partition_change_that_sets_a_leader_bumps_the_leader_epoch() {
     let mut image = at_level(33);
     let topic = TopicRecord {
         name: "t".into(),
@@ -190,7 +206,7 @@ fn a_leader_in_a_change_raises_the_leader_epoch() {
 }
 
 #[test]
-fn a_removed_topic_takes_its_configs_along() {
+fn removing_a_topic_removes_its_configs() {
     let mut image = at_level(33);
     let topic = TopicRecord {
         name: "t".into(),
@@ -239,17 +255,20 @@ fn fill(image: &mut Image, partitions: i32) {
 }
 
 #[test]
-fn a_partition_with_its_indexes_takes_little_memory() {
+fn partition_with_its_indexes_uses_under_150_bytes() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     let allocated = allocation_counter::measure(|| fill(&mut image, PARTITIONS));
     // Its state, the directories of its replicas, and a bit for each replica.
     let each = allocated.bytes_current / i64::from(PARTITIONS);
-    assert!((100..150).contains(&each), "{each} bytes");
+    assert!(
+        (100..150).contains(&each),
+        "unexpected memory use: {each} bytes per partition"
+    );
 }
 
 #[test]
-fn copy_of_a_changed_image_shares_the_directories() {
+fn changed_partitions_share_their_directory_lists_with_an_image_clone() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     fill(&mut image, PARTITIONS);
@@ -265,11 +284,14 @@ fn copy_of_a_changed_image_shares_the_directories() {
         }
     });
     let each = allocated.bytes_current / i64::from(PARTITIONS);
-    assert!((50..100).contains(&each), "{each} bytes");
+    assert!(
+        (50..100).contains(&each),
+        "unexpected memory use: {each} bytes per changed partition"
+    );
 }
 
 #[test]
-fn names_that_metrics_do_not_tell_apart_collide() {
+fn topic_names_that_differ_only_in_periods_and_underscores_collide() {
     let mut image = at_level(33);
     for (number, name) in [(1, "a.b_c"), (2, "plain")] {
         let topic = TopicRecord {
@@ -296,7 +318,7 @@ fn names_that_metrics_do_not_tell_apart_collide() {
 
 /// Brokers clone the image for every metadata update.
 #[test]
-fn adding_a_topic_to_a_clone_does_not_copy_the_other_topics() {
+fn adding_a_topic_to_an_image_clone_does_not_copy_the_other_topics() {
     let mut random = fastrand::Rng::with_seed(1);
     let mut add_topic = |image: &mut Image| {
         let topic_id = klamm_protocol::Uuid::from_bytes(random.u128(..).to_be_bytes());

@@ -11,7 +11,7 @@ fn producer_ids(next_producer_id: i64) -> Record {
 }
 
 #[test]
-fn a_transaction_is_seen_at_once_or_never() {
+fn metadata_transaction_is_applied_atomically_or_aborted() {
     let mut loader = Loader::default();
     loader.apply(producer_ids(1)).unwrap();
     loader
@@ -36,7 +36,7 @@ fn a_transaction_is_seen_at_once_or_never() {
 }
 
 #[test]
-fn transactions_neither_nest_nor_end_unbegun() {
+fn nested_begin_and_unmatched_end_or_abort_transaction_records_are_rejected() {
     let mut loader = Loader::default();
     let end = Record::from(EndTransactionRecord::default());
     let abort = Record::from(AbortTransactionRecord::default());
@@ -50,7 +50,7 @@ fn transactions_neither_nest_nor_end_unbegun() {
 }
 
 #[test]
-fn nested_bootstrap_transaction_of_earlier_versions_loads() {
+fn nested_bootstrap_transaction_written_by_earlier_releases_is_accepted() {
     let begin = |name: &str| {
         Record::from(BeginTransactionRecord {
             name: Some(name.into()),

@@ -33,13 +33,13 @@ fn partitions_are_striped_over_racks_and_brokers() {
 }
 
 #[test]
-fn without_racks_brokers_take_turns() {
+fn replicas_are_placed_round_robin_without_racks() {
     let mut placer = Placer::new((1..4).map(|id| broker(id, None, false)), zero);
     assert_eq!(place(&mut placer, 2, 3), [[1, 2], [2, 3], [3, 1]]);
 }
 
 #[test]
-fn a_fenced_broker_comes_last_and_never_leads() {
+fn fenced_broker_is_placed_last_and_never_as_the_preferred_leader() {
     let brokers = [
         broker(1, None, true),
         broker(2, None, false),
@@ -54,7 +54,7 @@ fn a_fenced_broker_comes_last_and_never_leads() {
 }
 
 #[test]
-fn what_cannot_be_placed_is_refused() {
+fn placement_fails_for_an_invalid_replication_factor_or_too_few_brokers() {
     let mut none = Placer::new([], zero);
     assert_eq!(none.place(1), Err(PlacementError::AllFenced));
     let mut placer = Placer::new([broker(1, None, false)], zero);
@@ -69,7 +69,7 @@ fn what_cannot_be_placed_is_refused() {
 }
 
 #[test]
-fn every_placement_keeps_the_rules() {
+fn random_placements_use_distinct_brokers_and_racks_and_an_unfenced_leader() {
     for seed in 0..300 {
         let mut rng = Rng::with_seed(seed);
         let count = rng.i32(1..12);
@@ -86,8 +86,15 @@ fn every_placement_keeps_the_rules() {
         for _ in 0..60 {
             let replicas = placer.place(factor).unwrap();
             let unique: BTreeSet<_> = replicas.iter().collect();
-            assert_eq!(unique.len(), factor as usize, "seed {seed}: {replicas:?}");
-            assert!(!by_id[&replicas[0]].fenced, "seed {seed}: {replicas:?}");
+            assert_eq!(
+                unique.len(),
+                factor as usize,
+                "seed {seed}: replicas must be distinct: {replicas:?}"
+            );
+            assert!(
+                !by_id[&replicas[0]].fenced,
+                "seed {seed}: the preferred leader must be unfenced: {replicas:?}"
+            );
             *led.entry(replicas[0]).or_insert(0) += 1;
             // No more racks can be had: with no more replicas than racks, no rack has two.
             let used: BTreeSet<_> = replicas.iter().map(|id| by_id[id].rack.clone()).collect();

@@ -3,7 +3,7 @@ use klamm_protocol::data::metadata::*;
 use super::*;
 
 #[test]
-fn every_metadata_schema_is_a_record() {
+fn every_metadata_schema_has_a_record_type() {
     let mut keys: Vec<_> = metadata::CODECS
         .iter()
         .map(|codec| (codec.api_key.unwrap(), codec.name))
@@ -23,7 +23,7 @@ fn every_metadata_schema_is_a_record() {
 }
 
 #[test]
-fn the_frame_is_kafkas() {
+fn metadata_record_framing_matches_apache_kafka() {
     let record = Record::from(FeatureLevelRecord {
         name: "metadata.version".into(),
         feature_level: 33,
@@ -35,7 +35,7 @@ fn the_frame_is_kafkas() {
 }
 
 #[test]
-fn hostile_bytes_are_errors() {
+fn malformed_metadata_records_fail_to_decode() {
     let decode = |bytes: &'static [u8]| Record::decode(&Bytes::from_static(bytes));
     assert_eq!(
         decode(b"\x00\x14\x00\x00"),
@@ -72,7 +72,7 @@ fn hostile_bytes_are_errors() {
 }
 
 #[test]
-fn a_version_that_a_type_lacks_cannot_be_written() {
+fn encoding_an_unsupported_record_version_fails() {
     let record = Record::from(NoOpRecord::default());
     assert!(matches!(
         record.encode(1),
@@ -81,7 +81,7 @@ fn a_version_that_a_type_lacks_cannot_be_written() {
 }
 
 #[test]
-fn the_version_written_follows_the_metadata_version() {
+fn record_version_depends_on_the_metadata_version() {
     let version = |record: &Record, text: &str| record.version(text.parse().unwrap());
     let broker = Record::from(RegisterBrokerRecord::default());
     let written = [

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_set() {
+    fn partition_set_behaves_like_a_btree_set() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut places = PartitionSet::default();
         let mut model = BTreeSet::new();
@@ -134,7 +134,10 @@ mod tests {
         }
         let mut again = PartitionSet::default();
         model.iter().rev().for_each(|place| again.insert(*place));
-        assert_eq!(again, places, "whatever came before");
+        assert_eq!(
+            again, places,
+            "equality must not depend on the order of updates"
+        );
         for place in model {
             places.remove(place);
         }

@@ -10,27 +10,27 @@ use klamm_sim::{
 use super::hold;
 
 #[test]
-fn controller_seeds_0_to_249_hold() {
+fn cluster_invariants_hold_for_seeds_0_to_249() {
     hold(Plan::controller, 0..250);
 }
 
 #[test]
-fn controller_seeds_250_to_499_hold() {
+fn cluster_invariants_hold_for_seeds_250_to_499() {
     hold(Plan::controller, 250..500);
 }
 
 #[test]
-fn controller_seeds_500_to_749_hold() {
+fn cluster_invariants_hold_for_seeds_500_to_749() {
     hold(Plan::controller, 500..750);
 }
 
 #[test]
-fn controller_seeds_750_to_999_hold() {
+fn cluster_invariants_hold_for_seeds_750_to_999() {
     hold(Plan::controller, 750..1_000);
 }
 
 #[test]
-fn controller_runs_are_deterministic() {
+fn controller_simulation_is_deterministic() {
     for seed in [2, 71, 82] {
         let first = run(Plan::controller(seed)).unwrap();
         let second = run(Plan::controller(seed)).unwrap();
@@ -40,7 +40,7 @@ fn controller_runs_are_deterministic() {
 
 /// Faults occur, and the workload still makes progress.
 #[test]
-fn seeds_exercise_broker_faults() {
+fn simulation_covers_broker_faults() {
     let mut total = Report::default();
     for seed in 0..60 {
         total.add(run(Plan::controller(seed)).unwrap());
@@ -86,7 +86,7 @@ fn assert_caught(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
             Ok(_) => {}
         }
     }
-    panic!("{flaw:?} is not caught; what failed: {others:#?}");
+    panic!("no seed detected {flaw:?}; other failures: {others:#?}");
 }
 
 #[track_caller]
@@ -99,7 +99,7 @@ fn assert_caught_in(plan: fn(u64) -> Plan, fault: RuntimeFault, message: &str) {
     let mut failures = (0..1_000).filter_map(|seed| run_with_fault(plan(seed), fault).err());
     assert!(
         failures.any(|failure| failure.what.contains(message)),
-        "{fault:?} was not caught"
+        "no seed detected the injected fault {fault:?}"
     );
 }
 
@@ -153,7 +153,7 @@ fn with_power_failures(seed: u64) -> Plan {
 }
 
 #[test]
-fn fencing_with_a_heartbeat_queued_is_caught() {
+fn fencing_a_broker_with_a_queued_heartbeat_is_caught() {
     assert_runtime_fault_caught(
         RuntimeFault::FenceWithHeartbeatQueued,
         "with its heartbeat queued",
@@ -161,14 +161,14 @@ fn fencing_with_a_heartbeat_queued_is_caught() {
 }
 
 #[test]
-fn default_rule_against_fencing_without_proof_is_checked() {
+fn fencing_a_briefly_unresponsive_or_stalled_broker_is_caught() {
     let (silence, stall) = (RuntimeFault::FenceForSilence, RuntimeFault::FenceShortStall);
     assert_caught_in(with_pauses, silence, "false evidence: Unresponsive");
     assert_caught_in(with_hangs, stall, "fences the healthy");
 }
 
 #[test]
-fn default_rule_for_hung_brokers_is_checked() {
+fn fencing_a_paused_broker_as_hung_or_keeping_a_recovered_one_fenced_is_caught() {
     let fault = RuntimeFault::IgnoreMissingHeartbeats;
     assert_caught_in(with_pauses, fault, "fences the healthy");
     let fault = RuntimeFault::HoldRecoveredBroker;
@@ -176,7 +176,7 @@ fn default_rule_for_hung_brokers_is_checked() {
 }
 
 #[test]
-fn default_rule_for_overriding_kafkas_choice_is_checked() {
+fn unsafe_override_of_the_default_unclean_leader_is_caught() {
     for fault in [RuntimeFault::TrustHigherEpoch, RuntimeFault::TrustEmptyLog] {
         // In these seeds, elections wait for missing replicas, and retention is on.
         let plan = |index| with_power_failures(24 * index + 17);
@@ -185,7 +185,7 @@ fn default_rule_for_overriding_kafkas_choice_is_checked() {
 }
 
 #[test]
-fn default_rule_for_election_waits_is_checked() {
+fn unnecessary_delay_of_an_unclean_election_is_caught() {
     fn plan(index: u64, unclean: bool) -> Plan {
         let mut plan = with_power_failures(24 * index + 1);
         plan.crash_every = Some(Duration::from_millis(1_500));
@@ -204,12 +204,12 @@ fn default_rule_for_election_waits_is_checked() {
 }
 
 #[test]
-fn skipped_persist_is_caught() {
+fn vote_that_is_not_persisted_is_caught() {
     assert_runtime_fault_caught(RuntimeFault::SkipPersist, "a vote that it has not");
 }
 
 #[test]
-fn a_response_before_its_commit_is_caught() {
+fn response_sent_before_the_commit_is_caught() {
     assert_caught(
         Flaw::AnswersEarly,
         "response reflects uncommitted state",
@@ -229,7 +229,7 @@ fn a_leader_that_is_not_in_sync_is_caught() {
 }
 
 #[test]
-fn a_fence_that_leaves_partitions_alone_is_caught() {
+fn fenced_broker_left_in_the_isr_is_caught() {
     assert_caught(Flaw::ForgetsFence, "offline replica in the ISR", |_| {});
 }
 
@@ -259,7 +259,7 @@ fn a_second_leader_in_one_epoch_is_caught() {
 }
 
 #[test]
-fn records_that_differ_below_a_high_watermark_are_caught() {
+fn log_divergence_below_the_high_watermark_is_caught() {
     assert_caught(Flaw::HidesDivergence, "below its high watermark", |_| {});
 }
 
@@ -274,30 +274,30 @@ fn a_high_watermark_that_moves_back_for_clients_is_caught() {
 }
 
 #[test]
-fn a_batch_that_is_there_twice_is_caught() {
+fn duplicated_batch_is_caught() {
     assert_caught(Flaw::ForgetsProducers, "is committed after", |_| {});
 }
 
 #[test]
-fn a_follower_that_fetches_no_more_is_caught() {
+fn follower_that_stops_fetching_is_caught() {
     assert_caught(Flaw::StopsFetching, "that are not in sync", |_| {});
 }
 
 #[test]
-fn a_replica_in_sync_that_lacks_records_is_caught() {
+fn isr_member_with_missing_records_is_caught() {
     assert_caught(Flaw::StopsFetching, "in sync that lack records", |plan| {
         plan.lag = Duration::from_secs(1_000);
     });
 }
 
 #[test]
-fn a_partition_without_the_leader_that_it_could_have_is_caught() {
+fn leaderless_partition_with_an_electable_replica_is_caught() {
     assert_caught(Flaw::LeavesLeaderless, "no leader although", |_| {});
 }
 
 /// Connection resets alone fence no healthy broker.
 #[test]
-fn a_broker_that_connects_again_is_not_fenced() {
+fn broker_that_reconnects_after_a_connection_reset_is_not_fenced() {
     // In every fourth seed, disks hang.
     for seed in (0..14).filter(|seed| seed % 4 != 0) {
         let mut plan = plan(seed, |brokers| {
@@ -313,13 +313,17 @@ fn a_broker_that_connects_again_is_not_fenced() {
         plan.partition_every = None;
         plan.resign_every = None;
         let report = run(plan).unwrap();
-        assert_eq!((report.fenced, report.crashes), (0, 0), "seed {seed}");
+        assert_eq!(
+            (report.fenced, report.crashes),
+            (0, 0),
+            "seed {seed}: no broker may be fenced or crash"
+        );
     }
 }
 
 /// Crashed brokers restart within their sessions here, so the additional fencings come from probes.
 #[test]
-fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
+fn probes_fence_crashed_brokers_before_their_sessions_expire() {
     let [with_probes, without] = [Some(BrokerPlan::PROBES_ONLY), None].map(|grace| {
         let mut total = Report::default();
         for seed in (1..40).step_by(2) {
@@ -335,12 +339,15 @@ fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
         }
         total.fenced
     });
-    assert!(with_probes >= without + 3, "{with_probes} and {without}");
+    assert!(
+        with_probes >= without + 3,
+        "probes should fence at least 3 more brokers: {with_probes} with, {without} without"
+    );
 }
 
 /// With only hung disks and controller failovers, the checkers require that hangs are detected.
 #[test]
-fn hung_brokers_are_fenced_and_readmitted_across_failovers() {
+fn hung_brokers_are_fenced_and_unfenced_across_controller_failovers() {
     let plans = (0..12).map(|index| Plan {
         voters: 3,
         faulty: Duration::from_secs(15),
@@ -366,7 +373,7 @@ fn hung_brokers_are_fenced_and_readmitted_across_failovers() {
 }
 
 #[test]
-fn seeds_reach_the_probe_rules_with_failovers_in_the_middle() {
+fn simulation_covers_hung_brokers_and_unclean_recovery_during_failovers() {
     let wanted = [
         Milestone::HungFenced,
         Milestone::HungNotFenced,
@@ -385,7 +392,7 @@ fn seeds_reach_the_probe_rules_with_failovers_in_the_middle() {
 }
 
 #[test]
-fn seeds_exercise_log_comparisons() {
+fn simulation_covers_log_comparison_in_unclean_recovery() {
     let mut missing = vec!["is_last_known_leader: true", "is_last_known_leader: false"];
     let is_covered = (0..1_000).map(Plan::controller).any(|plan| {
         let events = trace(plan).1.concat();
@@ -397,7 +404,7 @@ fn seeds_exercise_log_comparisons() {
 
 /// Frequent step-downs with slow disks make controllers discard uncommitted records.
 #[test]
-fn controllers_roll_back_after_a_step_down() {
+fn controllers_discard_uncommitted_records_after_a_step_down() {
     let mut total = Report::default();
     for seed in 0..40 {
         let plan = Plan {
@@ -416,13 +423,13 @@ fn controllers_roll_back_after_a_step_down() {
 #[test]
 fn rejected_broker_registers_after_a_long_session_expires() {
     let plan = plan(7, |brokers| brokers.session = Duration::from_secs(90));
-    run(plan).expect("every broker is unfenced again");
+    run(plan).expect("every broker should be unfenced again");
 }
 
 /// In the first seed, brokers repeat their registrations while an election waits for them. In the
 /// second, an unclean election chooses a replica that a rejected ISR proposal had named.
 #[test]
-fn rare_elections_are_judged_correctly() {
+fn election_checker_accepts_repeated_registrations_and_rejected_isr_proposals() {
     for seed in [275_072_145, 275_075_701] {
         run(Plan::controller(seed)).unwrap();
     }

@@ -5,7 +5,7 @@ use klamm_sim::{GroupFault, run_groups};
 use crate::shifted;
 
 #[test]
-fn groups_keep_their_offsets_and_converge() {
+fn consumer_groups_keep_committed_offsets_and_converge_across_failovers() {
     let seeds = if std::env::var_os("KLAMM_FULL").is_some() {
         2_000
     } else {
@@ -21,7 +21,7 @@ fn groups_keep_their_offsets_and_converge() {
 }
 
 #[test]
-fn responding_before_the_commit_is_detected() {
+fn group_coordinator_responding_before_the_commit_is_detected() {
     for expected in ["lost offset", "two owners"] {
         let run = |seed| run_groups(seed, Some(GroupFault::RespondBeforeCommit)).err();
         assert!(

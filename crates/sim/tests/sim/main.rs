@@ -12,8 +12,8 @@ use klamm_sim::{Plan, run, trace};
 
 /// Shifts a range of seeds by `KLAMM_SEED`. Tests that look for a certain event keep their seeds.
 fn shifted(seeds: Range<u64>) -> Range<u64> {
-    let shift =
-        std::env::var("KLAMM_SEED").map_or(0, |seed| seed.parse().expect("KLAMM_SEED is a number"));
+    let shift = std::env::var("KLAMM_SEED")
+        .map_or(0, |seed| seed.parse().expect("KLAMM_SEED must be a number"));
     seeds.start + shift..seeds.end + shift
 }
 
@@ -32,28 +32,28 @@ fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
 }
 
 #[test]
-fn seeds_0_to_249_hold() {
+fn quorum_invariants_hold_for_seeds_0_to_249() {
     hold(Plan::new, 0..250);
 }
 
 #[test]
-fn seeds_250_to_499_hold() {
+fn quorum_invariants_hold_for_seeds_250_to_499() {
     hold(Plan::new, 250..500);
 }
 
 #[test]
-fn seeds_500_to_749_hold() {
+fn quorum_invariants_hold_for_seeds_500_to_749() {
     hold(Plan::new, 500..750);
 }
 
 #[test]
-fn seeds_750_to_999_hold() {
+fn quorum_invariants_hold_for_seeds_750_to_999() {
     hold(Plan::new, 750..1_000);
 }
 
 /// A run is a function of its plan.
 #[test]
-fn quorum_runs_are_deterministic() {
+fn quorum_simulation_is_deterministic() {
     for seed in [3, 14, 159] {
         let first = run(Plan::new(seed)).unwrap();
         let second = run(Plan::new(seed)).unwrap();
@@ -70,7 +70,7 @@ fn quorum_without_faults_keeps_its_first_leader() {
             // A split vote may require another election.
             assert!(
                 report.elections <= 2,
-                "{voters} voters, seed {seed}: {report:?}"
+                "too many elections with {voters} voters, seed {seed}: {report:?}"
             );
             assert!(report.committed.0 > 0);
         }
@@ -79,7 +79,7 @@ fn quorum_without_faults_keeps_its_first_leader() {
 
 /// The seeds must cause truncations and new elections to be useful.
 #[test]
-fn seeds_exercise_quorum_faults() {
+fn simulation_covers_quorum_faults() {
     let reports: Vec<_> = (0..40).map(|seed| run(Plan::new(seed)).unwrap()).collect();
     assert!(reports.iter().map(|report| report.elections).sum::<u64>() > 80);
     assert!(reports.iter().map(|report| report.crashes).sum::<u64>() > 80);
@@ -88,7 +88,7 @@ fn seeds_exercise_quorum_faults() {
 }
 
 #[test]
-fn seeds_exercise_voter_changes_and_one_way_faults() {
+fn simulation_covers_voter_changes_and_one_way_network_faults() {
     for plan in [Plan::new, Plan::controller] {
         let mut missing = vec![
             "from 3 to 2 voters",
@@ -112,7 +112,7 @@ fn seeds_exercise_voter_changes_and_one_way_faults() {
 }
 
 #[test]
-fn seeds_exercise_disk_stalls() {
+fn simulation_covers_disk_stalls() {
     for plan in [Plan::new, Plan::controller] {
         let is_covered = (0..1_000).step_by(3).any(|seed| {
             let events = trace(plan(seed)).1.concat();

@@ -20,7 +20,7 @@ fn transactions_are_atomic_and_never_hang() {
 }
 
 #[test]
-fn injected_driver_bugs_are_detected() {
+fn injected_transaction_coordinator_bugs_are_detected() {
     for fault in [
         Fault::IgnoreHighWatermark,
         Fault::IgnoreVerification,

@@ -147,14 +147,19 @@ fn check(case: &Case<'_>, old: &Partition) {
         format!("{old:?} isr {isr:?} live {live:?} {rules:?} shutdown {shutdown:?}")
     };
     let Some(change) = change else {
-        assert_eq!(before, expected, "no record: {}", context());
+        assert_eq!(
+            before,
+            expected,
+            "the state must change, but no record was produced: {}",
+            context()
+        );
         return;
     };
     let new = old.changed_by(&change.record).unwrap();
     assert_eq!(State::of(&new), expected, "{}", context());
     assert!(
         lossy || before != expected,
-        "a record that changes nothing: {}",
+        "a no-op change must not produce a record: {}",
         context()
     );
     let leads = i32::from(lossy || before.0 != expected.0);
@@ -163,7 +168,7 @@ fn check(case: &Case<'_>, old: &Partition) {
 }
 
 #[test]
-fn every_small_state_matches_the_model() {
+fn isr_changes_match_the_reference_model_for_all_small_partitions() {
     let mut cases = 0;
     for replicas in [&[1][..], &[2, 1], &[2, 1, 3]] {
         for isr in subsets(replicas) {

@@ -37,7 +37,7 @@ fn read(bytes: Bytes) -> (Vec<usize>, Vec<Record>) {
 }
 
 #[test]
-fn small_write_is_one_batch() {
+fn small_metadata_write_is_one_batch() {
     for atomic in [false, true] {
         let records = topics(10_000);
         let (sizes, found) = read(batches(&records, atomic, target("4.4")).unwrap());
@@ -46,7 +46,7 @@ fn small_write_is_one_batch() {
 }
 
 #[test]
-fn large_write_is_split() {
+fn large_metadata_write_is_split_into_batches() {
     let records = topics(25_000);
     let (sizes, found) = read(batches(&records, false, target("3.3")).unwrap());
     assert_eq!((sizes, found), (vec![10_000, 10_000, 5_000], records));
@@ -65,7 +65,7 @@ fn large_atomic_write_becomes_a_transaction() {
 }
 
 #[test]
-fn no_batch_of_several_records_is_longer_than_allowed() {
+fn multi_record_batches_do_not_exceed_the_size_limit() {
     let records = topics(10);
     let long = |limit| Target {
         batch_bytes: limit,
@@ -81,7 +81,7 @@ fn no_batch_of_several_records_is_longer_than_allowed() {
 }
 
 #[test]
-fn records_after_a_new_metadata_version_are_written_in_it() {
+fn records_after_a_metadata_version_record_are_encoded_at_that_version() {
     let level = |feature_level| {
         Record::from(FeatureLevelRecord {
             name: MetadataVersion::FEATURE.into(),

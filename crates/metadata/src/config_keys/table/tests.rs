@@ -74,7 +74,7 @@ fn reference_row(key: &NodeKey, has_details: bool) -> String {
 }
 
 #[test]
-fn key_reference_matches_the_table() {
+fn config_reference_page_matches_the_config_key_table() {
     let mut page = INTRODUCTION.to_owned();
     for (supports, heading) in SECTIONS {
         let has_details = matches!(supports, [Support::Applied | Support::Topic]);
@@ -96,14 +96,14 @@ fn key_reference_matches_the_table() {
 }
 
 #[test]
-fn rows_are_sorted_and_unique() {
+fn node_config_keys_are_sorted_and_unique() {
     for pair in node_keys().windows(2) {
         assert!(pair[0].name < pair[1].name, "{}", pair[1].name);
     }
 }
 
 #[test]
-fn rows_are_consistent() {
+fn node_config_keys_have_valid_defaults_descriptions_and_types() {
     for key in node_keys() {
         let name = key.name;
         if let Some(default) = key.default.filter(|_| !key.has(Flag::Optional)) {
@@ -123,7 +123,7 @@ fn rows_are_consistent() {
 }
 
 #[test]
-fn topics_and_groups_have_the_defaults_of_their_node_keys() {
+fn topic_and_group_config_defaults_match_their_broker_synonyms() {
     for key in TOPIC_KEYS.iter().chain(GROUP_KEYS) {
         let mut synonyms = key.synonyms.iter();
         let inherited = synonyms.find_map(|it| Some(it.convert(node_key(it.name)?.default?)));
@@ -134,7 +134,7 @@ fn topics_and_groups_have_the_defaults_of_their_node_keys() {
 }
 
 #[test]
-fn malformed_rows_are_rejected() {
+fn malformed_config_key_table_rows_are_rejected() {
     const ROW: &str = "a\tINT\t1\t0..\tread-only\tboth\tapplied\tmillis\tText.";
     assert!(parse_row(ROW).is_some());
     for cell in [

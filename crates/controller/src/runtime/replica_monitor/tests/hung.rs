@@ -85,7 +85,7 @@ fn set_directories(fixture: &mut Fixture, bytes: &[u8]) {
 }
 
 #[test]
-fn hung_broker_is_fenced_within_a_session() {
+fn hung_broker_is_fenced_within_the_session_timeout() {
     for faults in [&[Stalled][..], &[Stalled, Silent]] {
         let mut model = loaded();
         let millis = hang(&mut model, 3, faults);
@@ -97,7 +97,7 @@ fn hung_broker_is_fenced_within_a_session() {
 }
 
 #[test]
-fn pause_shorter_than_a_session_is_not_a_hang() {
+fn broker_paused_for_less_than_the_session_timeout_is_not_fenced() {
     for pause in (1_000..SESSION_MS).step_by(500) {
         let mut model = loaded();
         model.inject(3, &[Stalled, Silent, NoHeartbeats]);
@@ -109,7 +109,7 @@ fn pause_shorter_than_a_session_is_not_a_hang() {
 }
 
 #[test]
-fn stall_counts_only_from_the_end_of_a_long_pause() {
+fn stall_timeout_restarts_after_a_long_broker_pause() {
     let mut model = loaded();
     model.inject(3, &[Stalled, NoHeartbeats]);
     model.run(SESSION_MS - 1_000);
@@ -118,7 +118,7 @@ fn stall_counts_only_from_the_end_of_a_long_pause() {
 }
 
 #[test]
-fn fencing_transaction_never_spans_batches() {
+fn fencing_uses_a_transaction_only_if_it_fits_in_one_batch() {
     for (atomic_batch_bytes, expected) in [(8 << 20, &[2][..]), (100, &[])] {
         let mut model = loaded();
         let config = &mut model.node.runtime.config;
@@ -132,7 +132,7 @@ fn fencing_transaction_never_spans_batches() {
 }
 
 #[test]
-fn disturbances_of_working_brokers_fence_none() {
+fn inconclusive_broker_faults_cause_no_fencing() {
     for faults in [
         &[(3, Slow)][..],
         &[(3, Silent)],
@@ -162,7 +162,7 @@ fn stalled_broker_of_an_idle_cluster_is_not_fenced() {
 }
 
 #[test]
-fn slow_broker_is_reported_until_it_keeps_up() {
+fn slow_broker_is_reported_until_it_catches_up() {
     let mut model = loaded();
     model.events.clear();
     model.inject(3, &[Slow]);
@@ -187,7 +187,7 @@ fn follower_of_a_hung_leader_is_not_reported_as_slow() {
 }
 
 #[test]
-fn replica_outside_the_isr_makes_a_broker_slow_only_if_its_disk_stands_still() {
+fn out_of_sync_replica_marks_its_broker_slow_only_if_the_disk_is_stalled() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1]]);
     set_isr(&mut fixture, 0, &[1, 2]);
     for (fault, is_slow) in [(StalledOn(0), false), (Stalled, true)] {
@@ -209,7 +209,7 @@ fn broker_that_is_catching_up_is_not_fenced() {
 }
 
 #[test]
-fn partitions_that_may_be_stuck_anyway_are_no_evidence() {
+fn throttled_or_under_min_isr_partitions_are_not_evidence_of_a_hung_broker() {
     let mut throttled = fixture(3, &ROTATED);
     throttled.config(2, TOPIC, "follower.replication.throttled.replicas", "*");
     throttled.config(4, "3", "follower.replication.throttled.rate", "1");
@@ -224,7 +224,7 @@ fn partitions_that_may_be_stuck_anyway_are_no_evidence() {
 }
 
 #[test]
-fn stall_of_the_controller_does_not_count() {
+fn controller_pause_does_not_count_toward_the_broker_stall_timeout() {
     let mut model = loaded();
     model.inject(3, &[Stalled]);
     model.run(2_000);
@@ -234,7 +234,7 @@ fn stall_of_the_controller_does_not_count() {
 }
 
 #[test]
-fn sole_isr_member_is_not_fenced() {
+fn hung_broker_is_not_fenced_if_it_is_the_sole_isr_member() {
     let mut fixture = fixture(3, &ROTATED);
     fixture.topic("single", &[&[3]]);
     let mut model = start(&fixture, 3);
@@ -257,7 +257,7 @@ fn sole_isr_member_is_not_fenced() {
 }
 
 #[test]
-fn only_partitions_in_stalled_directories_may_fall_below_min_isr() {
+fn fencing_may_take_only_partitions_in_stalled_directories_below_min_isr() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1]]);
     hang(&mut start(&fixture, 3), 3, &[Stalled]);
 
@@ -282,7 +282,7 @@ fn broker_that_is_creating_the_logs_of_a_new_topic_is_not_fenced() {
 }
 
 #[test]
-fn no_broker_is_fenced_while_another_is_in_trouble() {
+fn hung_broker_is_not_fenced_while_another_is_stalled_or_unresponsive() {
     let assignment: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[1, 2, 4]];
     for fault in [Stalled, Silent] {
         let mut model = start(&fixture(4, &assignment), 3);
@@ -293,7 +293,7 @@ fn no_broker_is_fenced_while_another_is_in_trouble() {
 }
 
 #[test]
-fn one_broker_is_fenced_at_a_time() {
+fn only_one_hung_broker_is_fenced_at_a_time() {
     let assignment: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 1], &[1, 2, 4], &[2, 1, 4]];
     let mut model = start(&fixture(4, &assignment), 4);
     hang(&mut model, 4, &[Stalled]);
@@ -306,7 +306,7 @@ fn one_broker_is_fenced_at_a_time() {
 }
 
 #[test]
-fn broker_is_readmitted_once_it_replicates_and_applies_metadata() {
+fn hung_broker_is_unfenced_once_it_replicates_and_applies_metadata() {
     for faults in [&[Stalled][..], &[Silent], &[MetadataStuck]] {
         let mut model = with_fenced();
         model.repair(3);
@@ -319,7 +319,7 @@ fn broker_is_readmitted_once_it_replicates_and_applies_metadata() {
 }
 
 #[test]
-fn readmission_reads_idle_stalled_replicas_among_many_busy_ones() {
+fn unfencing_checks_idle_stalled_replicas_among_many_busy_ones() {
     let assignment = (4..=9).map(|leader| [leader, 3, 1]).cycle().take(384);
     let assignment: Vec<_> = assignment.collect();
     let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
@@ -334,7 +334,7 @@ fn readmission_reads_idle_stalled_replicas_among_many_busy_ones() {
 }
 
 #[test]
-fn replicas_that_have_failed_do_not_hold_a_broker_for_good() {
+fn failed_replicas_do_not_keep_a_recovered_broker_fenced() {
     let mut model = with_fenced();
     model.repair(3);
     model.inject(3, &[StalledOn(0), StalledOn(1)]);
@@ -342,7 +342,7 @@ fn replicas_that_have_failed_do_not_hold_a_broker_for_good() {
 }
 
 #[test]
-fn hold_without_evidence_of_progress_expires_if_the_broker_applies_metadata() {
+fn hung_broker_that_applies_metadata_is_unfenced_after_five_minutes() {
     for (faults, is_held) in [
         (&[Stalled][..], false),
         // A proxy may swallow the probes of a broker that has recovered.
@@ -361,7 +361,7 @@ fn hold_without_evidence_of_progress_expires_if_the_broker_applies_metadata() {
 }
 
 #[test]
-fn held_broker_is_readmitted_if_a_working_directory_can_restore_min_isr() {
+fn hung_broker_is_unfenced_if_a_working_directory_can_restore_min_isr() {
     let mut fixture = fixture(4, &[&[1, 2, 3], &[2, 3, 1], &[1, 3, 4]]);
     set_directories(&mut fixture, &[0x71, 0x73, 0x74]);
     let mut model = start(&fixture, 2);
@@ -372,7 +372,7 @@ fn held_broker_is_readmitted_if_a_working_directory_can_restore_min_isr() {
 }
 
 #[test]
-fn flapping_broker_is_readmitted_as_soon_as_it_has_caught_up() {
+fn flapping_broker_is_unfenced_as_soon_as_it_has_caught_up() {
     let mut model = loaded();
     for _ in 0..4 {
         hang(&mut model, 3, &[Stalled]);
@@ -389,7 +389,7 @@ fn flapping_broker_is_readmitted_as_soon_as_it_has_caught_up() {
 }
 
 #[test]
-fn restart_ends_the_hold() {
+fn hung_broker_is_unfenced_immediately_after_a_restart() {
     let mut model = with_fenced();
     let registration = RegisterBrokerRecord {
         broker_id: 3,
@@ -402,7 +402,7 @@ fn restart_ends_the_hold() {
 }
 
 #[test]
-fn hold_expires_without_access() {
+fn hung_broker_is_unfenced_if_it_denies_or_refuses_probes() {
     for fault in [Denying, Refusing] {
         let mut model = with_fenced();
         model.inject(3, &[fault]);
@@ -412,7 +412,7 @@ fn hold_expires_without_access() {
 }
 
 #[test]
-fn held_broker_is_elected_cleanly_if_its_partition_goes_offline() {
+fn fenced_hung_broker_is_elected_cleanly_if_its_partition_goes_offline() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 2, 3]]);
     fixture.config(2, TOPIC, "unclean.leader.election.enable", "true");
     set_isr(&mut fixture, 2, &[1, 3]);
@@ -427,7 +427,7 @@ fn held_broker_is_elected_cleanly_if_its_partition_goes_offline() {
 }
 
 #[test]
-fn held_broker_is_available_for_an_unclean_election() {
+fn fenced_hung_broker_is_available_for_an_unclean_election() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 3]]);
     fixture.config(2, TOPIC, "unclean.leader.election.enable", "true");
     set_isr(&mut fixture, 2, &[1]);
@@ -439,7 +439,7 @@ fn held_broker_is_available_for_an_unclean_election() {
 }
 
 #[test]
-fn new_controller_holds_only_a_broker_that_is_still_stalled() {
+fn new_controller_keeps_a_broker_fenced_only_while_it_is_stalled() {
     let mut model = with_fenced();
     model.fail_over();
     model.run(2_000);
@@ -457,7 +457,7 @@ fn new_controller_holds_only_a_broker_that_is_still_stalled() {
 }
 
 #[test]
-fn new_controller_does_not_hold_an_unread_broker_that_min_isr_needs() {
+fn new_controller_unfences_an_unresponsive_broker_needed_for_min_isr() {
     for (min_isr, is_held) in [("2", true), ("3", false)] {
         let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1]]);
         fixture.config(2, TOPIC, "min.insync.replicas", min_isr);
@@ -471,7 +471,7 @@ fn new_controller_does_not_hold_an_unread_broker_that_min_isr_needs() {
 }
 
 #[test]
-fn bounded_sample_finds_the_few_partitions_with_writes() {
+fn hung_broker_is_detected_with_bounded_probes_when_few_partitions_have_writes() {
     let assignment: Vec<_> = ROTATED.into_iter().cycle().take(3_000).collect();
     let mut model = start(&fixture(3, &assignment), 0);
     model.written = vec![2_997, 2_998];
@@ -482,7 +482,7 @@ fn bounded_sample_finds_the_few_partitions_with_writes() {
 }
 
 #[test]
-fn probes_of_a_busy_cluster_are_bounded() {
+fn probe_size_and_count_are_bounded_in_a_busy_cluster() {
     let assignment = (1..=8).map(|leader| [leader, 9]).cycle().take(800);
     let assignment: Vec<_> = assignment.collect();
     let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
@@ -493,7 +493,7 @@ fn probes_of_a_busy_cluster_are_bounded() {
 }
 
 #[test]
-fn denied_probes_back_off_and_are_reported_once() {
+fn unauthorized_probes_back_off_and_are_reported_once() {
     for fault in [Denying, DenyingTopic(TOPIC), DenyingTopic("audit")] {
         let mut fixture = fixture(3, &ROTATED);
         fixture.topic("audit", &ROTATED);

@@ -26,7 +26,7 @@ fn model(case: &str) -> Model {
         }
         "applies no metadata" => &[MetadataStuck],
         "is fenced while it loads its logs" => &[Starting],
-        _ => panic!("no test for a broker that {case}"),
+        _ => panic!("the manual lists a broker state that has no test: {case}"),
     };
     let mut model = Model::new(&fixture);
     model.written = written;

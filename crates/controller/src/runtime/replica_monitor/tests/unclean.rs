@@ -61,7 +61,7 @@ fn prompt_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn kafkas_choice_is_overridden_only_by_a_longer_log_that_extends_it() {
+fn unclean_recovery_overrides_the_default_leader_only_for_a_longer_matching_log() {
     for (logs, leader) in [
         ([&[0][..], &[0, 0], &[0, 0]], 2),
         ([&[0, 0], &[0, 0], &[0, 0]], 1),
@@ -84,7 +84,7 @@ fn kafkas_choice_is_overridden_only_by_a_longer_log_that_extends_it() {
 }
 
 #[test]
-fn log_without_records_never_overrides_kafkas_choice() {
+fn unclean_recovery_never_prefers_an_empty_log_to_the_default_leader() {
     for fixture in [offline(1, &[1]), unclean(&[])] {
         for own in [&[][..], &[2]] {
             let mut model = start(&fixture, [own, &[0, 0, 0], &[]], &[(2, Emptied)]);
@@ -94,7 +94,7 @@ fn log_without_records_never_overrides_kafkas_choice() {
 }
 
 #[test]
-fn comparison_reports_all_logs() {
+fn unclean_recovery_event_reports_the_log_of_every_replica() {
     let mut model = start(&unclean(&[]), [&[0], &[0, 1], &[0, 1, 1]], &[]);
     assert_eq!(prompt_leader(&mut model), Some(3));
     let Some(ReplicaEvent::LogsCompared(comparison)) = model.events.last() else {
@@ -105,7 +105,7 @@ fn comparison_reports_all_logs() {
 }
 
 #[test]
-fn wait_for_a_broker_is_reported_once() {
+fn unclean_recovery_reports_waiting_for_a_broker_once() {
     let reports = |count, faults: &[(i32, Fault)]| {
         let mut model = start(&offline(count, &[1]), [&[0], &[0], &[0, 0]], faults);
         model.run(2 * SESSION_MS);
@@ -120,7 +120,7 @@ fn wait_for_a_broker_is_reported_once() {
 }
 
 #[test]
-fn unread_log_does_not_lose_to_another() {
+fn unclean_recovery_keeps_the_default_leader_if_its_log_cannot_be_probed() {
     for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
         let mut model = start(&unclean(last_known), [&[0, 0], &[0], &[0]], &[(1, fault)]);
         let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
@@ -155,7 +155,7 @@ fn final_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn unread_replica_that_returns_during_the_wait_is_not_elected() {
+fn unprobed_replica_that_returns_during_unclean_recovery_is_not_elected() {
     for last_known in [&[][..], &[1], &[3]] {
         for fault in [Silent, Refusing, Denying] {
             let leader = final_leader(&mut with_late_replica(last_known, fault));
@@ -165,7 +165,7 @@ fn unread_replica_that_returns_during_the_wait_is_not_elected() {
 }
 
 #[test]
-fn inherited_election_prefers_a_log_that_was_read() {
+fn unclean_recovery_after_a_controller_failover_prefers_a_probed_log() {
     for fault in [Silent, Refusing, Denying] {
         let mut model = with_late_replica(&[], fault);
         model.fail_over();
@@ -180,7 +180,7 @@ fn inherited_election_prefers_a_log_that_was_read() {
 }
 
 #[test]
-fn first_replica_that_returns_to_a_new_controller_is_kafkas_choice() {
+fn new_controller_takes_the_first_returning_replica_as_the_default_unclean_leader() {
     // The election waits a session for the last known leader, which may have been fenced early.
     let faults = [(1, Down), (3, Down)];
     let mut model = start(&unclean(&[3]), [&[0, 1], &[0, 0, 0], &[]], &faults);
@@ -191,7 +191,7 @@ fn first_replica_that_returns_to_a_new_controller_is_kafkas_choice() {
 }
 
 #[test]
-fn unclean_topic_compares_only_live_replicas_unless_the_timeout_is_set() {
+fn unclean_election_waits_for_unavailable_replicas_only_if_the_timeout_is_set() {
     for (fault, limit) in [(Down, 500), (Starting, 500), (Silent, 2_500)] {
         for last_known in [&[][..], &[1]] {
             let logs = [&[0][..], &[0, 0], &[0, 0, 0]];
@@ -209,7 +209,7 @@ fn unclean_topic_compares_only_live_replicas_unless_the_timeout_is_set() {
 }
 
 #[test]
-fn short_early_fencing_does_not_change_the_default_leader() {
+fn brief_early_fencing_does_not_change_the_result_of_unclean_recovery() {
     for (last_known, paused) in [(&[][..], 2), (&[1], 1), (&[1], 2)] {
         let mut model = with_late_replica(last_known, Silent);
         model.inject(paused, &[Down]);
@@ -226,7 +226,7 @@ fn short_early_fencing_does_not_change_the_default_leader() {
 }
 
 #[test]
-fn disabling_unclean_elections_applies_to_a_waiting_election() {
+fn disabling_unclean_elections_applies_to_a_pending_election() {
     for (last_known, leader) in [(&[][..], None), (&[1], Some(1))] {
         let mut model = with_late_replica(last_known, Silent);
         let config = ConfigRecord {
@@ -242,7 +242,7 @@ fn disabling_unclean_elections_applies_to_a_waiting_election() {
 }
 
 #[test]
-fn replica_that_fails_during_the_wait_is_not_elected() {
+fn replica_that_fails_during_unclean_recovery_is_not_elected() {
     let model = start(&unclean(&[]), [&[0, 0], &[0], &[]], &[(3, Starting)]);
     let mut model = wait_for(model, 4 * SESSION_MS);
     assert_eq!(election(&mut model, 1_000), None);
@@ -252,7 +252,7 @@ fn replica_that_fails_during_the_wait_is_not_elected() {
 }
 
 #[test]
-fn better_replica_that_stops_responding_during_the_wait_is_not_elected() {
+fn replica_with_the_longest_log_is_not_elected_if_it_stops_responding() {
     for fault in [Down, Silent, Refusing] {
         let mut model = after_power_failure(&[(2, Down)]);
         assert_eq!(election(&mut model, SESSION_MS - 2_000), None);
@@ -263,7 +263,7 @@ fn better_replica_that_stops_responding_during_the_wait_is_not_elected() {
 }
 
 #[test]
-fn partition_stays_offline_where_kafka_leaves_it_offline() {
+fn partition_stays_offline_until_the_last_known_leader_returns() {
     let mut model = after_power_failure(&[(1, Down)]);
     assert_eq!(election(&mut model, 400_000), None);
     model.repair(1);
@@ -271,7 +271,7 @@ fn partition_stays_offline_where_kafka_leaves_it_offline() {
 }
 
 #[test]
-fn missing_replica_is_awaited_until_the_timeout() {
+fn unclean_recovery_waits_for_a_missing_replica_until_the_timeout() {
     for fault in [Down, Silent, Refusing] {
         let mut model = after_power_failure(&[(3, fault)]);
         let (leader, millis) = election(&mut model, 2 * SESSION_MS).unwrap();
@@ -286,7 +286,7 @@ fn missing_replica_is_awaited_until_the_timeout() {
 }
 
 #[test]
-fn recovering_replica_is_awaited_for_five_minutes_below_min_isr() {
+fn unclean_recovery_waits_five_minutes_for_a_starting_replica_below_min_isr() {
     let mut model = after_power_failure(&[(3, Starting)]);
     assert_eq!(election(&mut model, 299_000), None);
     model.repair(3);
@@ -301,7 +301,7 @@ fn recovering_replica_is_awaited_for_five_minutes_below_min_isr() {
 }
 
 #[test]
-fn recovering_replica_is_not_awaited_once_min_isr_replicas_are_live() {
+fn unclean_recovery_skips_a_starting_replica_once_min_isr_replicas_are_live() {
     let mut fixture = offline(1, &[1]);
     fixture.config(2, TOPIC, MIN_ISR, "2");
     let mut model = start(&fixture, [&[0]; 3], &[(3, Starting)]);
@@ -315,7 +315,7 @@ fn recovering_replica_is_not_awaited_once_min_isr_replicas_are_live() {
 }
 
 #[test]
-fn kafkas_rule_applies_without_access() {
+fn unclean_recovery_elects_the_default_leader_if_brokers_cannot_be_probed() {
     let mut model = after_power_failure(&[(1, Denying), (3, Down)]);
     assert_eq!(prompt_leader(&mut model), Some(1));
 
@@ -328,7 +328,7 @@ fn kafkas_rule_applies_without_access() {
 }
 
 #[test]
-fn clean_elections_and_single_replicas_do_not_wait() {
+fn clean_elections_and_single_replica_partitions_skip_unclean_recovery() {
     let eligible = PartitionChangeRecord {
         eligible_leader_replicas: Some([1][..].into()),
         ..Default::default()
@@ -348,7 +348,7 @@ fn clean_elections_and_single_replicas_do_not_wait() {
 }
 
 #[test]
-fn report_of_a_previous_incarnation_does_not_count() {
+fn unclean_recovery_ignores_probe_results_of_a_previous_incarnation() {
     let mut model = after_power_failure(&[(2, Starting)]);
     assert_eq!(election(&mut model, 1_000), None);
     model.logs.remove(&(3, 0));
@@ -364,7 +364,7 @@ fn report_of_a_previous_incarnation_does_not_count() {
 }
 
 #[test]
-fn log_is_read_after_a_network_partition_that_swallowed_a_probe() {
+fn log_probe_lost_in_a_network_partition_is_retried() {
     let mut model = after_power_failure(&[(1, Down), (3, Silent)]);
     model.run(1_000);
     model.inject(3, &[Down]);
@@ -383,7 +383,7 @@ fn new_controller_resumes_a_deferred_election() {
 }
 
 #[test]
-fn only_an_explicit_unclean_election_bypasses_the_wait() {
+fn only_a_requested_unclean_election_bypasses_the_unclean_recovery_wait() {
     let mut model = after_power_failure(&[(3, Starting)]);
     model.node.runtime.config.rebalance_interval = Some(Duration::from_secs(1));
     model.fail_over();
@@ -417,7 +417,7 @@ fn is_online(model: &Model) -> bool {
 }
 
 #[test]
-fn many_logs_are_read_in_batches_and_share_one_wait() {
+fn unclean_recovery_probes_many_logs_in_batches_within_one_timeout() {
     let mut model = with_short_wait(&offline(12_000, &[1]), Down);
     assert!(model.run_until(1_800, is_online).is_some());
     let largest = model.probes.iter().map(|(_, size)| *size).max();
@@ -426,7 +426,7 @@ fn many_logs_are_read_in_batches_and_share_one_wait() {
 }
 
 #[test]
-fn failing_logs_share_one_wait_and_do_not_hide_readable_ones() {
+fn failing_log_probes_share_one_timeout_and_do_not_block_readable_logs() {
     let last = 12_000;
     let mut model = with_short_wait(&offline(last + 1, &[1]), FailingBelow(last));
     model.logs.insert((3, last), vec![0]);
@@ -441,7 +441,7 @@ fn failing_logs_share_one_wait_and_do_not_hide_readable_ones() {
 }
 
 #[test]
-fn elections_that_await_a_broker_do_not_delay_others() {
+fn elections_waiting_for_a_broker_do_not_delay_other_elections() {
     let last = MAX_PENDING as i32;
     let mut fixture = offline(last + 1, &[1]);
     let change = PartitionChangeRecord {
@@ -461,7 +461,7 @@ fn elections_that_await_a_broker_do_not_delay_others() {
 }
 
 #[test]
-fn slow_probes_are_awaited_only_until_the_timeout() {
+fn unclean_recovery_waits_for_slow_probes_only_until_the_timeout() {
     let last = 3 * MAX_LOGS_PER_PROBE as i32;
     for (timeout, leader) in [(5_000, 3), (1_000, 1)] {
         let faults = [(3, RespondingEvery(700))];
@@ -473,7 +473,7 @@ fn slow_probes_are_awaited_only_until_the_timeout() {
 }
 
 #[test]
-fn queued_logs_are_read_after_the_longest_wait_for_a_broker() {
+fn queued_elections_still_probe_logs_after_the_wait_for_a_broker_times_out() {
     let last = MAX_PENDING as i32;
     let mut model = with_short_wait(&offline(last + 1, &[1]), Starting);
     model.inject(2, &[RespondingEvery(700)]);
@@ -486,7 +486,7 @@ fn queued_logs_are_read_after_the_longest_wait_for_a_broker() {
 }
 
 #[test]
-fn many_leaderless_partitions_are_retried_in_steps() {
+fn elections_of_many_leaderless_partitions_are_retried_in_batches() {
     let count = MAX_RETRIED + 1;
     let mut model = start(&with_eligible(count), [&[]; 3], &[(2, Down), (3, Down)]);
     model.inject(1, &[Down]);
@@ -501,7 +501,7 @@ fn many_leaderless_partitions_are_retried_in_steps() {
 }
 
 #[test]
-fn new_controller_completes_the_elections_of_an_unfencing() {
+fn new_controller_elects_unfenced_elr_members_for_leaderless_partitions() {
     let mut fixture = with_eligible(1);
     (1..=3).for_each(|id| fixture.fence(id, false));
     let mut model = start(&fixture, [&[]; 3], &[]);
@@ -509,7 +509,7 @@ fn new_controller_completes_the_elections_of_an_unfencing() {
 }
 
 #[test]
-fn elections_of_a_large_unfencing_are_completed_without_early_fencing() {
+fn batched_elections_after_unfencing_complete_with_replica_probes_disabled() {
     let mut fixture = with_eligible(MAX_RETRIED + 1);
     (1..=3).for_each(|id| fixture.fence(id, false));
     let mut model = start(&fixture, [&[]; 3], &[]);
