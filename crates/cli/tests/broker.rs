@@ -32,13 +32,16 @@ async fn alone(dir: &Path, controller: &str) -> String {
 
 #[tokio::test]
 async fn registration_timeout_reports_the_controller_address_and_error() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     // A socket that does not listen refuses connections, and keeps other tests off its port.
-    let gone = TcpSocket::new_v4().expect("a socket");
-    gone.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let gone = TcpSocket::new_v4().expect("failed to create a socket");
+    gone.bind(([127, 0, 0, 1], 0).into())
+        .expect("failed to bind a free port");
     let gone_at = gone.local_addr().expect("socket should be bound");
     // Accepts connections but never responds, like a hung controller.
-    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let silent = TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("failed to bind a free port");
     let silent_at = silent.local_addr().expect("socket should be bound");
     let said = |asked: String| {
         format!(

@@ -32,7 +32,7 @@ struct Home {
 
 impl Home {
     async fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         // Formatting needs a fixed voter port, but the listener binds an ephemeral one.
         let formatted = write(dir.path(), "format.properties", 1);
         let config = write(dir.path(), "server.properties", 0);
@@ -47,13 +47,13 @@ impl Home {
 
     async fn start(&self) -> Controller {
         let mut child = start(&format!("controller --config {}", self.config.display()));
-        let stderr = child.stderr.take().expect("a pipe");
+        let stderr = child.stderr.take().expect("stderr should be piped");
         let mut lines = BufReader::new(stderr).lines();
         let address = loop {
             let line = lines.next_line().await.expect("output should be UTF-8");
             let line = line.expect("controller should log its listener address");
             if let Some((_, address)) = line.split_once("listening node=100 address=") {
-                break address.parse().expect("an address");
+                break address.parse().expect("listener address should parse");
             }
         };
         // Drain stderr so that the pipe does not fill up.
@@ -206,11 +206,12 @@ async fn startup_failure_reports_its_cause() {
         "{finished}"
     );
 
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let config = write(dir.path(), "server.properties", 0);
     for has_directory in [false, true] {
         if has_directory {
-            std::fs::create_dir(dir.path().join("data")).expect("a directory");
+            std::fs::create_dir(dir.path().join("data"))
+                .expect("failed to create the data directory");
         }
         let finished = klamm(&format!("controller --config {}", config.display())).await;
         assert_eq!(finished.code, Some(1), "{finished}");

@@ -27,8 +27,10 @@ fn idle() -> EmbeddedClusterBuilder {
 
 /// Starts a cluster, and writes its controller's file with `more` appended.
 async fn start(builder: EmbeddedClusterBuilder, more: &str) -> EmbeddedCluster {
-    let cluster = builder.start().await.expect("a cluster");
-    let address = cluster.controller_address().expect("a running controller");
+    let cluster = builder.start().await.expect("cluster should start");
+    let address = cluster
+        .controller_address()
+        .expect("controller should be running");
     let text = format!(
         "process.roles=controller\nnode.id={}\nlog.dirs={}/controller\n\
          listeners=CONTROLLER://{address}\ncontroller.listener.names=CONTROLLER\n\
@@ -60,7 +62,10 @@ fn assert_rows(rows: &Value, expected: &[(&str, &str)]) {
     for (kind, text) in expected {
         let matches =
             |row: &Value| row["kind"] == *kind && row["detail"].to_string().contains(text);
-        assert!(all.iter().any(matches), "{kind} {text}: {rows:#}");
+        assert!(
+            all.iter().any(matches),
+            "no {kind} row contains {text}: {rows:#}"
+        );
     }
 }
 
@@ -83,7 +88,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
 /// Appends records that no klamm controller would write.
 fn append(cluster: &EmbeddedCluster, records: &[Record]) {
     let path = cluster.dir().join(SEGMENT);
-    let log = fs::read(&path).expect("a segment");
+    let log = fs::read(&path).expect("failed to read the log segment");
     let Some(Ok(Batch::V2(last))) = Batches::new(log.clone().into()).last() else {
         panic!("the segment should end with a v2 batch");
     };
@@ -93,7 +98,7 @@ fn append(cluster: &EmbeddedCluster, records: &[Record]) {
         ..BatchOptions::default()
     });
     for record in records {
-        let value = record.encode(0).expect("a valid record");
+        let value = record.encode(0).expect("metadata record should encode");
         let record = NewRecord {
             value: Some(&value),
             ..NewRecord::default()
@@ -102,8 +107,9 @@ fn append(cluster: &EmbeddedCluster, records: &[Record]) {
             .append(&record)
             .expect("record should fit in the batch");
     }
-    let batch = batch.finish().expect("a batch");
-    fs::write(path, [&log[..], &batch.bytes()[..]].concat()).expect("a segment");
+    let batch = batch.finish().expect("failed to build the record batch");
+    fs::write(path, [&log[..], &batch.bytes()[..]].concat())
+        .expect("failed to write the log segment");
 }
 
 fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> Record {
@@ -126,7 +132,7 @@ fn feature(name: &str, feature_level: i16) -> Record {
 
 /// The running controller holds the lock and the port, and a registration would change its log.
 #[tokio::test(flavor = "multi_thread")]
-async fn check_neither_writes_nor_locks_nor_listens_nor_registers() {
+async fn controller_check_does_not_write_lock_bind_or_register() {
     let mut cluster = start(idle(), "").await;
     let dir = cluster.dir().join("controller");
     let settled = async || {
@@ -167,7 +173,7 @@ async fn check_neither_writes_nor_locks_nor_listens_nor_registers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_passes_while_the_log_grows_rolls_and_is_trimmed() {
+async fn controller_check_passes_during_metadata_log_appends_rolls_and_deletion() {
     let builder = idle()
         .property("metadata.max.idle.interval.ms", "5")
         .property("metadata.log.max.record.bytes.between.snapshots", "2000")
@@ -276,7 +282,7 @@ async fn check_reports_failed_voter_login_and_conflicting_stored_jaas_config() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_security_problem_is_reported() {
+async fn controller_check_reports_every_security_config_problem() {
     let more = format!(
         "{}principal.builder.class=com.example.Builder\nsasl.enabled.mechanisms=OAUTHBEARER\n\
          ssl.keystore.location=/nonexistent/node.p12\nssl.keystore.password={SECRET}\n",
@@ -294,7 +300,7 @@ async fn each_security_problem_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn custom_principal_builder_of_a_plaintext_listener_is_a_problem() {
+async fn custom_principal_builder_on_a_plaintext_listener_fails_the_controller_check() {
     const KEY: &str = "principal.builder.class";
     const DEFAULT: &str =
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
@@ -333,7 +339,7 @@ async fn check_rejects_a_broker_directory_and_an_unresolvable_http_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zk_migration_registration_is_a_problem_only_for_a_voter() {
+async fn zk_migration_registration_fails_the_controller_check_only_for_a_voter() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (controller_id, expected) in [
@@ -398,7 +404,7 @@ async fn changed_address_and_unreachable_broker_fail_only_a_strict_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_whose_replicas_cannot_be_read_are_not_verified() {
+async fn controller_check_reports_brokers_with_unreadable_replicas_as_unverified() {
     let cluster = start(idle().brokers(2), "").await;
     let unverified = check(&cluster, "").await["unverified"].to_string();
     assert!(!unverified.contains("read the replicas"), "{unverified}");

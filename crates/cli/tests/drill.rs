@@ -54,9 +54,9 @@ async fn embedded_drill_loses_no_records() {
 }
 
 #[tokio::test]
-async fn every_fault_fails_over_without_losing_records() {
+async fn drill_fails_over_without_losing_records_for_every_fault_type() {
     let drill = async |fault: &str, description: &str| {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let page = dir.path().join("drill.html");
         let flags = "--output json --partitions 3 --rate 50 --calm 200ms";
         let finished = klamm(&format!(
@@ -99,7 +99,7 @@ async fn ctrl_c_interrupts_the_drill() {
 
 #[tokio::test]
 async fn html_flag_writes_a_timeline_page() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let path = dir.path().join("drill.html");
     let html = format!("--html {}", path.display());
     let load = "--partitions 3 --rate 100 --calm 200ms";
@@ -146,7 +146,7 @@ struct Progress {
 
 fn start_drill(words: &str) -> (Child, Progress) {
     let mut child = start(words);
-    let stderr = child.stderr.take().expect("a pipe");
+    let stderr = child.stderr.take().expect("stderr should be piped");
     let progress = Progress {
         lines: BufReader::new(stderr).lines(),
         printed: Vec::new(),
@@ -166,7 +166,7 @@ impl Progress {
                 return line;
             }
         }
-        panic!("{text:?} is not in {:#?}", self.printed);
+        panic!("expected {text:?} in the drill output: {:#?}", self.printed);
     }
 
     /// Waits until `count` partitions have moved to `leader`, possibly over several lines.
@@ -196,7 +196,7 @@ impl Progress {
 
 async fn cluster(brokers: u16) -> (EmbeddedCluster, Admin) {
     let cluster = EmbeddedCluster::builder().brokers(brokers).start().await;
-    let cluster = cluster.expect("a cluster");
+    let cluster = cluster.expect("cluster should start");
     let servers =
         ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let admin = Admin::connect(ClientConfig::new(Bootstrap::Brokers(servers))).await;
@@ -209,14 +209,14 @@ async fn wait_for_topics(admin: &Admin, wanted: &[&str]) {
         let topics = admin
             .describe_topics(&TopicSelection::All, Default::default())
             .await;
-        let names = Vec::from_iter(topics.expect("a response").into_keys());
+        let names = Vec::from_iter(topics.expect("failed to describe the topics").into_keys());
         (names == wanted).then_some(()).ok_or(names)
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_a_failover_on_an_existing_cluster() {
+async fn drill_reports_a_failover_on_an_existing_cluster() {
     let (mut cluster, admin) = cluster(3).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 6 --rate 200 --output json";
@@ -226,7 +226,10 @@ async fn reports_a_failover_on_an_existing_cluster() {
         .await;
     progress.expect("disrupt the cluster now").await;
     let one = BrokerId(1);
-    cluster.kill_broker(one).await.expect("a running broker");
+    cluster
+        .kill_broker(one)
+        .await
+        .expect("broker should be running");
     progress.expect("broker 1 is offline").await;
     progress.expect("from broker 1 to").await;
     cluster
@@ -270,11 +273,14 @@ async fn reports_a_failover_on_an_existing_cluster() {
             .any(|event| event["what"] == "broker 1 is offline")
     );
     wait_for_topics(&admin, &[]).await;
-    cluster.stop().await.expect("a clean shutdown");
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stops_after_the_duration_and_keeps_the_topic() {
+async fn drill_stops_after_its_duration_and_keeps_the_topic_on_request() {
     let (cluster, admin) = cluster(2).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 2 --rate 100 --duration 300ms --topic rehearsal --keep-topic";
@@ -305,11 +311,14 @@ async fn stops_after_the_duration_and_keeps_the_topic() {
         "{finished}"
     );
     wait_for_topics(&admin, &["rehearsal"]).await;
-    cluster.stop().await.expect("a clean shutdown");
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_ctrl_c_aborts() {
+async fn second_ctrl_c_aborts_the_drill() {
     let (mut cluster, _admin) = cluster(3).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 3 --rate 100 --topic left";
@@ -319,7 +328,7 @@ async fn second_ctrl_c_aborts() {
         cluster
             .kill_broker(BrokerId(id))
             .await
-            .expect("a running broker");
+            .expect("broker should be running");
         progress.expect(&format!("broker {id} is offline")).await;
     }
     interrupt(&child);
@@ -333,7 +342,7 @@ async fn second_ctrl_c_aborts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fails_on_a_small_or_unreachable_cluster() {
+async fn drill_fails_on_a_single_broker_or_unreachable_cluster() {
     let (cluster, admin) = cluster(1).await;
     let servers = cluster.bootstrap_servers();
     let finished = klamm(&format!("drill --bootstrap-server {servers}")).await;
@@ -348,7 +357,10 @@ async fn fails_on_a_small_or_unreachable_cluster() {
     let topic = NewTopic::new("a", 1, 1);
     let made = admin.create_topics(&[topic], Default::default()).await;
     made.expect("cluster should still serve requests");
-    cluster.stop().await.expect("a clean shutdown");
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
     let finished = klamm("drill --bootstrap-server 127.0.0.1:1").await;
     assert_eq!(finished.code, Some(1), "{finished}");
     let printed =

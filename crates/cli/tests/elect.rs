@@ -65,7 +65,7 @@ async fn all_topic_partitions_reports_elected_and_failed_partitions() {
 
 /// Each request adds latency for the user, so the command must send no unnecessary ones.
 #[tokio::test]
-async fn single_partition_needs_minimal_requests() {
+async fn single_partition_election_sends_no_unnecessary_requests() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --topic payments --partition 0",
@@ -213,7 +213,7 @@ async fn unmatched_topic_pattern_fails_before_any_election() {
 }
 
 #[tokio::test]
-async fn dry_runs_change_nothing() {
+async fn election_dry_run_changes_nothing() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions --dry-run --batch-size 2",
@@ -247,7 +247,7 @@ async fn dry_runs_change_nothing() {
 }
 
 #[tokio::test]
-async fn waves_are_logged_without_a_terminal() {
+async fn election_batches_are_logged_without_a_terminal() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions --batch-size 2 --pause 1ms --output plain",
@@ -388,7 +388,7 @@ fn hide_topics(cluster: &FakeCluster, addresses: Vec<ServerAddress>) {
 
 /// Apache Kafka's tool needs ALTER on the cluster and one reachable broker.
 #[tokio::test]
-async fn plain_election_needs_one_broker_and_no_describe_permission() {
+async fn election_contacts_one_broker_and_needs_no_describe_permission_by_default() {
     for (scope, elections) in [
         ("--all-topic-partitions", 1),
         ("--topic a --partition 0,1", 1),
@@ -417,7 +417,7 @@ async fn plain_election_needs_one_broker_and_no_describe_permission() {
 }
 
 #[tokio::test]
-async fn waves_stop_on_degradation_only_with_the_flag() {
+async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
     let run = async |flag: &str, failing: Option<i32>| {
         let moved = vec![part(2, &[1, 2], &[1, 2]); 2];
         let cluster = FakeCluster::start(&[1, 2, 3], &[("a", moved)]).await;
@@ -464,7 +464,7 @@ async fn waves_stop_on_degradation_only_with_the_flag() {
 }
 
 #[tokio::test]
-async fn health_is_checked_after_the_last_wave() {
+async fn cluster_health_is_checked_after_the_last_election_batch() {
     let cluster = FakeCluster::start(&[1, 2, 3], &[("a", vec![part(2, &[1, 2], &[1, 2])])]).await;
     cluster.fail_during_election(3);
     let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
@@ -478,7 +478,7 @@ async fn health_is_checked_after_the_last_wave() {
 }
 
 #[tokio::test]
-async fn dry_run_forecasts_unknown_partitions() {
+async fn election_dry_run_predicts_unknown_topic_or_partition_errors() {
     let cluster = cluster().await;
     let flags = "--election-type preferred --topic payments --topic none --partition 1 --dry-run";
     let run = klamm(&format!("elect {} {flags}", cluster.flag())).await;
@@ -490,7 +490,7 @@ async fn dry_run_forecasts_unknown_partitions() {
 }
 
 #[tokio::test]
-async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
+async fn batched_and_dry_run_elections_do_not_misreport_unauthorized_topics() {
     let cluster = cluster().await;
     hide_topics(&cluster, vec![cluster.address.clone()]);
     let elect = format!("elect {} --election-type preferred", cluster.flag());
@@ -510,7 +510,7 @@ async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
 }
 
 #[tokio::test]
-async fn dry_run_forecasts_from_the_elr() {
+async fn election_dry_run_predicts_the_new_leader_from_the_elr() {
     let leaderless = Part {
         elr: vec![2],
         ..part(-1, &[1, 2], &[])

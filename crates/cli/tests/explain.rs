@@ -29,7 +29,7 @@ async fn all_flag_prints_one_json_line_per_message() {
     let lines: Vec<serde_json::Value> = finished
         .stdout
         .lines()
-        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .map(|line| serde_json::from_str(line).expect("output should be JSON"))
         .collect();
     assert_eq!(lines.len(), 618);
     for line in lines {
@@ -66,7 +66,8 @@ async fn input_is_decoded_from_hex_base64_stdin_and_files() {
         .stdout
         .lines()
         .map(|line| {
-            let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
+            let line: serde_json::Value =
+                serde_json::from_str(line).expect("output should be JSON");
             (
                 line["stream_offset"].as_u64(),
                 line["correlation_id"].as_i64(),
@@ -259,7 +260,8 @@ async fn packet_capture_is_summarized_and_filtered() {
         .stdout
         .lines()
         .map(|line| {
-            let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
+            let line: serde_json::Value =
+                serde_json::from_str(line).expect("output should be JSON");
             line["kind"].as_str().unwrap_or_default().to_owned()
         })
         .collect();
@@ -271,7 +273,7 @@ async fn packet_capture_is_summarized_and_filtered() {
 async fn truncated_capture_and_invalid_capture_flags_are_reported() {
     let bytes = std::fs::read(CAPTURE).expect("checked-in file should be readable");
     let path = std::env::temp_dir().join(format!("klamm-cut-{}.pcap", std::process::id()));
-    std::fs::write(&path, &bytes[..20_000]).expect("the temporary directory is writable");
+    std::fs::write(&path, &bytes[..20_000]).expect("failed to write the truncated capture");
     let cut = klamm(&format!("explain --file {}", path.display())).await;
     std::fs::remove_file(&path).expect("file should be removable");
     assert_eq!(cut.code, Some(1), "{cut}");

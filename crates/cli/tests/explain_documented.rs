@@ -50,13 +50,16 @@ async fn every_json_key_is_documented() {
         let finished = klamm(&format!("explain {words} --output json")).await;
         assert!(!finished.stdout.is_empty(), "{words}: {finished}");
         for line in finished.stdout.lines() {
-            keys(&serde_json::from_str(line).expect("JSON"), &mut found);
+            keys(
+                &serde_json::from_str(line).expect("output should be JSON"),
+                &mut found,
+            );
         }
     }
     assert!(found.contains("tree") && found.contains("is_sound") && found.contains("stopped"));
     found.retain(|key| !documented.contains(&format!("`{key}`")));
     assert!(
         found.is_empty(),
-        "not in docs/reference/klamm-explain.md: {found:?}"
+        "JSON keys missing from docs/reference/klamm-explain.md: {found:?}"
     );
 }

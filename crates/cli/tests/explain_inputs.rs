@@ -18,7 +18,7 @@ async fn text_files_are_parsed_in_every_encoding() {
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ] {
-            std::fs::write(&path, bytes).expect("the file is writable");
+            std::fs::write(&path, bytes).expect("failed to write the input file");
             let finished = klamm(&format!("explain --file {}", path.display())).await;
             assert_eq!(
                 (finished.code, &finished.stdout),
@@ -65,7 +65,7 @@ async fn flags_override_content_detection() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn endless_log_is_rejected() {
+async fn endless_log_file_is_rejected_at_the_size_limit() {
     let finished = klamm("explain --file /dev/zero --as log").await;
     assert_eq!(finished.code, Some(1), "{finished}");
     assert!(finished.stderr.contains("more than 2 GiB"), "{finished}");

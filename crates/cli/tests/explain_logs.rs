@@ -8,7 +8,7 @@ use crate::support::klamm;
 const LOGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../explain/tests/logs");
 
 #[tokio::test]
-async fn directories_are_read_file_by_file() {
+async fn each_file_of_a_partition_directory_is_decoded() {
     let shown = klamm(&format!("explain --file {LOGS}/orders-1 --type control")).await;
     assert_eq!((shown.code, shown.stderr.as_str()), (Some(0), ""));
     expect![[r#"
@@ -45,7 +45,7 @@ async fn directories_are_read_file_by_file() {
     let mut files = Vec::new();
     let mut topics = Vec::new();
     for line in lines.stdout.lines() {
-        let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
+        let line: serde_json::Value = serde_json::from_str(line).expect("output should be JSON");
         match line["kind"].as_str() {
             Some("file") => files.push(line["form"].as_str().unwrap_or_default().to_owned()),
             Some("record") => {
@@ -67,9 +67,10 @@ async fn truncated_segment_is_decoded_up_to_the_incomplete_batch() {
     let whole = std::fs::read(format!("{LOGS}/orders-1/00000000000000000000.log"));
     let whole = whole.expect("checked-in file should be readable");
     let folder = std::env::temp_dir().join(format!("klamm-log-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("the temporary directory is writable");
+    std::fs::create_dir_all(&folder).expect("failed to create a temporary directory");
     let path = folder.join("00000000000000000000.log");
-    std::fs::write(&path, &whole[..whole.len() - 10]).expect("the folder is writable");
+    std::fs::write(&path, &whole[..whole.len() - 10])
+        .expect("failed to write the truncated segment");
     let cut = klamm(&format!("explain --file {}", folder.display())).await;
     std::fs::remove_dir_all(&folder).expect("directory should be removable");
     assert_eq!(cut.code, Some(1), "{cut}");
@@ -106,7 +107,7 @@ async fn text_json_and_html_agree_on_log_corruption() {
     let mut flipped = segment.clone();
     flipped[100] ^= 1;
     let folder = std::env::temp_dir().join(format!("klamm-agree-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("the temporary directory is writable");
+    std::fs::create_dir_all(&folder).expect("failed to create a temporary directory");
     for (name, bytes, code, said) in [
         ("00000000000000000000.log", segment.clone(), 0, ""),
         ("00000000000000000000.log", Vec::new(), 0, "0 batches"),
@@ -163,18 +164,22 @@ async fn text_json_and_html_agree_on_log_corruption() {
         ("leader-epoch-checkpoint", b"0\n1\n0 7\n".to_vec(), 0, "0 7"),
     ] {
         let path = folder.join(name);
-        std::fs::write(&path, &bytes).expect("the folder is writable");
+        std::fs::write(&path, &bytes).expect("failed to write the log file");
         for output in ["text", "json", "html"] {
             let command = format!("explain --file {} --output {output}", path.display());
             let shown = klamm(&command).await;
             assert_eq!(
                 shown.code,
                 Some(code),
-                "{command}, {} bytes: {shown}",
+                "wrong exit code for {command} on {} bytes: {shown}",
                 bytes.len()
             );
             let is_said = output == "json" || shown.stdout.contains(said);
-            assert!(is_said, "{command}, {} bytes: {shown}", bytes.len());
+            assert!(
+                is_said,
+                "expected text is missing for {command} on {} bytes: {shown}",
+                bytes.len()
+            );
         }
     }
     std::fs::remove_dir_all(&folder).expect("directory should be removable");

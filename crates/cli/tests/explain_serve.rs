@@ -10,7 +10,8 @@ use crate::support::{Signal, finish, signal, start};
 async fn server_exits_on_signal_while_slow_clients_are_connected() {
     for (name, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let mut child = start("explain --serve");
-        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let mut lines =
+            BufReader::new(child.stdout.take().expect("stdout should be piped")).lines();
         let url = lines
             .next_line()
             .await
@@ -19,7 +20,7 @@ async fn server_exits_on_signal_while_slow_clients_are_connected() {
         let address = url
             .strip_prefix("http://")
             .and_then(|url| url.strip_suffix('/'))
-            .expect("an address");
+            .expect("URL should have the form http://ADDRESS/");
         let mut clients = Vec::new();
         for said in [
             String::new(),

@@ -49,7 +49,11 @@ async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> Stri
 async fn create(admin: &Admin) {
     eventually("three brokers", async || {
         let described = admin.describe_cluster(Default::default()).await;
-        described.expect("a response").brokers.len() == 3
+        described
+            .expect("DescribeCluster should succeed")
+            .brokers
+            .len()
+            == 3
     })
     .await;
     let replicas = [FULL, 1, 2].map(BrokerId).to_vec();
@@ -65,7 +69,7 @@ async fn create(admin: &Admin) {
 #[tokio::test(flavor = "multi_thread")]
 async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let cluster = EmbeddedCluster::builder().brokers(2).start().await;
-    let cluster = cluster.expect("a cluster");
+    let cluster = cluster.expect("cluster should start");
     let servers =
         ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let mut clients = ClientConfig::new(Bootstrap::Brokers(servers));
@@ -73,7 +77,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let admin = Admin::connect(clients.clone())
         .await
         .expect("client should connect");
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let config = formatted(&cluster, &admin, dir.path()).await;
     let broker = start_within(
         "-f 512",
@@ -127,7 +131,11 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
             sent.len()
         );
         for record in read.iter().flat_map(|read| read.records()) {
-            let value = record.expect("a record").value().expect("a value").to_vec();
+            let value = record
+                .expect("record should decode")
+                .value()
+                .expect("record should have a value")
+                .to_vec();
             found.push(String::from_utf8(value).expect("output should be UTF-8"));
         }
     }

@@ -27,7 +27,7 @@ struct Running {
 
 impl Cluster {
     async fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let controller = "node.id=9\nprocess.roles=controller\nbroker.session.timeout.ms=600000\n\
                           klamm.broker.connection.loss.grace.ms=0\n\
                           controller.quorum.bootstrap.servers=127.0.0.1:1\n\
@@ -62,19 +62,23 @@ impl Cluster {
 impl Running {
     fn start(words: &str) -> Self {
         let mut child = start(words);
-        let mut lines = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+        let mut lines =
+            BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
         let log = Arc::new(Mutex::new(String::new()));
         let shared = Arc::clone(&log);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
-                *shared.lock().expect("not poisoned") += &(line + "\n");
+                *shared.lock().expect("mutex should not be poisoned") += &(line + "\n");
             }
         });
         Self { child, log }
     }
 
     fn log(&self) -> String {
-        self.log.lock().expect("not poisoned").clone()
+        self.log
+            .lock()
+            .expect("mutex should not be poisoned")
+            .clone()
     }
 
     /// Waits for the first log line that contains `text`.
@@ -85,13 +89,15 @@ impl Running {
 
     async fn field(&self, message: &str, key: &str) -> String {
         let line = self.line(message).await;
-        let (_, rest) = line.split_once(&format!(" {key}=")).expect("the field");
+        let (_, rest) = line
+            .split_once(&format!(" {key}="))
+            .expect("log line should contain the field");
         rest.split(' ').next().unwrap_or_default().to_owned()
     }
 
     /// Waits until this guard is armed for `broker`, and returns the broker epoch.
     async fn armed(&self, broker: &Running) -> String {
-        let pid = broker.child.id().expect("the broker runs");
+        let pid = broker.child.id().expect("broker process should be running");
         self.field(&format!(": armed broker=1 pid={pid} "), "epoch")
             .await
     }
@@ -99,11 +105,16 @@ impl Running {
     async fn wait_for_metric(&self, sample: &str) {
         let address = self.field("serving metrics", "address").await;
         let scrape = async || {
-            let mut stream = TcpStream::connect(&address).await.expect("a connection");
+            let mut stream = TcpStream::connect(&address)
+                .await
+                .expect("failed to connect to the metrics endpoint");
             let request = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
-            request.await.expect("a request");
+            request.await.expect("failed to send the metrics request");
             let mut text = String::new();
-            stream.read_to_string(&mut text).await.expect("a response");
+            stream
+                .read_to_string(&mut text)
+                .await
+                .expect("failed to read the metrics response");
             let is_found = text.lines().any(|line| line == sample);
             is_found.then_some(()).ok_or(text)
         };
@@ -112,7 +123,11 @@ impl Running {
 
     async fn stop(mut self, name: Signal) -> Option<i32> {
         signal(&self.child, name);
-        self.child.wait().await.expect("an exit status").code()
+        self.child
+            .wait()
+            .await
+            .expect("failed to wait for the process")
+            .code()
     }
 }
 
@@ -125,7 +140,7 @@ fn write_config(dir: &TempDir, name: &str, text: &str) -> String {
         "controller.listener.names=CONTROLLER\nlog.dirs={}",
         data.display()
     );
-    std::fs::write(&file, format!("{text}{common}\n")).expect("a file");
+    std::fs::write(&file, format!("{text}{common}\n")).expect("failed to write the config file");
     file.display().to_string()
 }
 
@@ -138,12 +153,15 @@ async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_killed_incarnation_is_fenced_once_and_a_clean_shutdown_is_not() {
+async fn guard_fences_a_broker_once_per_sigkill_but_not_after_a_clean_shutdown() {
     let cluster = Cluster::start().await;
     let guard = cluster.guard("");
     guard.line("no process holds the lock").await;
     let probe_file: PathBuf = cluster.dir.path().join("broker/.klamm-guard");
-    assert!(!probe_file.exists(), "an unused directory was written");
+    assert!(
+        !probe_file.exists(),
+        "guard must not write to a log directory that no broker is using"
+    );
 
     for _ in 0..2 {
         let broker = cluster.broker();
@@ -173,7 +191,7 @@ async fn each_killed_incarnation_is_fenced_once_and_a_clean_shutdown_is_not() {
 }
 
 #[tokio::test]
-async fn dry_run_and_check_leave_the_broker_unfenced() {
+async fn guard_dry_run_and_check_do_not_fence_the_broker() {
     let cluster = Cluster::start().await;
     let (broker, guard) = (cluster.broker(), cluster.guard("--dry-run"));
     guard.armed(&broker).await;
@@ -192,7 +210,10 @@ async fn dry_run_and_check_leave_the_broker_unfenced() {
     // The other faults depend on the privileges of the test.
     let row = |text: &str, name: &str| {
         let result = text.lines().find_map(|line| line.strip_prefix(name));
-        result.expect("a row").trim().to_owned()
+        result
+            .expect("check output should contain the row")
+            .trim()
+            .to_owned()
     };
     let check = klamm(&format!("guard --config {config} --check")).await;
     assert_eq!(row(&check.stdout, "exit"), "covered", "{check}");
@@ -218,8 +239,8 @@ async fn dry_run_and_check_leave_the_broker_unfenced() {
 }
 
 #[tokio::test]
-async fn file_that_is_not_of_a_kraft_broker_is_rejected() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+async fn guard_accepts_only_a_kraft_broker_config_file() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     for (text, expected) in [
         (
             "broker.id=1\nzookeeper.connect=127.0.0.1:1\n",

@@ -15,18 +15,22 @@ async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
     let servers =
         ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
     let config = ClientConfig::new(Bootstrap::Brokers(servers));
-    let admin = Admin::connect(config).await.expect("a connection");
+    let admin = Admin::connect(config)
+        .await
+        .expect("admin client should connect");
     let mut topic = NewTopic::new(name, 1, 1);
     topic.placement = Placement::Assigned(vec![replicas.iter().copied().map(BrokerId).collect()]);
     let results = admin.create_topics(&[topic], Default::default()).await;
-    for (_, result) in results.expect("a response") {
-        result.expect("a new topic");
+    for (_, result) in results.expect("CreateTopics should succeed") {
+        result.expect("topic should be created");
     }
 }
 
 /// The flags that select the live controller and its directory.
 fn sources(cluster: &EmbeddedCluster) -> [String; 2] {
-    let address = cluster.controller_address().expect("a running controller");
+    let address = cluster
+        .controller_address()
+        .expect("controller should be running");
     [
         format!("--bootstrap-controller {address}"),
         format!("--dir {}/controller", cluster.dir().display()),
@@ -36,7 +40,7 @@ fn sources(cluster: &EmbeddedCluster) -> [String; 2] {
 async fn history(flags: &str) -> Value {
     let run = klamm(&format!("history --output json {flags}")).await;
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    serde_json::from_str(&run.stdout).expect("JSON")
+    serde_json::from_str(&run.stdout).expect("output should be JSON")
 }
 
 fn outline(history: &Value) -> Value {
@@ -50,7 +54,7 @@ fn outline(history: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_is_reported_from_before_the_latest_snapshot() {
+async fn history_includes_failovers_from_before_the_latest_snapshot() {
     let mut cluster = EmbeddedCluster::builder()
         .brokers(2)
         .property("metadata.log.max.record.bytes.between.snapshots", "1")
@@ -96,7 +100,10 @@ async fn failover_is_reported_from_before_the_latest_snapshot() {
         "1 partition still leaderless",
         "1 by broker 1",
     ] {
-        assert!(table.stdout.contains(text) && page.contains(text), "{text}");
+        assert!(
+            table.stdout.contains(text) && page.contains(text),
+            "table and HTML page must both contain {text}"
+        );
     }
     assert_eq!(page.matches("<rect").count(), 3);
     assert!(page.matches("class=\"tick").count() >= 2, "{page}");
@@ -115,7 +122,7 @@ async fn failover_is_reported_from_before_the_latest_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg(unix)]
-async fn isr_changes_fit_in_80_columns_with_whole_names() {
+async fn isr_history_fits_in_80_columns_without_truncating_topic_names() {
     let mut cluster = EmbeddedCluster::builder().brokers(2).start().await.unwrap();
     let [_, dir] = sources(&cluster);
     let topic = "payments.europe.settlement-requests.v2";
@@ -140,7 +147,7 @@ async fn isr_changes_fit_in_80_columns_with_whole_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trimmed_log_starts_at_its_oldest_snapshot() {
+async fn history_starts_at_the_oldest_snapshot_after_log_segments_are_deleted() {
     let mut cluster = EmbeddedCluster::builder()
         .brokers(1)
         .property("metadata.log.max.record.bytes.between.snapshots", "2000")
@@ -170,7 +177,7 @@ async fn trimmed_log_starts_at_its_oldest_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupt_log_tail_keeps_the_earlier_history() {
+async fn history_reports_the_changes_before_a_corrupt_log_tail() {
     let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [_, dir] = sources(&cluster);
     create_topic(&cluster, "orders", &[1]).await;
@@ -198,7 +205,7 @@ async fn corrupt_log_tail_keeps_the_earlier_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_source_or_range_is_rejected() {
+async fn history_rejects_an_invalid_log_source_or_time_range() {
     let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [live, dir] = sources(&cluster);
     let broker = cluster.bootstrap_servers();

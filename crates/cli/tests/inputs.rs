@@ -89,7 +89,7 @@ async fn oversized_files_are_rejected() {
 }
 
 #[tokio::test]
-async fn apache_command_line_spellings_are_accepted() {
+async fn apache_kafka_single_dash_flags_are_accepted() {
     let cluster = cluster().await;
     let flags = "-election-type=preferred -topic -t -partition 0";
     let run = klamm(&format!(
@@ -101,7 +101,7 @@ async fn apache_command_line_spellings_are_accepted() {
 }
 
 #[tokio::test]
-async fn unmatched_regular_expression_gets_a_hint() {
+async fn unmatched_topic_regex_error_suggests_a_glob() {
     let cluster = cluster().await;
     for command in [ELECT, "leaders"] {
         let run = klamm(&format!("{command} {} --topic .*", cluster.flag())).await;

@@ -21,14 +21,14 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn ctrl_c_between_waves_reports_partial_results() {
+async fn ctrl_c_between_election_batches_reports_partial_results() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} {PREFERRED} --batch-size 1 --pause 1h --output plain",
         cluster.flag()
     );
     let mut child = start(&line);
-    let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+    let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
     let said = talk.next_line().await.expect("output should be readable");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     interrupt(&child);
@@ -90,7 +90,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let cluster = cluster().await;
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
-    let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+    let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
     let said = talk.next_line().await.expect("output should be readable");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     signal(&child, sent);
@@ -137,7 +137,7 @@ async fn ctrl_c_before_the_response_reports_unknown_outcomes() {
 }
 
 #[tokio::test]
-async fn ctrl_c_during_a_split_election_keeps_completed_results() {
+async fn ctrl_c_during_a_multi_request_election_keeps_completed_results() {
     let many = vec![part(2, &[1, 2], &[2, 1]); 10_005];
     let cluster = FakeCluster::start(&[1, 2], &[("a", many)]).await;
     let mut answered = false;

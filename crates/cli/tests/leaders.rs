@@ -22,7 +22,7 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn leaders_lists_and_filters_brokers_and_partitions() {
+async fn leaders_command_lists_and_filters_brokers_and_partitions() {
     let cluster = cluster().await;
     let line = format!("leaders {}", cluster.flag());
     expect![[r#"
@@ -75,7 +75,7 @@ async fn leaders_lists_and_filters_brokers_and_partitions() {
 }
 
 #[tokio::test]
-async fn elr_is_unknown_on_old_brokers() {
+async fn elr_is_unknown_without_the_describe_topic_partitions_api() {
     let cluster = cluster().await;
     cluster.offer_without(DescribeTopicPartitionsRequest::KEY);
     let line = format!(
@@ -95,7 +95,7 @@ async fn watch_without_a_terminal_appends_reports_until_ctrl_c() {
     let cluster = cluster().await;
     let line = format!("leaders {} --output json --watch 100ms", cluster.flag());
     let mut child = start(&line);
-    let mut lines = BufReader::new(child.stdout.as_mut().expect("a pipe")).lines();
+    let mut lines = BufReader::new(child.stdout.as_mut().expect("stdout should be piped")).lines();
     for _ in 0..3 {
         let line = lines
             .next_line()
@@ -123,8 +123,8 @@ async fn watch_resumes_after_an_error() {
         cluster.flag()
     );
     let mut child = start(&format!("{line} --output plain --broker 1"));
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-    let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
+    let mut lines = BufReader::new(child.stdout.take().expect("stdout should be piped")).lines();
+    let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
     lines
         .next_line()
         .await
@@ -160,13 +160,13 @@ async fn watch_resumes_after_an_error() {
 }
 
 #[tokio::test]
-async fn closed_pipe_exits_quietly() {
+async fn leaders_watch_exits_quietly_when_stdout_is_closed() {
     let cluster = cluster().await;
     let mut child = start(&format!(
         "leaders {} --watch 100ms --output json",
         cluster.flag()
     ));
-    let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+    let mut lines = BufReader::new(child.stdout.take().expect("stdout should be piped")).lines();
     lines
         .next_line()
         .await
@@ -180,7 +180,7 @@ async fn closed_pipe_exits_quietly() {
 }
 
 #[tokio::test]
-async fn bootstrap_controller_is_rejected() {
+async fn leaders_command_rejects_bootstrap_controller() {
     let finished = klamm("leaders --bootstrap-controller 127.0.0.1:1").await;
     expect![[r#"
         --- stderr

@@ -258,7 +258,7 @@ fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_waits_for_the_drained_broker() {
+async fn restore_waits_for_the_drained_broker_to_rejoin_the_isr() {
     let mut f = Fixture::new(EVEN).await;
     let before = f.partitions().await;
     expect![[r#"
@@ -299,7 +299,7 @@ async fn restore_waits_for_the_drained_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_run_completes_a_command_stopped_by_a_signal() {
+async fn rerun_completes_a_leadership_plan_interrupted_by_a_signal() {
     let f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for with in [Signal::INT, Signal::KILL] {
@@ -325,7 +325,7 @@ async fn second_run_completes_a_command_stopped_by_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_run_plans_around_a_failed_broker() {
+async fn rerun_of_drain_or_balance_avoids_a_failed_broker() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for (command, counts) in [
@@ -361,7 +361,7 @@ async fn apply_and_restore_resume_after_a_broker_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_run_completes_a_transfer() {
+async fn rerun_completes_an_interrupted_leadership_transfer() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     let command = "transfer --topic t --partition 0 --to 3 --plan @p";
@@ -649,7 +649,7 @@ async fn weighted_balance_moves_only_partitions_with_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn terminal_prompts_before_the_first_change() {
+async fn drain_on_a_terminal_prompts_before_the_first_change() {
     let f = Fixture::new(EVEN).await;
     for (reply, counts) in [("n", [2, 2, 2]), ("y", [0, 3, 3])] {
         let mut terminal = Terminal::start(&f.line("drain 1 --plan @p --batch-size 2"), (80, 24));
@@ -667,7 +667,7 @@ async fn terminal_prompts_before_the_first_change() {
 }
 
 #[tokio::test]
-async fn restore_distinguishes_hidden_topics_from_deleted_ones() {
+async fn restore_distinguishes_unauthorized_topics_from_deleted_topics() {
     let plan = r#"{"klamm_plan_version": 1, "cluster_id": "c", "operation": "drain",
         "drained_brokers": [1], "state": "applied", "partitions": [{"topic": "t", "partition": 0,
         "original": [1, 2], "target": [2, 1], "elect": true, "applied": true}]}"#;

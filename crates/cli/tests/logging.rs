@@ -17,10 +17,14 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A stream on which every write blocks, and its reading end.
 fn blocked() -> (Stdio, UnixStream) {
-    let (mut writer, reader) = UnixStream::pair().expect("a socket pair");
-    writer.set_nonblocking(true).expect("non-blocking mode");
+    let (mut writer, reader) = UnixStream::pair().expect("failed to create a socket pair");
+    writer
+        .set_nonblocking(true)
+        .expect("failed to make the socket non-blocking");
     while writer.write(&[0; 512]).is_ok() {}
-    writer.set_nonblocking(false).expect("blocking mode");
+    writer
+        .set_nonblocking(false)
+        .expect("failed to make the socket blocking");
     (OwnedFd::from(writer).into(), reader)
 }
 
@@ -30,7 +34,7 @@ fn unwritable() -> Vec<Stdio> {
     let mut streams = vec![closed];
     if cfg!(target_os = "linux") {
         let full = std::fs::File::options().write(true).open("/dev/full");
-        streams.push(full.expect("/dev/full").into());
+        streams.push(full.expect("failed to open /dev/full").into());
     }
     streams
 }
@@ -43,7 +47,7 @@ fn up(flags: &str, stdout: Stdio, stderr: Stdio) -> Child {
         .stderr(stderr)
         .kill_on_drop(true)
         .spawn()
-        .expect("klamm starts")
+        .expect("failed to start klamm")
 }
 
 /// Waits for the line that ends in the bootstrap address, and commits a change through it.
@@ -55,23 +59,27 @@ async fn create_topic(output: impl tokio::io::AsyncRead + Unpin, before_address:
             .expect("klamm should log before the timeout");
         let line = line
             .expect("output should be UTF-8")
-            .expect("klamm is running");
+            .expect("klamm should print its bootstrap address before exiting");
         if let Some((_, address)) = line.split_once(before_address) {
-            break ServerAddress::parse_list(address).expect("an address");
+            break ServerAddress::parse_list(address).expect("bootstrap address should parse");
         }
     };
     let config = ClientConfig::new(Bootstrap::Brokers(servers));
-    let admin = Admin::connect(config).await.expect("a connection");
+    let admin = Admin::connect(config)
+        .await
+        .expect("admin client should connect");
     let topics = [NewTopic::new("orders", 1, 1)];
     let results = admin.create_topics(&topics, Default::default()).await;
-    for (_, result) in results.expect("a response") {
-        result.expect("the topic is created");
+    for (_, result) in results.expect("CreateTopics should succeed") {
+        result.expect("topic should be created");
     }
 }
 
 async fn exit_code(mut child: Child) -> Option<i32> {
-    let status = timeout(TIMEOUT, child.wait()).await.expect("klamm exits");
-    status.expect("an exit status").code()
+    let status = timeout(TIMEOUT, child.wait())
+        .await
+        .expect("klamm should exit before the timeout");
+    status.expect("failed to wait for klamm").code()
 }
 
 #[tokio::test]
@@ -97,7 +105,7 @@ async fn cluster_survives_blocked_closed_or_full_stdout() {
 }
 
 #[tokio::test]
-async fn forwarded_administrative_change_is_logged_with_its_client() {
+async fn forwarded_admin_request_is_logged_with_the_client_principal_and_host() {
     let mut child = up("", Stdio::piped(), Stdio::piped());
     create_topic(child.stdout.take().unwrap(), "bootstrap servers ").await;
     signal(&child, Signal::TERM);
@@ -112,7 +120,7 @@ async fn forwarded_administrative_change_is_logged_with_its_client() {
 }
 
 #[tokio::test]
-async fn failed_start_exits_although_stderr_is_blocked() {
+async fn startup_failure_exits_even_if_stderr_is_blocked() {
     let (stderr, _reader) = blocked();
     let child = up(
         "--property queued.max.request.bytes=1G",

@@ -322,7 +322,7 @@ async fn help_and_version_exit_with_0() {
             (Some(0), ""),
             "{line}"
         );
-        assert!(!finished.stdout.is_empty(), "{line}");
+        assert!(!finished.stdout.is_empty(), "{line} must print to stdout");
     }
     let version = klamm("--version").await.stdout;
     assert_eq!(version, format!("klamm {}\n", env!("CARGO_PKG_VERSION")));

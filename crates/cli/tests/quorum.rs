@@ -64,7 +64,7 @@ impl Fixture {
 
         let shared = log.clone();
         server.on(move |_, _: DescribeQuorumRequest| {
-            let log = &mut *shared.lock().expect("not poisoned");
+            let log = &mut *shared.lock().expect("mutex should not be poisoned");
             for replica in log.current_voters.iter_mut().chain(&mut log.observers) {
                 if !stopped.contains(&replica.replica_id) {
                     replica.last_caught_up_timestamp += 1_000;
@@ -85,7 +85,7 @@ impl Fixture {
                 (&*listener.name, &*listener.host, listener.port),
                 ("CONTROLLER", "localhost", 9093)
             );
-            let log = &mut *shared.lock().expect("not poisoned");
+            let log = &mut *shared.lock().expect("mutex should not be poisoned");
             let added = log.observers.extract_if(.., |observer| {
                 observer.replica_directory_id == request.voter_directory_id
             });
@@ -95,7 +95,10 @@ impl Fixture {
         // The response to a successful removal is always lost.
         let shared = log.clone();
         server.on(move |_, request: RemoveRaftVoterRequest| {
-            let voters = &mut shared.lock().expect("not poisoned").current_voters;
+            let voters = &mut shared
+                .lock()
+                .expect("mutex should not be poisoned")
+                .current_voters;
             let removed = voters.extract_if(.., |voter| {
                 voter.replica_directory_id == request.voter_directory_id
             });
@@ -107,12 +110,12 @@ impl Fixture {
                 _ => Reply::Close,
             }
         });
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         Self { cluster, log, dir }
     }
 
     fn voters(&self) -> Vec<i32> {
-        let log = self.log.lock().expect("not poisoned");
+        let log = self.log.lock().expect("mutex should not be poisoned");
         log.current_voters
             .iter()
             .map(|voter| voter.replica_id)
@@ -129,7 +132,8 @@ impl Fixture {
         );
         let meta = format!("version=1\ncluster.id=c\nnode.id={id}\ndirectory.id={directory_id}\n");
         for (name, text) in [("config", config), ("meta.properties", meta)] {
-            std::fs::write(self.dir.path().join(name), text).expect("the directory is writable");
+            std::fs::write(self.dir.path().join(name), text)
+                .expect("failed to write the controller's files");
         }
         format!("add --config {dir}/config")
     }
@@ -149,7 +153,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn status_fails_for_a_voter_that_has_just_stopped() {
+async fn quorum_status_fails_for_a_voter_that_has_just_stopped() {
     let f = Fixture::new(&[1, 2, 3], &[9], &[3]).await;
     expect![[r#"
         NODE  ROLE      STATE      LAG  DIRECTORY               ENDPOINTS
@@ -170,7 +174,7 @@ async fn status_fails_for_a_voter_that_has_just_stopped() {
 }
 
 #[tokio::test]
-async fn status_fails_for_a_voter_with_diverged_metadata() {
+async fn quorum_status_fails_for_a_voter_with_diverged_metadata() {
     // The scripted voters have applied no record, so a high watermark makes a voter merely late.
     for (known_to_follower, high_watermark, has_diverged) in
         [(2, 0, false), (1, 42, false), (1, 0, true)]
@@ -242,7 +246,7 @@ async fn status_ignores_lagging_observers() {
 }
 
 #[tokio::test]
-async fn removal_must_leave_a_caught_up_majority() {
+async fn voter_removal_must_leave_a_caught_up_majority() {
     let f = Fixture::new(&[1, 2, 3], &[], &[3]).await;
     f.expect(
         "remove 2 --yes",
@@ -266,7 +270,7 @@ async fn removal_must_leave_a_caught_up_majority() {
 }
 
 #[tokio::test]
-async fn only_a_caught_up_observer_is_added() {
+async fn only_a_caught_up_observer_is_added_as_a_voter() {
     let f = Fixture::new(&[1, 2], &[3, 4], &[4]).await;
     f.expect(&f.add(4, directory(4)), 1, "not a caught-up observer")
         .await;
@@ -291,7 +295,7 @@ async fn only_a_caught_up_observer_is_added() {
 }
 
 #[tokio::test]
-async fn static_quorum_is_not_changed() {
+async fn voter_removal_from_a_static_quorum_is_rejected() {
     let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
     for voter in &mut f.log.lock().unwrap().current_voters {
         voter.replica_directory_id = Uuid::default();
@@ -301,7 +305,7 @@ async fn static_quorum_is_not_changed() {
 }
 
 #[tokio::test]
-async fn node_id_of_another_running_node_is_not_added() {
+async fn voter_is_not_added_if_another_running_node_has_its_node_id() {
     let f = Fixture::new(&[1, 2], &[3, 3], &[]).await;
     f.log.lock().unwrap().observers[1].replica_directory_id = directory(5);
     let add = f.add(3, directory(3));
@@ -325,7 +329,7 @@ async fn failed_unregistration_reports_whether_a_voter_was_removed() {
 }
 
 #[tokio::test]
-async fn status_without_a_leader_reports_a_lost_majority() {
+async fn quorum_status_without_a_leader_reports_a_lost_majority() {
     let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
     f.log.lock().unwrap().error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
     let config = f.dir.path().join("client");

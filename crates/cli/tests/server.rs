@@ -25,7 +25,7 @@ struct Server {
 
 impl Home {
     async fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let write = |name: &str, port: u16| {
             let file = dir.path().join(name);
             let text = format!(
@@ -54,7 +54,7 @@ impl Home {
 
     async fn start(&self) -> Server {
         let mut child = start(&format!("server --config {}", self.config.display()));
-        let stderr = child.stderr.take().expect("a pipe");
+        let stderr = child.stderr.take().expect("stderr should be piped");
         let mut lines = BufReader::new(stderr).lines();
         let mut address = None;
         let mut feature_warnings = 0;

@@ -14,7 +14,7 @@ struct Node {
 
 impl Node {
     fn new(more: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         let root = dir.path().display();
         let text = format!(
             "node.id=1\nprocess.roles=controller\ncontroller.listener.names=CONTROLLER\n\
@@ -176,7 +176,7 @@ async fn random_cluster_id_is_generated() {
     let id = text
         .lines()
         .find_map(|line| line.strip_prefix("cluster.id="));
-    let id = id.expect("a cluster id");
+    let id = id.expect("meta.properties should contain cluster.id");
     assert!(said.contains(&format!("\"cluster_id\":\"{id}\"")), "{said}");
 }
 

@@ -86,7 +86,7 @@ async fn yes_flag_and_scripts_skip_the_prompt() {
 }
 
 #[tokio::test]
-async fn progress_bar_is_shown_during_waves_and_then_cleared() {
+async fn progress_bar_is_shown_during_a_batched_election_and_then_cleared() {
     let cluster = cluster().await;
     let pace = "--batch-size 1 --pause 200ms";
     let flags = "--election-type preferred --topic moved --partition all";
@@ -138,7 +138,7 @@ async fn ctrl_c_during_a_pause_reports_partial_results() {
 }
 
 #[tokio::test]
-async fn watching_refreshes_in_place_until_ctrl_c() {
+async fn leaders_watch_refreshes_in_place_until_ctrl_c() {
     let cluster = cluster().await;
     let line = format!("leaders {} --watch 100ms --topic moved", cluster.flag());
     let mut terminal = Terminal::start(&line, SIZE);
@@ -155,7 +155,10 @@ async fn watching_refreshes_in_place_until_ctrl_c() {
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 130, "{text}");
     assert_eq!(text.matches("\u{1b}[2J").count(), 1, "{text:?}");
-    assert!(!text.contains("\u{1b}[?25l"), "the cursor stays visible");
+    assert!(
+        !text.contains("\u{1b}[?25l"),
+        "watch must not hide the cursor"
+    );
 }
 
 #[tokio::test]
@@ -202,7 +205,9 @@ async fn drill_status_is_redrawn_in_place_and_cleared() {
     terminal.expect("was leaderless").await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 0, "{text}");
-    let (before, report) = text.rsplit_once("records         ").expect("a report");
+    let (before, report) = text
+        .rsplit_once("records         ")
+        .expect("output should contain the drill report");
     // The live status is cleared before the report, and the cursor is never hidden.
     assert!(before.ends_with("\u{1b}[J"), "{before:?}");
     assert!(!report.contains("records/s"), "{report:?}");

@@ -23,7 +23,9 @@ async fn cluster() -> FakeCluster {
 
 /// Starts a server that responds to any request with `bytes` and closes the connection.
 async fn answering(bytes: &'static [u8]) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let listener = TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("failed to bind a free port");
     let port = listener
         .local_addr()
         .expect("socket should be bound")
@@ -41,10 +43,10 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 #[tokio::test]
 async fn refused_connection_is_reported() {
     // A socket that does not listen refuses connections, and keeps other tests off its port.
-    let socket = TcpSocket::new_v4().expect("a socket");
+    let socket = TcpSocket::new_v4().expect("failed to create a socket");
     socket
         .bind(([127, 0, 0, 1], 0).into())
-        .expect("a free port");
+        .expect("failed to bind a free port");
     let port = socket.local_addr().expect("socket should be bound").port();
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -123,7 +125,7 @@ async fn secured_listener_error_suggests_command_config() {
 }
 
 #[tokio::test]
-async fn http_server_is_detected() {
+async fn bootstrap_address_of_an_http_server_is_reported() {
     let port = answering(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -237,7 +239,7 @@ async fn unsupported_elect_leaders_api_is_reported() {
 }
 
 #[tokio::test]
-async fn unclean_election_is_not_sent_to_a_version_0_broker() {
+async fn unclean_election_is_not_sent_to_a_broker_with_only_elect_leaders_v0() {
     let cluster = cluster().await;
     let mut offers = OFFERS;
     offers[2].1 = VersionRange::new(0, 0);
@@ -293,7 +295,7 @@ async fn top_level_election_error_is_reported_with_advice() {
 }
 
 #[tokio::test]
-async fn rejected_later_request_fails_the_command_with_partial_results() {
+async fn rejected_second_elect_leaders_request_fails_with_partial_results() {
     let many = vec![part(2, &[1, 2], &[2, 1]); 5_002];
     let cluster = FakeCluster::start(&[1, 2], &[("a", many)]).await;
     cluster.server.on(|_, request: ElectLeadersRequest| {
@@ -339,7 +341,7 @@ async fn rejected_later_request_fails_the_command_with_partial_results() {
 }
 
 #[tokio::test]
-async fn server_messages_are_escaped() {
+async fn control_characters_in_broker_responses_are_escaped() {
     let cluster = cluster().await;
     cluster.server.on(|_, _: ElectLeadersRequest| {
         Reply::Answer(ElectLeadersResponse {

@@ -24,34 +24,46 @@ async fn up(flags: &str) -> (Child, Value) {
 }
 
 pub(crate) async fn ready(mut child: Child) -> (Child, Value) {
-    let stdout = child.stdout.take().expect("a pipe");
+    let stdout = child.stdout.take().expect("stdout should be piped");
     let line = BufReader::new(stdout).lines().next_line().await;
-    let line = line.expect("text").expect("it says where it is");
-    (child, serde_json::from_str(&line).expect("an object"))
+    let line = line
+        .expect("failed to read stdout")
+        .expect("klamm up should print its addresses");
+    (
+        child,
+        serde_json::from_str(&line).expect("startup output should be JSON"),
+    )
 }
 
 fn clients(ready: &Value) -> ClientConfig {
-    let servers = ready["bootstrap_servers"].as_str().expect("servers");
-    let servers = ServerAddress::parse_list(servers).expect("servers");
+    let servers = ready["bootstrap_servers"]
+        .as_str()
+        .expect("bootstrap_servers should be a string");
+    let servers = ServerAddress::parse_list(servers).expect("bootstrap servers should parse");
     let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
     config.default_api_timeout = PATIENCE;
     config
 }
 
 async fn admin(ready: &Value) -> Admin {
-    Admin::connect(clients(ready)).await.expect("it serves")
+    Admin::connect(clients(ready))
+        .await
+        .expect("admin client should connect")
 }
 
 #[tokio::test]
-async fn a_cluster_serves_until_a_signal() {
+async fn up_serves_requests_until_sigint_and_then_deletes_its_temporary_directory() {
     let (child, ready) = up("--brokers 2").await;
     assert_eq!(ready["brokers"].as_array().map(Vec::len), Some(2));
     assert_eq!(ready["is_temporary"], true);
-    let dir = ready["dir"].as_str().expect("a directory").to_owned();
+    let dir = ready["dir"]
+        .as_str()
+        .expect("dir should be a string")
+        .to_owned();
     let admin = admin(&ready).await;
     let topics = [NewTopic::new("orders", 2, 2)];
     let created = admin.create_topics(&topics, Default::default()).await;
-    for (name, created) in created.expect("an answer") {
+    for (name, created) in created.expect("CreateTopics should succeed") {
         created.unwrap_or_else(|error| panic!("{name}: {error}"));
     }
     signal(&child, Signal::INT);
@@ -59,12 +71,15 @@ async fn a_cluster_serves_until_a_signal() {
     assert_eq!(finished.code, Some(0), "{finished}");
     // A broker may have seen another one go.
     assert!(!finished.stderr.contains("ERROR"), "{finished}");
-    assert!(!std::path::Path::new(&dir).exists(), "{dir} is left");
+    assert!(
+        !std::path::Path::new(&dir).exists(),
+        "temporary directory {dir} must be deleted on exit"
+    );
 }
 
 /// Its nodes have more files and sockets open than that.
 #[tokio::test]
-async fn a_low_limit_is_raised() {
+async fn up_raises_a_low_soft_limit_on_open_files() {
     let (child, _) = ready(start_within("-Sn 64", "up --port 0 --output json")).await;
     signal(&child, Signal::INT);
     let finished = finish(child).await;
@@ -73,53 +88,65 @@ async fn a_low_limit_is_raised() {
 
 /// Each of 450 replicas has three files, and more clients come than there may be sockets.
 #[tokio::test]
-async fn few_files_may_be_open() {
+async fn up_serves_many_partitions_under_a_low_hard_limit_on_open_files() {
     const PARTITIONS: i32 = 150;
     let (child, ready) = ready(start_within("-n 256", "up --port 0 --output json")).await;
     let admin = admin(&ready).await;
-    let address = ready["brokers"][0]["address"].as_str().expect("it serves");
+    let address = ready["brokers"][0]["address"]
+        .as_str()
+        .expect("broker address should be a string");
     let mut crowd = Vec::new();
     for _ in 0..200 {
         crowd.push(
             TcpStream::connect(address)
                 .await
-                .expect("the system accepts"),
+                .expect("TCP connection should be established"),
         );
     }
-    let mut last = crowd.pop().expect("there are many");
+    let mut last = crowd.pop().expect("connection list should not be empty");
     // It is closed at once, and does not wait for others to go.
     let refused = timeout(PATIENCE, last.read(&mut [0])).await;
-    assert!(matches!(refused.expect("an end"), Ok(0) | Err(_)));
+    assert!(matches!(
+        refused.expect("broker should close the excess connection"),
+        Ok(0) | Err(_)
+    ));
     let topics = [NewTopic::new("orders", PARTITIONS, 3)];
     let created = admin.create_topics(&topics, Default::default()).await;
-    for (name, created) in created.expect("an answer") {
+    for (name, created) in created.expect("CreateTopics should succeed") {
         created.unwrap_or_else(|error| panic!("{name}: {error}"));
     }
     drop(crowd);
 
     let producer = Producer::connect(clients(&ready), ProducerOptions::default()).await;
-    let producer = producer.expect("it serves");
+    let producer = producer.expect("producer should connect");
     let mut deliveries = Vec::new();
     for partition in 0..PARTITIONS {
         let record = ProducerRecord::new("orders")
             .partition(partition)
             .value("1");
-        deliveries.push(producer.send(record).await.expect("there is room"));
+        deliveries.push(
+            producer
+                .send(record)
+                .await
+                .expect("producer buffer should have space"),
+        );
     }
     for delivery in deliveries {
-        delivery.await.expect("all replicas have it");
+        delivery.await.expect("record should be acknowledged");
     }
     let options = ConsumerOptions {
         offset_reset: OffsetReset::Earliest,
         ..ConsumerOptions::default()
     };
     let consumer = Consumer::connect(clients(&ready), options).await;
-    let mut consumer = consumer.expect("it serves");
+    let mut consumer = consumer.expect("consumer should connect");
     consumer.assign((0..PARTITIONS).map(|partition| TopicPartition::new("orders", partition)));
     let mut read = 0;
     while read < PARTITIONS as usize {
         let polled = timeout(PATIENCE, consumer.poll(PATIENCE)).await;
-        let polled = polled.expect("records come").expect("they can be read");
+        let polled = polled
+            .expect("poll should return before the timeout")
+            .expect("poll should succeed");
         read += polled.iter().flat_map(|read| read.records()).count();
     }
     signal(&child, Signal::INT);
@@ -131,8 +158,8 @@ async fn few_files_may_be_open() {
 }
 
 #[tokio::test]
-async fn data_directory_is_reused() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+async fn up_keeps_topics_when_restarted_on_the_same_data_directory() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let flags = format!("--brokers 1 --dir {}", dir.path().display());
     let (child, ready) = up(&flags).await;
     assert_eq!(ready["is_temporary"], false);
@@ -141,7 +168,7 @@ async fn data_directory_is_reused() {
         .await
         .create_topics(&topics, Default::default())
         .await;
-    for (name, created) in created.expect("an answer") {
+    for (name, created) in created.expect("CreateTopics should succeed") {
         created.unwrap_or_else(|error| panic!("{name}: {error}"));
     }
     signal(&child, Signal::TERM);
@@ -152,7 +179,7 @@ async fn data_directory_is_reused() {
     let topics = all
         .describe_topics(&TopicSelection::named(["kept"]), Default::default())
         .await;
-    let topics = topics.expect("an answer");
+    let topics = topics.expect("failed to describe the topic");
     assert!(topics.values().all(Result::is_ok), "{topics:?}");
     signal(&child, Signal::TERM);
     finish(child).await;
@@ -189,10 +216,10 @@ async fn invalid_options_are_usage_errors() {
 
 /// Nobody who runs `klamm up` has written listeners or log.dirs.
 #[tokio::test]
-async fn startup_errors_name_the_flags() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = taken.local_addr().expect("an address");
-    let reason = std::net::TcpListener::bind(address).expect_err("it is taken");
+async fn up_startup_errors_refer_to_cli_flags_instead_of_broker_configs() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("failed to bind a free port");
+    let address = taken.local_addr().expect("socket should be bound");
+    let reason = std::net::TcpListener::bind(address).expect_err("port should already be in use");
     let port = address.port();
     let finished = klamm(&format!("up --brokers 1 --port {port}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
@@ -202,7 +229,7 @@ async fn startup_errors_name_the_flags() {
     );
     assert_eq!(finished.stderr, said);
 
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let flags = format!("--brokers 1 --dir {}", dir.path().display());
     let (child, _) = up(&flags).await;
     let finished = klamm(&format!("up --port 0 {flags}")).await;
@@ -217,7 +244,8 @@ async fn startup_errors_name_the_flags() {
     finish(child).await;
 
     // The directory of a node of another cluster.
-    std::fs::remove_dir_all(dir.path().join("controller")).expect("it is there");
+    std::fs::remove_dir_all(dir.path().join("controller"))
+        .expect("failed to delete the controller directory");
     let finished = klamm(&format!("up --port 0 {flags}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
     let begins = format!(
@@ -230,16 +258,18 @@ async fn startup_errors_name_the_flags() {
 
 /// What is in a directory.
 fn listed(dir: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).expect("a directory");
-    entries.map(|entry| entry.expect("a name").path()).collect()
+    let entries = std::fs::read_dir(dir).expect("failed to list the directory");
+    entries
+        .map(|entry| entry.expect("directory entry should be readable").path())
+        .collect()
 }
 
 /// A signal while nodes start ends the command as at any other time, whichever node it is that starts.
 #[tokio::test]
-async fn a_signal_at_the_start_leaves_nothing() {
+async fn sigint_during_startup_leaves_no_temporary_files() {
     for (command, code) in [("up --port 0", 0), ("drill", 130)] {
         for node in ["controller", "broker-1", "broker-3"] {
-            let temporary = tempfile::tempdir().expect("a temporary directory");
+            let temporary = tempfile::tempdir().expect("failed to create a temporary directory");
             let child = start_in(command, temporary.path());
             let has_dir = async || {
                 let clusters = listed(temporary.path());
@@ -248,27 +278,32 @@ async fn a_signal_at_the_start_leaves_nothing() {
             let poll = Poll::default().every(Duration::from_millis(1));
             poll.until("the node's directory", has_dir)
                 .await
-                .expect("the node starts");
+                .expect("node should create its directory");
             signal(&child, Signal::INT);
             let finished = finish(child).await;
             assert_eq!(finished.code, Some(code), "{command}, {node}: {finished}");
             assert!(!finished.stderr.contains("panicked"), "{finished}");
             assert!(!finished.stderr.contains("ERROR"), "{finished}");
             let left = listed(temporary.path());
-            assert!(left.is_empty(), "{command}, {node}: {left:?} is left");
+            assert!(
+                left.is_empty(),
+                "{command}, {node}: temporary files were not deleted: {left:?}"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn fewer_brokers_than_in_the_directory_are_rejected() {
-    let temp = tempfile::tempdir().expect("a temporary directory");
+async fn up_rejects_a_broker_count_below_that_of_the_existing_data_directory() {
+    let temp = tempfile::tempdir().expect("failed to create a temporary directory");
     let dir = temp.path().display();
     let (child, _) = up(&format!("--brokers 2 --dir {dir}")).await;
     signal(&child, Signal::TERM);
     finish(child).await;
     let line = format!("up --port 0 --brokers 1 --dir {dir}");
-    let finished = timeout(PATIENCE, klamm(&line)).await.expect("it exits");
+    let finished = timeout(PATIENCE, klamm(&line))
+        .await
+        .expect("klamm should exit before the timeout");
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(
         finished.stderr.contains("--brokers does not match"),
@@ -277,22 +312,27 @@ async fn fewer_brokers_than_in_the_directory_are_rejected() {
 }
 
 #[tokio::test]
-async fn topics_are_ready_at_the_advertised_host_and_survive_a_restart() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+async fn up_creates_topics_advertises_the_given_host_and_keeps_topics_on_restart() {
+    let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let flags = format!(
         "--brokers 2 --advertised-host localhost --dir {}",
         dir.path().display()
     );
     for _ in 0..2 {
         let (child, ready) = up(&format!("{flags} --topic orders:4")).await;
-        let servers = ready["bootstrap_servers"].as_str().expect("servers");
+        let servers = ready["bootstrap_servers"]
+            .as_str()
+            .expect("bootstrap_servers should be a string");
         assert!(servers.starts_with("localhost:"), "{servers}");
         let admin = admin(&ready).await;
         let cluster = admin.describe_cluster(Default::default()).await;
         assert!(format!("{cluster:?}").contains("localhost"), "{cluster:?}");
         let topics = admin.describe_topics(&TopicSelection::All, Default::default());
-        let topics = topics.await.expect("a response");
-        let partitions = &topics["orders"].as_ref().expect("it exists").partitions;
+        let topics = topics.await.expect("failed to describe the topics");
+        let partitions = &topics["orders"]
+            .as_ref()
+            .expect("topic should exist")
+            .partitions;
         assert_eq!((partitions.len(), partitions[0].replicas.len()), (4, 2));
         signal(&child, Signal::INT);
         assert_eq!(finish(child).await.code, Some(0));

@@ -24,12 +24,17 @@ impl Up {
     }
 
     fn address(&self) -> &str {
-        let url = self.ready["control_url"].as_str().expect("a URL");
-        url.strip_prefix("http://").expect("an HTTP URL")
+        let url = self.ready["control_url"]
+            .as_str()
+            .expect("control_url should be a string");
+        url.strip_prefix("http://")
+            .expect("control_url should start with http://")
     }
 
     fn token(&self) -> &str {
-        self.ready["control_token"].as_str().expect("a token")
+        self.ready["control_token"]
+            .as_str()
+            .expect("control_token should be a string")
     }
 
     /// The header lines of a valid request.
@@ -41,25 +46,33 @@ impl Up {
     async fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.address())
             .await
-            .expect("the port listens");
+            .expect("failed to connect to the control API");
         let request = format!("{line} HTTP/1.1\r\nconnection: close\r\n{headers}\r\n{body}");
         stream
             .write_all(request.as_bytes())
             .await
-            .expect("the request is sent");
+            .expect("failed to send the HTTP request");
         let mut response = String::new();
         stream
             .read_to_string(&mut response)
             .await
-            .expect("a response");
-        let (head, body) = response.split_once("\r\n\r\n").expect("a response head");
-        (head[9..12].parse().expect("a status code"), body.to_owned())
+            .expect("failed to read the HTTP response");
+        let (head, body) = response
+            .split_once("\r\n\r\n")
+            .expect("HTTP headers should end with a blank line");
+        (
+            head[9..12].parse().expect("HTTP status code should parse"),
+            body.to_owned(),
+        )
     }
 
     async fn call(&self, line: &str, body: &str) -> (u16, Value) {
         let headers = format!("{}content-length: {}\r\n", self.headers(), body.len());
         let (status, body) = self.send(line, &headers, body).await;
-        (status, serde_json::from_str(&body).expect("a JSON body"))
+        (
+            status,
+            serde_json::from_str(&body).expect("response body should be JSON"),
+        )
     }
 
     async fn ok(&self, line: &str, body: &str) -> Value {
@@ -74,8 +87,16 @@ impl Up {
 
     async fn statuses(&self) -> Vec<String> {
         let state = self.ok("GET /api/state", "").await;
-        let nodes = state["nodes"].as_array().expect("a node list").iter();
-        let status = |node: &Value| node["status"].as_str().expect("a status").to_owned();
+        let nodes = state["nodes"]
+            .as_array()
+            .expect("nodes should be a JSON array")
+            .iter();
+        let status = |node: &Value| {
+            node["status"]
+                .as_str()
+                .expect("node status should be a string")
+                .to_owned()
+        };
         nodes.map(status).collect()
     }
 
@@ -93,7 +114,7 @@ impl Up {
 }
 
 #[tokio::test]
-async fn killed_leader_is_replaced_and_elected_again() {
+async fn killed_leader_fails_over_and_regains_leadership_by_preferred_election() {
     let up = Up::start("").await;
     let topic = r#"{"name": "orders", "partitions": 1}"#;
     let created = up.ok("POST /api/topics", topic).await["partitions"][0].take();
@@ -121,7 +142,7 @@ async fn killed_leader_is_replaced_and_elected_again() {
 }
 
 #[tokio::test]
-async fn faults_are_in_effect_on_return_and_do_not_block_shutdown() {
+async fn injected_faults_apply_before_the_response_and_do_not_block_shutdown() {
     let up = Up::start("--brokers 4 --controllers 3").await;
     up.node(4, "stop").await;
     for (id, action) in [
@@ -150,7 +171,7 @@ async fn faults_are_in_effect_on_return_and_do_not_block_shutdown() {
 }
 
 #[tokio::test]
-async fn metadata_is_stale_until_a_broker_has_caught_up() {
+async fn control_api_marks_metadata_stale_until_a_broker_has_caught_up() {
     let up = Up::start("--brokers 1 --topic orders:1").await;
     let is_stale = async || {
         let topic = up.ok("GET /api/topics/orders", "").await;
@@ -163,7 +184,10 @@ async fn metadata_is_stale_until_a_broker_has_caught_up() {
         (1, "pause", "resume"),
     ] {
         up.node(id, fault).await;
-        assert!(is_stale().await, "{fault}");
+        assert!(
+            is_stale().await,
+            "metadata must be marked stale after {fault}"
+        );
         assert_eq!(up.ok("GET /api/state", "").await["is_stale"], true);
         up.node(id, repair).await;
         eventually("current metadata", async || !is_stale().await).await;
@@ -172,7 +196,7 @@ async fn metadata_is_stale_until_a_broker_has_caught_up() {
 }
 
 #[tokio::test]
-async fn invalid_requests_name_the_cause_and_change_nothing() {
+async fn invalid_control_api_requests_return_the_cause_and_change_nothing() {
     let up = Up::start("--brokers 2 --topic orders:1").await;
     let rejects = async |line: &str, body: &str, status: u16, cause: &str| {
         let before = up.statuses().await;
@@ -288,7 +312,7 @@ async fn invalid_requests_name_the_cause_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn requests_need_the_token_the_origin_and_a_small_body() {
+async fn control_api_rejects_a_bad_token_host_or_origin_and_an_oversized_body() {
     let up = Up::start("--brokers 1 --log-level debug").await;
     let (valid, address, token) = (up.headers(), up.address(), up.token().to_owned());
     let kill = "POST /api/nodes/1/kill";

@@ -19,7 +19,9 @@ struct Shell<'a> {
 
 impl Shell<'_> {
     fn start(&self, command: &str) -> Child {
-        let arguments = command.strip_prefix("klamm ").expect("a klamm command");
+        let arguments = command
+            .strip_prefix("klamm ")
+            .expect("command should start with klamm");
         start_with_env(arguments, self.directory, &self.variables)
     }
 
@@ -43,7 +45,7 @@ impl Shell<'_> {
     async fn partitions(&self, what: &str, holds: impl Fn(usize, &Value) -> bool) -> Vec<Value> {
         eventually(what, async || {
             let report = self.run("klamm leaders --partitions --output json").await;
-            let report: Value = serde_json::from_str(&report).expect("JSON");
+            let report: Value = serde_json::from_str(&report).expect("output should be JSON");
             let partitions = report["partitions"]
                 .as_array()
                 .expect("value should be a JSON array")
@@ -60,7 +62,7 @@ impl Shell<'_> {
 }
 
 #[tokio::test]
-async fn the_walk_through_drains_and_restores_a_broker() {
+async fn documented_walk_through_drains_and_restores_a_broker() {
     let lines = PAGE.lines().zip(PAGE.lines().skip(1));
     let steps: Vec<_> = lines
         .filter_map(|(line, next)| Some((line.strip_prefix("$ ")?, next)))
@@ -77,7 +79,7 @@ async fn the_walk_through_drains_and_restores_a_broker() {
     else {
         panic!("the page's commands do not match this test: {steps:?}");
     };
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("failed to create a temporary directory");
     let mut shell = Shell {
         directory: directory.path(),
         variables: Vec::new(),
@@ -90,13 +92,23 @@ async fn the_walk_through_drains_and_restores_a_broker() {
         .strip_prefix("export ")
         .expect("second command should be an export");
     assert!(variable.ends_with("=127.0.0.1:9092"), "{variable}");
-    let variable = variable.replace("127.0.0.1:9092", address.expect("an address"));
+    let variable = variable.replace(
+        "127.0.0.1:9092",
+        address.expect("broker address should be a string"),
+    );
     shell.variables.push(variable);
 
     let is_preferred = |_, p: &Value| p["leader"] == p["replicas"][0];
     let original = shell.partitions("preferred leaders", is_preferred).await;
     let summary = shell.follow(leaders).await;
-    assert!(PAGE.contains(summary.lines().last().expect("a summary")));
+    assert!(
+        PAGE.contains(
+            summary
+                .lines()
+                .last()
+                .expect("output should end with a summary line")
+        )
+    );
 
     shell.follow(drain).await;
     let is_drained = |_, p: &Value| p["leader"] == p["replicas"][0] && p["replicas"][2] == 1;

@@ -112,10 +112,14 @@ fn ignored_properties_produce_warnings() {
 }
 
 #[test]
-fn the_documentation_lists_every_key() {
+fn every_client_config_key_is_documented() {
     let text = include_str!("../../../../docs/reference/klamm-elect.md");
     for key in klamm_config::client_keys().keys {
-        assert!(text.contains(&format!("`{}`", key.name)), "{}", key.name);
+        assert!(
+            text.contains(&format!("`{}`", key.name)),
+            "config key {} is not documented",
+            key.name
+        );
     }
 }
 

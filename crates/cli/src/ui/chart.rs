@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_scaled_to_the_terminal() {
+    fn chart_bars_are_scaled_to_the_terminal_width() {
         let counts = |one, two| BTreeMap::from([(BrokerId(1), one), (BrokerId(2), two)]);
         let rows = BrokerRow::compare(&counts(1_000, 200), &counts(600, 600));
         let draw = |width| {

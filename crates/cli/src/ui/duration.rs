@@ -93,7 +93,10 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)));
         }
         for text in ["500ms", "30s", "5m", "1h", "1500ms", "0ms"] {
-            assert_eq!(Shown(parse(text).expect("a duration")).to_string(), text);
+            assert_eq!(
+                Shown(parse(text).expect("duration should parse")).to_string(),
+                text
+            );
         }
         assert_eq!(parse_interval("5"), Ok(Duration::from_secs(5)));
         assert_eq!(parse_interval("500ms"), Ok(Duration::from_millis(500)));

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endless_input_is_rejected_at_the_limit() {
+    fn endless_input_is_rejected_at_the_size_limit() {
         let error =
             limited(io::repeat(b'x'), 1_000).expect_err("input above the limit should be rejected");
         assert_eq!(

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     fn arg(text: &str) -> TopicArg {
-        text.parse().expect("a topic")
+        text.parse().expect("topic name or glob should parse")
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn globs_match_whole_names() {
+    fn globs_match_whole_topic_names() {
         for (pattern, topic) in [
             ("*", "a"),
             ("orders.*", "orders.eu"),
@@ -170,7 +170,7 @@ mod tests {
             ("**a**", "bab"),
             ("*ab*ab", "abxabab"),
         ] {
-            assert!(arg(pattern).matches(topic), "{pattern} {topic}");
+            assert!(arg(pattern).matches(topic), "{pattern} must match {topic}");
         }
         for (pattern, topic) in [
             ("orders.*", "orders"),
@@ -180,12 +180,15 @@ mod tests {
             ("a*a", "a"),
             ("*ab*ab", "abab2"),
         ] {
-            assert!(!arg(pattern).matches(topic), "{pattern} {topic}");
+            assert!(
+                !arg(pattern).matches(topic),
+                "{pattern} must not match {topic}"
+            );
         }
     }
 
     #[test]
-    fn many_stars_do_not_backtrack_exponentially() {
+    fn glob_with_many_wildcards_does_not_backtrack_exponentially() {
         let (sender, receiver) = std::sync::mpsc::channel();
         let (pattern, topic) = (arg(&("*a".repeat(100) + "b")), "a".repeat(249));
         std::thread::spawn(move || sender.send(pattern.matches(&topic)));
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_names_are_rejected() {
+    fn invalid_topic_names_are_rejected() {
         let error = |text: &str| {
             text.parse::<TopicArg>()
                 .expect_err("input should be rejected")

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_are_escaped() {
+    fn control_characters_in_table_cells_are_escaped() {
         assert_eq!(printable("\x1b[2J a\nb\u{9b}"), r"\u{1b}[2J a\nb\u{9b}");
         let mut table = Table::new(&[("PARTITION", Align::Text)]);
         table.row(vec!["\x1b]0;x\x07\r\n".into()]);

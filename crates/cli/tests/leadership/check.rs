@@ -36,7 +36,7 @@ async fn producer(f: &Fixture) -> Producer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hung_disk_fails_the_check() {
+async fn hung_disk_fails_the_health_check() {
     let mut f = unfenced(1).await;
     f.cluster.stall_disk(BrokerId(3)).unwrap();
     append(&producer(&f).await).await;
@@ -63,7 +63,7 @@ async fn hung_disk_fails_the_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hung_leader_is_reported_after_it_has_left_the_other_isrs() {
+async fn check_reports_a_hung_leader_that_has_left_the_isrs_of_other_partitions() {
     let properties = [
         ("replica.lag.time.max.ms", "2000"),
         ("klamm.broker.stall.timeout.ms", "0"),
@@ -88,7 +88,7 @@ async fn hung_leader_is_reported_after_it_has_left_the_other_isrs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_bootstrap_broker_is_not_trusted() {
+async fn check_ignores_stale_metadata_from_the_bootstrap_broker() {
     let mut f = unfenced(1).await;
     let servers = f.cluster.bootstrap_servers();
     let servers: Vec<_> = servers.split(',').collect();
@@ -144,7 +144,7 @@ async fn check_detects_failed_nodes_before_they_are_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn excluded_topic_does_not_block_a_stop() {
+async fn excluded_topic_does_not_fail_the_stop_check() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     f.create("scratch", &[&[2]]).await;
     f.expect("check --stop 2 --exclude-topic x", 1, "x matches no topic")
@@ -155,7 +155,7 @@ async fn excluded_topic_does_not_block_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn busy_cluster_is_healthy() {
+async fn stop_check_passes_during_elections_reassignments_and_topic_creation() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     let (producer, is_done) = (producer(&f).await, AtomicBool::new(false));
     let load = async {
@@ -233,7 +233,7 @@ async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_that_has_failed_must_pass_for_the_settling_time() {
+async fn check_waits_for_the_settle_period_only_after_a_failure() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check --wait 1h --settle 1h", 0, "healthy").await;
     f.kill(3).await;

@@ -131,7 +131,7 @@ async fn drain_through_a_stale_broker_uses_the_current_assignment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_fails_until_its_broker_leads_no_selected_partition() {
+async fn drain_fails_while_the_broker_still_leads_a_selected_partition() {
     let mut f = Fixture::new(SKEWED).await;
     f.create("single", &[&[1]]).await;
     let drain = "drain 1 --plan @p --exclude-topic sing*";
@@ -161,7 +161,7 @@ async fn drain_fails_until_its_broker_leads_no_selected_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_names_missing_permissions() {
+async fn drain_and_restore_report_missing_acl_permissions() {
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let properties = [
         ("authorizer.class.name", authorizer),

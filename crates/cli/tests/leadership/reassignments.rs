@@ -54,7 +54,7 @@ async fn stuck_reassignments_are_explained_and_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cancellation_does_not_take_a_partition_under_min_isr() {
+async fn reassignment_is_not_cancelled_if_the_isr_would_drop_below_min_isr() {
     let builder = EmbeddedCluster::builder().brokers(4);
     let cluster = builder.property("min.insync.replicas", "2").start();
     let mut f = Fixture::on(cluster.await.unwrap(), &[&[1, 2]]).await;

@@ -107,7 +107,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_restarts_each_node_once_and_returns_its_leadership() {
+async fn roll_restarts_each_node_once_and_restores_partition_leaders() {
     let mut f = Fixture::rollable().await;
     let before = f.partitions().await;
     let command = format!("{ROLL} --controllers --parallel 3 --settle 0s --strict");
@@ -121,7 +121,10 @@ async fn roll_restarts_each_node_once_and_returns_its_leadership() {
             f.expect(&command, 1, "in use by another process").await;
         }
         let is_active = f.cluster.active_controller().await == Some(request.node);
-        assert!(!is_active || restarted.len() == 5, "{restarted:?}");
+        assert!(
+            !is_active || restarted.len() == 5,
+            "active controller must restart last: {restarted:?}"
+        );
         f.stop_node(request.node).await;
         // Unlike a process, an embedded node can restart before `roll` is next scheduled.
         sleep(10 * TICK).await;
@@ -140,7 +143,7 @@ async fn roll_restarts_each_node_once_and_returns_its_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_stops_without_proof_of_a_restart() {
+async fn roll_aborts_if_a_node_restart_cannot_be_confirmed() {
     let f = Fixture::rollable().await;
     for (command, cause) in [
         ("false", "the restart command failed (exit status: 1)"),
@@ -176,7 +179,7 @@ async fn roll_stops_without_proof_of_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_timeout_and_election_are_no_proof_of_a_restart() {
+async fn roll_does_not_mistake_an_idle_disconnect_or_an_election_for_a_restart() {
     let f = Fixture::rollable_with(&[("connections.max.idle.ms", "2000")]).await;
     let mut roll = start(&f.line(&format!("{ROLL} 1 --wait 6s")));
     f.request_of(&mut roll).await.unwrap().exit(0);
@@ -247,7 +250,7 @@ impl SeededRoll {
             .line(&format!("{ROLL} {flags} --settle 300ms --wait 8s"));
         let (mut roll, deadline) = (start(&line), Instant::now() + 3 * PATIENCE);
         loop {
-            assert!(Instant::now() < deadline, "{:#?}", this.log);
+            assert!(Instant::now() < deadline, "roll timed out: {:#?}", this.log);
             this.run_scheduled().await;
             if let Some(request) = this.f.next_request() {
                 this.handle(&request, &mut roll).await;
@@ -256,7 +259,11 @@ impl SeededRoll {
                 this.log.push(finished.stderr);
                 match finished.code {
                     Some(0) => break,
-                    code => assert!(matches!(code, None | Some(1)), "{:#?}", this.log),
+                    code => assert!(
+                        matches!(code, None | Some(1)),
+                        "unexpected exit code: {:#?}",
+                        this.log
+                    ),
                 }
                 roll = start(&line);
             }
@@ -271,7 +278,11 @@ impl SeededRoll {
         let (node, now) = (request.node, Instant::now());
         self.log.push(format!("restart of {node} requested"));
         self.requested = Some(node);
-        assert!(!self.f.finished().contains(&node), "{:#?}", self.log);
+        assert!(
+            !self.f.finished().contains(&node),
+            "a finished node must not be restarted again: {:#?}",
+            self.log
+        );
         let is_known = |since: Instant, by_command| by_command || now - since >= Self::BLIND_SPOT;
         let down = self.down.iter().filter(|(_, it)| is_known(it.0, it.1));
         let stopping = self.scheduled.iter();
@@ -279,7 +290,11 @@ impl SeededRoll {
         // Each broker is needed without another broker, and each voter without another voter.
         let mut missing = down.map(|(id, _)| id).chain(stopping);
         let is_peer = |&id: &BrokerId| id != node && self.f.is_broker(id) == self.f.is_broker(node);
-        assert!(!missing.any(is_peer), "{:#?}", self.log);
+        assert!(
+            !missing.any(is_peer),
+            "a node must not be restarted while a peer is down: {:#?}",
+            self.log
+        );
 
         let behaviour = if self.faults > 0 { self.rng.u8(..7) } else { 0 };
         self.faults -= usize::from(behaviour > 0);
@@ -350,7 +365,7 @@ impl SeededRoll {
 
 /// `KLAMM_FULL=1` runs 100 seeds, ten at a time.
 #[tokio::test(flavor = "multi_thread")]
-async fn seeded_rolls_never_stop_a_node_that_is_needed() {
+async fn roll_with_random_faults_never_stops_a_node_while_a_peer_is_down() {
     let is_full = std::env::var("KLAMM_FULL").is_ok_and(|it| it != "0");
     let seeds = Vec::from_iter(if is_full { 0..100 } else { 0..2 });
     for seeds in seeds.chunks(10) {

@@ -77,7 +77,7 @@ fn spawn(command: &mut Command, words: &str) -> Child {
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .expect("klamm starts")
+        .expect("failed to start klamm")
 }
 
 /// Runs klamm until it exits.
@@ -88,7 +88,7 @@ pub(crate) async fn klamm(words: &str) -> Finished {
 /// Runs klamm with `input` on stdin until it exits.
 pub(crate) async fn klamm_with_input(words: &str, input: &str) -> Finished {
     let mut child = start(words);
-    let mut stdin = child.stdin.take().expect("a pipe");
+    let mut stdin = child.stdin.take().expect("stdin should be piped");
     // A command that does not read stdin may already have exited.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
@@ -119,6 +119,6 @@ pub(crate) fn signal(child: &Child, signal: Signal) {
 /// Writes a file in Cargo's temporary directory for tests.
 pub(crate) fn file(name: &str, text: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-    std::fs::write(&path, text).expect("a file can be written");
+    std::fs::write(&path, text).expect("failed to write the temporary file");
     path
 }

@@ -44,7 +44,7 @@ impl Terminal {
             .env("TERM", term)
             .kill_on_drop(true)
             .spawn(pts)
-            .expect("klamm starts");
+            .expect("failed to start klamm");
         let (screen, keys) = pty.into_split();
         Self {
             child,
@@ -58,7 +58,12 @@ impl Terminal {
     /// Waits for `text` to appear after the previous match.
     pub(crate) async fn expect(&mut self, text: &str) {
         let found = timeout(PATIENCE, self.find(text)).await;
-        assert_eq!(found, Ok(true), "{text:?} is not in {:?}", self.text());
+        assert_eq!(
+            found,
+            Ok(true),
+            "expected {text:?} in the terminal output: {:?}",
+            self.text()
+        );
     }
 
     async fn find(&mut self, text: &str) -> bool {

@@ -69,7 +69,7 @@ pub(crate) fn brute_force(
 }
 
 #[test]
-fn balance_matches_brute_force() {
+fn leader_balance_matches_the_brute_force_optimum() {
     for seed in 0..1_500 {
         let rng = &mut Rng::with_seed(seed);
         let before = if rng.bool() {
@@ -119,7 +119,7 @@ fn balance_is_idempotent_and_restorable() {
 }
 
 #[test]
-fn balance_survives_automatic_rebalancing() {
+fn balance_is_not_undone_by_preferred_leader_election() {
     for seed in 0..200 {
         let after = balanced(
             &degraded(&mut Rng::with_seed(seed), 30),
@@ -134,24 +134,27 @@ fn balance_survives_automatic_rebalancing() {
 }
 
 #[test]
-fn limited_balance_keeps_the_limit_and_never_gets_worse() {
+fn balance_respects_max_moves_and_never_increases_the_imbalance() {
     for seed in 0..300 {
         for goal in [Goal::BrokersThenTopics, Goal::Brokers, Goal::Weight] {
             let before = degraded(&mut Rng::with_seed(seed), 40);
             let mut options = options(goal);
             options.max_moves = Some(seed as usize % 6);
             let [load, _, moves] = score(&before, &leaders(&balanced(&before, &options)), goal);
-            assert!(moves <= seed % 6, "seed {seed}");
+            assert!(
+                moves <= seed % 6,
+                "seed {seed}: leader moves must not exceed max_moves"
+            );
             assert!(
                 load <= score(&before, &leaders(&before), goal)[0],
-                "seed {seed}"
+                "seed {seed}: balance must not increase the imbalance"
             );
         }
     }
 }
 
 #[test]
-fn limited_balance_relieves_the_busiest_broker_first() {
+fn balance_with_max_moves_takes_leaders_from_the_busiest_broker_first() {
     let before = cluster(
         4,
         &[[&[1, 2][..]; 8].as_slice(), &[&[3, 4][..]; 2]].concat(),
@@ -165,7 +168,7 @@ fn limited_balance_relieves_the_busiest_broker_first() {
 }
 
 #[test]
-fn heavy_partition_gets_a_broker_to_itself() {
+fn weighted_balance_gives_a_heavy_partition_a_dedicated_leader() {
     let mut before = cluster(2, &[&[1, 2][..]; 4]);
     before.partition_mut("t", 2).unwrap().weight = 3;
     let after = balanced(&before, &options(Goal::Weight));
@@ -173,7 +176,7 @@ fn heavy_partition_gets_a_broker_to_itself() {
 }
 
 #[test]
-fn impossible_options_are_rejected() {
+fn balance_rejects_unknown_racks_unknown_brokers_and_excluding_all_brokers() {
     let cluster = cluster(2, &[&[1, 2]]);
     let mut options = BalanceOptions::default();
     options.preferred_racks.push("north".into());
@@ -191,7 +194,7 @@ fn impossible_options_are_rejected() {
 }
 
 #[test]
-fn repeated_and_restored_balance_can_be_applied_again() {
+fn superseding_balance_plan_can_be_restored_and_reapplied() {
     for seed in 0..100 {
         let before = healthy(&mut Rng::with_seed(seed), 30);
         let mut first = balance(&before, &BalanceOptions::default()).unwrap();

@@ -12,7 +12,7 @@ fn kinds(findings: impl IntoIterator<Item = Finding>) -> Vec<FindingKind> {
 }
 
 #[test]
-fn stop_check_protects_availability_and_min_isr() {
+fn stop_check_reports_partitions_that_would_be_offline_or_under_min_isr() {
     let mut cluster = cluster(4, &[&[1, 2, 3], &[4]]);
     cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(check_health(&cluster, None), []);
@@ -36,7 +36,7 @@ fn stop_check_counts_only_caught_up_voters() {
 }
 
 #[test]
-fn only_new_problems_are_regressions() {
+fn regression_check_reports_only_new_health_problems() {
     let before = cluster(3, &[&[1, 2, 3]]);
     let mut after = before.clone();
     after.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
@@ -51,12 +51,12 @@ fn only_new_problems_are_regressions() {
     assert_eq!(
         regression(&before, &cluster(3, &[&[1, 2]])),
         None,
-        "a completed reassignment"
+        "a completed reassignment must not count as a regression"
     );
 }
 
 #[test]
-fn stopping_an_out_of_sync_replica_changes_nothing() {
+fn stopping_an_out_of_sync_replica_is_safe_unless_the_partition_is_offline() {
     let mut cluster = cluster(2, &[&[1, 2]]);
     cluster.topics.get_mut("t").unwrap().min_isr = 2;
     cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
@@ -68,7 +68,7 @@ fn stopping_an_out_of_sync_replica_changes_nothing() {
 }
 
 #[test]
-fn min_isr_is_that_of_the_broker_that_would_lead() {
+fn stop_check_uses_the_min_isr_config_of_the_next_leader() {
     let mut cluster = cluster(3, &[&[1, 2, 3]]);
     let topic = cluster.topics.get_mut("t").unwrap();
     topic.min_isr = 3;
@@ -80,7 +80,7 @@ fn min_isr_is_that_of_the_broker_that_would_lead() {
 }
 
 #[test]
-fn old_brokers_do_not_cap_the_min_isr() {
+fn min_isr_is_not_capped_at_the_replication_factor_on_old_brokers() {
     let mut cluster = cluster(1, &[&[1]]);
     cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(check_health(&cluster, None), []);

@@ -21,7 +21,7 @@ fn steps(plan: &Plan, cluster: &Cluster) -> Vec<Step> {
 }
 
 #[test]
-fn drain_demotes_everywhere_and_explains_each_remaining_leader() {
+fn drain_orders_drained_replicas_last_and_reports_unmovable_leaders_as_blocked() {
     for seed in 0..500 {
         let before = degraded(&mut Rng::with_seed(seed), 30);
         let brokers = &[1, 3][..=seed as usize % 2];
@@ -31,16 +31,16 @@ fn drain_demotes_everywhere_and_explains_each_remaining_leader() {
         for (old, (name, _, new)) in partitions(&before).zip(after.partitions()) {
             assert!(
                 new.reassigning || new.replicas.iter().is_sorted_by_key(drained),
-                "seed {seed}"
+                "seed {seed}: drained brokers must be last in the replica list"
             );
             assert!(
                 old.leader.iter().any(drained) || old.leader == new.leader,
-                "seed {seed}"
+                "seed {seed}: only leaders on drained brokers may move"
             );
             if new.leader.iter().any(drained) {
                 assert!(
                     new.reassigning || new.isr.iter().all(drained),
-                    "seed {seed}"
+                    "seed {seed}: leadership must move if another broker is in the ISR"
                 );
                 let change = plan
                     .moves()
@@ -48,7 +48,7 @@ fn drain_demotes_everywhere_and_explains_each_remaining_leader() {
                     .find(|m| m.topic == *name && m.partition == new.index);
                 assert!(
                     matches!(plan.step(change.unwrap(), &after), Step::Blocked(_)),
-                    "seed {seed}"
+                    "seed {seed}: a leader left on a drained broker must be reported as blocked"
                 );
             }
         }
@@ -83,7 +83,7 @@ fn drain_spreads_leaders_as_evenly_as_brute_force() {
 }
 
 #[test]
-fn restore_inverts_a_drain_that_was_interrupted_and_replanned() {
+fn restore_reverts_a_drain_that_was_interrupted_and_replanned() {
     for seed in 0..500 {
         let rng = &mut Rng::with_seed(seed);
         let before = healthy(rng, 30);
@@ -141,7 +141,7 @@ fn overlapping_drains_restore_in_reverse_order_or_report_the_conflict() {
 }
 
 #[test]
-fn drain_avoids_drained_and_excluded_brokers() {
+fn drain_avoids_moving_leaders_to_drained_or_excluded_brokers() {
     let before = cluster(3, &[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]]);
     let one = apply(&mut drain(&before, &[1]), &before);
     assert_eq!(
@@ -153,7 +153,7 @@ fn drain_avoids_drained_and_excluded_brokers() {
 }
 
 #[test]
-fn restore_leaves_changed_partitions_alone() {
+fn restore_skips_partitions_that_changed_after_the_drain() {
     let before = cluster(4, &[&[1, 2, 3][..]; 4]);
     let mut plan = drain(&before, &[1]);
     let mut now = apply(&mut plan, &before);
@@ -178,7 +178,7 @@ fn restore_leaves_changed_partitions_alone() {
 }
 
 #[test]
-fn transfer_requires_an_in_sync_replica() {
+fn leadership_transfer_requires_an_in_sync_replica() {
     let mut before = cluster(4, &[&[1, 2, 3]]);
     before.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
     let to = |id| transfer(&before, "t", 0, BrokerId(id));
@@ -191,7 +191,7 @@ fn transfer_requires_an_in_sync_replica() {
 }
 
 #[test]
-fn resumed_drain_is_as_even_as_an_uninterrupted_one() {
+fn resumed_drain_spreads_leaders_as_evenly_as_an_uninterrupted_drain() {
     for seed in 0..500 {
         let rng = &mut Rng::with_seed(seed);
         let before = healthy(rng, 12);
@@ -213,7 +213,7 @@ fn resumed_drain_is_as_even_as_an_uninterrupted_one() {
 }
 
 #[test]
-fn blocked_restore_still_detects_a_later_drain() {
+fn retry_of_a_blocked_restore_detects_replicas_reordered_by_a_later_drain() {
     let before = cluster(2, &[&[1, 2]]);
     let mut first = drain(&before, &[1]);
     let one = apply(&mut first, &before);
@@ -226,7 +226,7 @@ fn blocked_restore_still_detects_a_later_drain() {
 }
 
 #[test]
-fn overlapped_drain_cannot_be_continued() {
+fn drain_cannot_resume_after_a_later_drain_reorders_its_replicas() {
     let before = cluster(4, &[&[3, 2, 1], &[4, 1, 2], &[2, 1, 4]]);
     let mut first = drain(&before, &[1]);
     let one = apply(&mut first, &before);
@@ -238,7 +238,7 @@ fn overlapped_drain_cannot_be_continued() {
 }
 
 #[test]
-fn repeated_restore_leaves_restored_partitions_alone() {
+fn repeated_restore_skips_already_restored_partitions() {
     let before = cluster(2, &[&[1, 2], &[1, 2]]);
     let mut plan = drain(&before, &[1]);
     let mut now = apply(&mut plan, &before);
@@ -267,7 +267,10 @@ fn any_sequence_of_drains_and_restores_can_be_undone() {
                 let mut plan =
                     klamm_plan::drain(&now, &ids(&[broker]), &ids(&[]), Some(stored)).unwrap();
                 if let Err(error) = plan.supersede(stored, &now) {
-                    assert!(matches!(error, PlanError::Reordered(_)), "seed {seed}");
+                    assert!(
+                        matches!(error, PlanError::Reordered(_)),
+                        "seed {seed}: replanning may fail only because of reordered replicas"
+                    );
                     continue;
                 }
                 *stored = plan;
@@ -285,7 +288,10 @@ fn any_sequence_of_drains_and_restores_can_be_undone() {
                 } else {
                     changed.remove(&position)
                 };
-                assert!(is_first_execution, "seed {seed}");
+                assert!(
+                    is_first_execution,
+                    "seed {seed}: a plan must not drain or restore a partition twice"
+                );
             }
             now = after;
         }
@@ -308,7 +314,7 @@ fn evenly_placed(brokers: i32) -> Cluster {
 }
 
 #[test]
-fn new_partitions_do_not_hide_earlier_drains() {
+fn drained_brokers_are_still_detected_after_new_partitions_are_created() {
     for (brokers, drained) in [(3, &[1][..]), (6, &[1, 2])] {
         let mut now = evenly_placed(brokers);
         assert_eq!(drained_brokers(&now, None), ids(&[]));
@@ -331,7 +337,7 @@ fn new_partitions_do_not_hide_earlier_drains() {
 }
 
 #[test]
-fn selection_limits_the_moves_but_not_the_search_for_drained_brokers() {
+fn partition_filter_limits_moves_but_not_drained_broker_detection() {
     let before = evenly_placed(3);
     let mut now = apply(&mut drain(&before, &[1]), &before);
     let lists = [[2, 1, 3], [2, 1, 3], [1, 2, 3]];

@@ -7,7 +7,7 @@ use crate::{cluster, restore};
 const VERSION_1: &str = include_str!("version-1.json");
 
 #[test]
-fn version_1_is_read_written_and_restored() {
+fn version_1_plan_file_round_trips_and_can_be_restored() {
     let mut plan = Plan::from_json(VERSION_1).unwrap();
     assert_eq!(plan.to_json(), VERSION_1);
     let interrupted = cluster(3, &[&[2, 3, 1], &[3, 2, 1], &[2, 1, 3]]);
@@ -18,27 +18,30 @@ fn version_1_is_read_written_and_restored() {
 }
 
 #[test]
-fn reformatting_keeps_a_plan_valid() {
+fn plan_file_stays_valid_after_json_reformatting() {
     let value: Value = serde_json::from_str(VERSION_1).unwrap();
     let text = format!("\u{feff}{value:#}").replace('\n', "\r\n");
     assert_eq!(Plan::from_json(&text).unwrap().to_json(), VERSION_1);
 }
 
 #[test]
-fn every_truncation_and_bit_flip_is_rejected() {
+fn plan_file_with_any_truncation_or_bit_flip_is_rejected() {
     for position in 0..VERSION_1.trim_end().len() {
         assert!(Plan::from_json(&VERSION_1[..position]).is_err());
         for bit in 0..7 {
             let mut bytes = VERSION_1.as_bytes().to_vec();
             bytes[position] ^= 1 << bit;
             let text = String::from_utf8(bytes).unwrap();
-            assert!(Plan::from_json(&text).is_err(), "{text}");
+            assert!(
+                Plan::from_json(&text).is_err(),
+                "corrupt plan must be rejected: {text}"
+            );
         }
     }
 }
 
 #[test]
-fn edited_plan_is_still_validated() {
+fn plan_file_without_a_checksum_is_still_validated() {
     for (pointer, value, expected) in [
         ("/partitions/0/target", json!([2, 3, 4]), "same replicas"),
         ("/partitions/0/target", json!([2, 3]), "same replicas"),
@@ -64,7 +67,7 @@ fn edited_plan_is_still_validated() {
 }
 
 #[test]
-fn later_version_is_named_whatever_its_fields() {
+fn newer_plan_file_fails_with_a_version_error_despite_unknown_fields() {
     let result = Plan::from_json(r#"{"steps": [], "klamm_plan_version": 2}"#);
     assert!(matches!(result, Err(FormatError::Version(2))));
 }

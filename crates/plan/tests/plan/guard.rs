@@ -15,7 +15,7 @@ fn view(cluster: &Cluster, broker: i32, status: BrokerStatus) -> View {
 }
 
 #[test]
-fn no_plan_elects_or_prefers_a_faulty_broker() {
+fn no_plan_makes_a_faulty_broker_the_leader_or_preferred_leader() {
     for seed in 0..300 {
         let original = healthy(&mut fastrand::Rng::with_seed(seed), 20);
         let mut earlier = drain(&original, &ids(&[2]), &ids(&[]), None).unwrap();
@@ -38,14 +38,17 @@ fn no_plan_elects_or_prefers_a_faulty_broker() {
                 let has_role = |p: &klamm_plan::Partition| {
                     [p.leader, p.preferred_leader()].contains(&Some(BrokerId(2)))
                 };
-                assert!(has_role(old) || !has_role(new), "seed {seed}");
+                assert!(
+                    has_role(old) || !has_role(new),
+                    "seed {seed}: a faulty broker must not become leader or preferred leader"
+                );
             }
         }
     }
 }
 
 #[test]
-fn blocked_transfer_names_its_cause() {
+fn blocked_leadership_transfer_reports_the_cause() {
     let mut now = cluster(2, &[&[1, 2]]);
     let plan = transfer(&now, "t", 0, BrokerId(2)).unwrap();
     let step = |cluster: &Cluster| plan.step(&plan.moves()[0], cluster);
@@ -61,7 +64,7 @@ fn blocked_transfer_names_its_cause() {
 }
 
 #[test]
-fn failure_of_a_drained_or_already_faulty_broker_is_no_regression() {
+fn failure_of_a_drained_or_already_faulty_broker_is_not_a_health_regression() {
     let whole = cluster(3, &[&[2, 3, 1]]);
     let mut fenced = whole.clone();
     fenced.brokers.remove(&BrokerId(1));
@@ -95,7 +98,7 @@ fn failure_of_a_drained_or_already_faulty_broker_is_no_regression() {
 }
 
 #[test]
-fn leader_without_the_clients_listener_is_drained() {
+fn drain_moves_a_leader_hidden_by_listener_not_found() {
     let mut now = cluster(2, &[&[1, 2]]);
     now.brokers.remove(&BrokerId(1));
     let partition = now.partition_mut("t", 0).unwrap();
@@ -109,7 +112,7 @@ fn leader_without_the_clients_listener_is_drained() {
 }
 
 #[test]
-fn broker_without_a_listing_may_lead_any_hidden_partition() {
+fn broker_with_unknown_log_dirs_is_assumed_to_lead_unauthorized_partitions() {
     let mut view = View::new(cluster(3, &[]));
     for id in [1, 2] {
         view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(Vec::new());
@@ -123,7 +126,7 @@ fn broker_without_a_listing_may_lead_any_hidden_partition() {
 }
 
 #[test]
-fn broker_is_cordoned_only_if_all_its_directories_are() {
+fn broker_is_cordoned_only_if_all_its_log_dirs_are_cordoned() {
     for (cordoned, expected) in [
         (&[][..], false),
         (&[true, false], false),
@@ -141,7 +144,7 @@ fn broker_is_cordoned_only_if_all_its_directories_are() {
 }
 
 #[test]
-fn lagging_broker_becomes_a_leader_only_without_a_choice() {
+fn lagging_broker_becomes_leader_only_if_it_is_the_only_candidate() {
     let mut view = View::new(cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]]));
     view.brokers.get_mut(&BrokerId(2)).unwrap().is_lagging = true;
     let now = view.for_moves().cluster;

@@ -97,7 +97,11 @@ fn execute(plan: &mut Plan, before: &Cluster) -> Cluster {
         assert!(!old.reassigning || old == new);
     }
     plan.record(&after);
-    assert_eq!(plan.forecast(&after), after, "a second run changes nothing");
+    assert_eq!(
+        plan.forecast(&after),
+        after,
+        "executing a plan must be idempotent"
+    );
     assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), *plan);
     after
 }

@@ -26,7 +26,7 @@ fn hazard(adding: &[i32], view: &View) -> String {
 }
 
 #[test]
-fn only_the_leader_and_required_replicas_stall_a_reassignment() {
+fn reassignment_is_stuck_only_if_the_leader_or_a_required_replica_is_unavailable() {
     let stuck = |adding, removing, state, hung| {
         let obstacle =
             reassignment(adding, removing).obstacle(&view(state, hung), &("t".into(), 0));
@@ -42,7 +42,7 @@ fn only_the_leader_and_required_replicas_stall_a_reassignment() {
 }
 
 #[test]
-fn cancellation_never_removes_the_last_working_in_sync_replica() {
+fn reassignment_cancellation_never_removes_the_last_healthy_in_sync_replica() {
     let hazard = |state, hung| hazard(&[3, 4], &view(state, hung));
     assert_eq!(hazard((1, &[1]), &[]), "");
     assert_eq!(hazard((1, &[1, 2, 3]), &[1]), "");
@@ -55,7 +55,7 @@ fn cancellation_never_removes_the_last_working_in_sync_replica() {
 }
 
 #[test]
-fn cancellation_keeps_the_min_isr() {
+fn reassignment_cancellation_is_unsafe_if_the_isr_would_drop_below_min_isr() {
     let mut view = view((1, &[1, 3]), &[]);
     assert_eq!(hazard(&[3, 4], &view), "");
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
@@ -63,7 +63,7 @@ fn cancellation_keeps_the_min_isr() {
 }
 
 #[test]
-fn cancellation_is_skipped_for_an_offline_partition() {
+fn reassignment_cancellation_is_skipped_for_an_offline_partition() {
     // Without eligible leader replicas, the last leader stays in the ISR.
     assert!(hazard(&[3], &view((-1, &[4]), &[])).contains("klamm recover"));
 }

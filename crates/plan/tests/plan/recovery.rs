@@ -69,7 +69,7 @@ impl Case {
 }
 
 #[test]
-fn plan_shows_each_choice_and_what_it_discards() {
+fn recovery_plan_lists_each_replica_and_the_records_its_election_would_lose() {
     let case = Case::new();
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2, 1])))));
     let plan = case.plan();
@@ -87,7 +87,7 @@ fn plan_shows_each_choice_and_what_it_discards() {
 }
 
 #[test]
-fn equal_logs_need_no_new_order_even_during_a_reassignment() {
+fn recovery_with_equal_logs_needs_no_replica_reorder_even_during_a_reassignment() {
     let mut case = Case::new();
     case.partition().reassigning = true;
     assert_eq!(case.election(), Err(RecoveryObstacle::Reassigning));
@@ -96,14 +96,14 @@ fn equal_logs_need_no_new_order_even_during_a_reassignment() {
 }
 
 #[test]
-fn partition_with_an_unlisted_leader_is_not_offline() {
+fn recovery_does_not_treat_listener_not_found_as_an_offline_partition() {
     let mut case = Case::new();
     case.partition().error = Some(ErrorCode::LISTENER_NOT_FOUND);
     assert_eq!(case.election(), Err(RecoveryObstacle::HasLeader));
 }
 
 #[test]
-fn unreadable_replica_blocks_all_but_an_explicit_choice_of_another() {
+fn unreadable_replica_blocks_recovery_unless_another_leader_is_specified() {
     let mut case = Case::new();
     case.logs.insert(BrokerId(3), Err("denied".to_owned()));
     for to in [None, Some(BrokerId(3))] {
@@ -119,7 +119,7 @@ fn unreadable_replica_blocks_all_but_an_explicit_choice_of_another() {
 }
 
 #[test]
-fn live_elr_member_or_last_known_leader_overrules_the_order() {
+fn live_elr_member_or_last_known_leader_takes_precedence_over_replica_order() {
     let mut case = Case::new();
     let overruled = Err(RecoveryObstacle::Overruled(BrokerId(2)));
     case.partition().reported_isr.clear();
@@ -133,7 +133,7 @@ fn live_elr_member_or_last_known_leader_overrules_the_order() {
 }
 
 #[test]
-fn only_stopped_brokers_are_removed_and_only_from_a_new_order() {
+fn recovery_removes_only_stopped_brokers_and_only_when_it_reorders_replicas() {
     let mut case = Case::new();
     case.options.remove = ids(&[1, 2]);
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2])))));
@@ -142,7 +142,7 @@ fn only_stopped_brokers_are_removed_and_only_from_a_new_order() {
 }
 
 #[test]
-fn journal_keeps_the_first_order_across_interrupted_runs() {
+fn recovery_journal_keeps_the_original_replica_order_across_interruptions() {
     let mut case = Case::new();
     case.reorder(&[3, 2, 1]);
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2, 1])))));
@@ -157,7 +157,7 @@ fn journal_keeps_the_first_order_across_interrupted_runs() {
 }
 
 #[test]
-fn broker_that_returns_during_an_interrupted_removal_can_win() {
+fn recovery_can_elect_a_broker_that_restarts_while_its_replica_is_being_removed() {
     let mut case = Case::new();
     case.partition().reported_isr.clear();
     case.reorder(&[3, 2]);
@@ -169,7 +169,7 @@ fn broker_that_returns_during_an_interrupted_removal_can_win() {
 }
 
 #[test]
-fn broker_that_returns_before_its_removal_began_keeps_its_replica() {
+fn recovery_keeps_the_replica_of_a_broker_that_restarts_before_the_removal() {
     let mut case = Case::new();
     case.reorder(&[3, 2]);
     case.partition().replicas = ids(&[1, 2, 3]);
@@ -180,7 +180,7 @@ fn broker_that_returns_before_its_removal_began_keeps_its_replica() {
 }
 
 #[test]
-fn unlisted_broker_is_ordered_behind_an_explicit_choice() {
+fn recovery_orders_the_specified_leader_before_a_broker_missing_from_metadata() {
     let mut case = Case::new();
     case.cluster.brokers.remove(&BrokerId(2));
     case.logs.insert(BrokerId(2), Err("no listener".to_owned()));
@@ -189,7 +189,7 @@ fn unlisted_broker_is_ordered_behind_an_explicit_choice() {
 }
 
 #[test]
-fn journal_does_not_undo_other_changes() {
+fn recovery_journal_entry_is_ignored_after_an_external_partition_change() {
     let changes: [fn(&mut Case); 3] = [
         |case| case.partition().replicas = ids(&[2, 1, 3]),
         |case| case.partition().reassigning = true,
@@ -204,7 +204,7 @@ fn journal_does_not_undo_other_changes() {
 }
 
 #[test]
-fn election_under_the_planned_order_yields_the_best_log() {
+fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() {
     let mut elections = 0;
     for seed in 0..2_000 {
         let mut rng = Rng::with_seed(seed);
@@ -244,24 +244,39 @@ fn election_under_the_planned_order_yields_the_best_log() {
                 partition.replicas = election.order.unwrap_or(partition.replicas);
                 let winner = forecast_unclean(&case.cluster, &partition);
                 assert_eq!(winner, Ok(election.leader), "seed {seed}");
-                assert!(is_best(election.leader), "seed {seed}");
+                assert!(
+                    is_best(election.leader),
+                    "seed {seed}: the new leader must have the most recent log"
+                );
                 partition.replicas.sort();
                 assert_eq!(partition.replicas, ids::<Vec<_>>(&[1, 2, 3, 4, 5]));
             }
-            Err(RecoveryObstacle::HasLeader) => assert!(partition.leader.is_some(), "seed {seed}"),
-            Err(RecoveryObstacle::NoLiveReplica) => assert!(ends.is_empty(), "seed {seed}"),
+            Err(RecoveryObstacle::HasLeader) => assert!(
+                partition.leader.is_some(),
+                "seed {seed}: HasLeader was returned for a leaderless partition"
+            ),
+            Err(RecoveryObstacle::NoLiveReplica) => assert!(
+                ends.is_empty(),
+                "seed {seed}: NoLiveReplica was returned despite a live replica"
+            ),
             Err(RecoveryObstacle::Overruled(_)) => {
                 let winner = forecast_unclean(&case.cluster, &partition).unwrap();
-                assert!(!is_best(winner), "seed {seed}");
+                assert!(
+                    !is_best(winner),
+                    "seed {seed}: Overruled was returned although the best log would be elected"
+                );
             }
-            Err(other) => panic!("seed {seed}: {other}"),
+            Err(other) => panic!("seed {seed}: unexpected recovery obstacle: {other}"),
         }
     }
-    assert!(elections > 1_000, "{elections}");
+    assert!(
+        elections > 1_000,
+        "too few seeds led to an election: {elections}"
+    );
 }
 
 #[test]
-fn starting_broker_blocks_the_election_unless_another_is_named() {
+fn starting_broker_blocks_recovery_unless_another_leader_is_specified() {
     let mut case = Case::new();
     let partition = case.partition();
     partition.reported_isr.clear();

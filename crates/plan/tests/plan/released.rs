@@ -22,7 +22,7 @@ fn read(text: &str) -> Plan {
 }
 
 #[test]
-fn applied_plan_is_restored() {
+fn applied_plan_from_an_earlier_release_can_be_restored() {
     let mut plan = read(include_str!("b1773334/drain.json"));
     assert_eq!(
         restore(&mut plan, &cluster(DRAINED)),
@@ -31,7 +31,7 @@ fn applied_plan_is_restored() {
 }
 
 #[test]
-fn saved_plans_are_applied() {
+fn saved_plans_from_an_earlier_release_can_be_applied() {
     for (text, second) in [
         (include_str!("b1773334/balance.json"), [1, 2, 3]),
         (include_str!("b1773334/transfer.json"), [2, 3, 1]),
@@ -44,7 +44,7 @@ fn saved_plans_are_applied() {
 }
 
 #[test]
-fn journal_of_a_killed_recovery_names_the_order_to_restore() {
+fn recovery_journal_from_an_earlier_release_yields_the_original_replica_order() {
     let text = include_str!("b1773334/journal.json");
     let journal = RecoveryJournal::from_json(text).unwrap();
     assert_eq!(journal.to_json(), text);

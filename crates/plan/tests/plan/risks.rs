@@ -8,7 +8,7 @@ fn risks(view: &View) -> Vec<String> {
 }
 
 #[test]
-fn placement_and_min_isr_are_risks() {
+fn risk_report_flags_unsafe_replica_placement_and_min_isr() {
     let mut view = View::new(cluster(4, &[&[1, 2, 3], &[4]]));
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(risks(&view), [""; 0]);
@@ -31,7 +31,7 @@ fn placement_and_min_isr_are_risks() {
 }
 
 #[test]
-fn empty_broker_and_full_disk_are_risks() {
+fn risk_report_flags_an_empty_broker_and_a_nearly_full_disk() {
     let mut view = View::new(cluster(3, &[&[1, 2]]));
     for (id, total, usable) in [(1, 1_000, 101), (2, 1_000, 100), (3, 0, 0)] {
         let mut dir = LogDir::default();

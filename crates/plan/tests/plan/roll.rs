@@ -36,7 +36,7 @@ fn plan(view: &View, named: &[i32], controllers: bool, stored: Option<&RollPlan>
 }
 
 #[test]
-fn steps_follow_the_racks_and_end_with_the_active_controller() {
+fn roll_restarts_nodes_rack_by_rack_and_the_active_controller_last() {
     let mut view = view();
     let (brokers, all) = (plan(&view, &[], false, None), plan(&view, &[], true, None));
     assert_eq!(steps(brokers.clone(), &view, 10, 3), "1,4,7 2,5,8 3,6,9");
@@ -49,7 +49,7 @@ fn steps_follow_the_racks_and_end_with_the_active_controller() {
 }
 
 #[test]
-fn stored_plan_keeps_its_progress() {
+fn roll_resumes_from_the_progress_in_its_stored_plan() {
     let view = view();
     let mut stored = plan(&view, &[1, 2, 3, 10], false, None);
     stored.nodes[0].state = RollState::Finished;
@@ -75,7 +75,7 @@ fn stored_plan_keeps_its_progress() {
 }
 
 #[test]
-fn only_a_permanent_obstacle_makes_a_roll_infeasible() {
+fn roll_is_infeasible_if_min_isr_needs_all_replicas_but_not_if_a_replica_lags() {
     let mut view = view();
     let plan = plan(&view, &[], true, None);
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
@@ -88,7 +88,7 @@ fn only_a_permanent_obstacle_makes_a_roll_infeasible() {
 }
 
 #[test]
-fn finished_plan_is_not_extended_if_that_skips_a_selected_node() {
+fn finished_roll_plan_rejects_a_mix_of_restarted_and_new_nodes() {
     let view = view();
     let mut stored = plan(&view, &[1, 2], false, None);
     (stored.nodes.iter_mut()).for_each(|node| node.state = RollState::Finished);

@@ -32,7 +32,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 }
 
 #[test]
-fn faulty_broker_fails_only_the_stops_that_count_on_it() {
+fn faulty_broker_fails_the_stop_check_only_for_brokers_that_share_its_partitions() {
     for status in [Stale, Hung, Silent, Slow] {
         let view = with_status(3, status);
         let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
@@ -48,7 +48,7 @@ fn faulty_broker_fails_only_the_stops_that_count_on_it() {
 }
 
 #[test]
-fn missing_evidence_affects_only_the_verdicts_that_need_it() {
+fn unreachable_broker_makes_only_the_checks_that_depend_on_it_unverified() {
     let mut view = with_status(3, Unreachable);
     let item = Unverified::new(Some(BrokerId(3)), "broker 3", "firewall");
     view.unverified.push(item);
@@ -58,7 +58,7 @@ fn missing_evidence_affects_only_the_verdicts_that_need_it() {
 }
 
 #[test]
-fn metadata_from_stale_brokers_alone_approves_nothing() {
+fn stop_check_fails_if_only_stale_brokers_are_reachable() {
     let mut view = with_status(3, Stale);
     for id in [1, 2, 4] {
         broker(&mut view, id).status = Unreachable;
@@ -67,7 +67,7 @@ fn metadata_from_stale_brokers_alone_approves_nothing() {
 }
 
 #[test]
-fn hidden_partition_blocks_its_broker_unless_it_is_excluded() {
+fn unauthorized_partition_fails_the_stop_check_of_its_broker_unless_excluded() {
     let mut view = view();
     broker(&mut view, 4).hidden.insert(("secret".into(), 0));
     assert_eq!(causes(view.check_health()), [Cause::Unreadable]);
@@ -78,7 +78,7 @@ fn hidden_partition_blocks_its_broker_unless_it_is_excluded() {
 }
 
 #[test]
-fn no_broker_can_stop_without_a_controller_majority() {
+fn stop_check_fails_without_a_controller_majority() {
     let mut quorum = Quorum::default();
     (quorum.voters, quorum.caught_up) = (ids(&[7, 8, 9]), ids(&[7]));
     let unavailable = Controllers::Unavailable("timeout".into());
@@ -105,7 +105,7 @@ fn replica_in_a_failed_directory_is_not_in_sync() {
 }
 
 #[test]
-fn missing_replicas_are_attributed_to_their_cause() {
+fn health_check_reports_the_cause_of_each_out_of_sync_replica() {
     let mut view = View::new(cluster(3, &[&[1, 2], &[1, 3], &[1, 4], &[1], &[2]]));
     for index in 0..3 {
         view.cluster.partition_mut("t", index).unwrap().isr = ids(&[1]);
@@ -128,7 +128,7 @@ fn missing_replicas_are_attributed_to_their_cause() {
 }
 
 #[test]
-fn follower_without_the_clients_listener_still_counts_towards_min_isr() {
+fn stop_check_assumes_that_a_follower_missing_from_metadata_may_be_in_sync() {
     let mut cluster = cluster(1, &[&[1, 2]]);
     cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
     let mut view = View::new(cluster);
@@ -138,7 +138,7 @@ fn follower_without_the_clients_listener_still_counts_towards_min_isr() {
 }
 
 #[test]
-fn missing_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
+fn out_of_sync_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
     let mut view = view();
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
     broker(&mut view, 2).is_throttled = true;
@@ -150,7 +150,7 @@ fn missing_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
 }
 
 #[test]
-fn starting_broker_is_the_cause_of_its_offline_partition() {
+fn health_check_attributes_an_offline_partition_to_its_starting_broker() {
     let mut cluster = cluster(1, &[&[1, 2]]);
     let partition = cluster.partition_mut("t", 0).unwrap();
     (partition.leader, partition.isr) = (None, Vec::new());
@@ -161,7 +161,7 @@ fn starting_broker_is_the_cause_of_its_offline_partition() {
 }
 
 #[test]
-fn nodes_that_could_stop_alone_are_too_many_together() {
+fn stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replicas() {
     let mut view = view();
     for (min_isr, cause) in [(2, Cause::TooManyNodes), (3, Cause::TooFewReplicas)] {
         view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
@@ -171,7 +171,7 @@ fn nodes_that_could_stop_alone_are_too_many_together() {
 }
 
 #[test]
-fn stop_counts_on_neither_end_of_an_unexplained_stall() {
+fn stop_check_treats_the_suspect_leader_of_a_hung_follower_as_unavailable() {
     let mut view = with_status(4, Hung);
     broker(&mut view, 4).suspect = Some(BrokerId(3));
     assert_eq!(

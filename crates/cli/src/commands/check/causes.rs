@@ -210,7 +210,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn faulty_broker_is_removed_only_as_far_as_its_partitions_allow() {
+    fn advice_for_a_faulty_broker_depends_on_the_isr_of_its_partitions() {
         for (isr, is_drained, advice) in [
             (&[1, 2, 3][..], true, "kill it, and"),
             (&[1, 2], false, "need it for their min ISR"),

@@ -218,7 +218,10 @@ mod tests {
         let codes: Vec<_> = ADVICE.iter().map(|(code, _)| *code).collect();
         assert_eq!(codes, CAN_HAPPEN, "codes must be sorted and unique");
         for (code, text) in ADVICE {
-            assert!(text.ends_with('.'), "{code}");
+            assert!(
+                text.ends_with('.'),
+                "advice for {code} must end with a period"
+            );
         }
         assert!(advice(failure(120)).contains("controller's log"));
         assert!(advice(Failure::of(&Outcome::Unknown).unwrap()).contains("klamm leaders"));

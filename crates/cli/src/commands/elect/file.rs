@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn apache_kafka_json_format_is_parsed() {
+    fn kafka_leader_election_json_file_is_parsed() {
         let text = r#"{"version": 1, "partitions": [
             {"topic": "b", "partition": 1, "x": []}, {"partition": 0, "topic": "a.b"}]}
         "#;
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_have_a_position() {
+    fn json_syntax_errors_include_line_and_column() {
         check(
             "",
             &expect![[r#"
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_errors_have_a_position() {
+    fn json_schema_errors_include_line_and_column() {
         check(
             "[]",
             &expect![[r#"

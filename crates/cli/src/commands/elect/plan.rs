@@ -73,7 +73,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn candidates_depend_on_the_election_type() {
+    fn partitions_that_need_an_election_depend_on_the_election_type() {
         let cluster = cluster(
             &[1, 2],
             &[

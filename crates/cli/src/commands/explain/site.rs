@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regeneration_removes_only_stale_generated_files() {
+    fn site_regeneration_removes_only_stale_generated_files() {
         let root = std::env::temp_dir().join(format!("klamm-site-list-{}", std::process::id()));
         let site = root.join("site");
         let count = write(&site).unwrap();
@@ -173,7 +173,7 @@ mod tests {
         store(&site, "apis/notes.txt", "mine").unwrap();
         assert_eq!(write(&site).unwrap(), count);
         for path in ["apis/Gone.html", "gone", "kept/page.html"] {
-            assert!(!there(path), "{path}");
+            assert!(!there(path), "{path} must be deleted");
         }
         for path in [
             "index.html",
@@ -181,7 +181,7 @@ mod tests {
             "apis/notes.txt",
             "../other.html",
         ] {
-            assert!(there(path), "{path}");
+            assert!(there(path), "{path} must be kept");
         }
         assert_eq!(fs::read_to_string(site.join(MANIFEST)).unwrap(), list);
         fs::remove_dir_all(&root).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     /// Files must not be deleted through a directory that was replaced by a symbolic link.
     #[cfg(unix)]
     #[test]
-    fn cleanup_does_not_follow_symlinks() {
+    fn stale_page_cleanup_does_not_follow_symlinks() {
         let root = std::env::temp_dir().join(format!("klamm-site-link-{}", std::process::id()));
         let (site, mine) = (root.join("site"), root.join("mine"));
         fs::create_dir_all(&mine).unwrap();

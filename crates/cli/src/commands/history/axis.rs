@@ -56,7 +56,10 @@ mod tests {
         assert!(labels(-SECOND).is_empty());
         for exponent in 2..28 {
             let count = labels(3_i64.pow(exponent)).len();
-            assert!((2..=7).contains(&count), "{count} ticks for 3^{exponent}");
+            assert!(
+                (2..=7).contains(&count),
+                "expected 2 to 7 ticks, got {count} for 3^{exponent}"
+            );
         }
     }
 }

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_line_overwrites_the_previous_screen() {
+    fn watch_redraw_overwrites_the_previous_screen_line_by_line() {
         assert_eq!(
             screen("header", "one\n", 4, 24),
             "\x1b[Hhea…\x1b[K\r\n\x1b[K\r\none\x1b[K\r\n\x1b[J"

@@ -13,7 +13,9 @@ fn help(path: &[&str]) -> String {
     command.build();
     let mut found = &mut command;
     for name in path {
-        found = found.find_subcommand_mut(name).expect("a command");
+        found = found
+            .find_subcommand_mut(name)
+            .expect("subcommand should exist");
     }
     let text: StyledStr = found.render_long_help();
     text.to_string()
@@ -126,7 +128,10 @@ fn shell_completions_include_subcommand_flags() {
             "under-replicated",
             "add-scram",
         ] {
-            assert!(text.contains(flag), "{shell} {flag}");
+            assert!(
+                text.contains(flag),
+                "{shell} completions must include {flag}"
+            );
         }
     }
 }

@@ -77,7 +77,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn progress_compares_the_new_replica_with_the_leader() {
+    fn reassignment_progress_compares_the_new_replica_size_with_the_leader() {
         let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3, 4], &[1, 2])]));
         let id: PartitionId = ("t".into(), 0);
         for (broker, state) in &mut view.brokers {

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shell_reads_a_quoted_word_as_it_was() {
+    fn quoted_argument_round_trips_through_the_shell() {
         for word in [
             "orders",
             "",

@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_change_or_stall_marks_a_partition_affected() {
+    fn drill_counts_a_partition_as_affected_after_a_leader_change_or_produce_stall() {
         let ms = Duration::from_millis;
         let sent = |took: u64| {
             vec![Sent {

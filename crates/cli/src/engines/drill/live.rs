@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_leaders_and_throughput() {
+    fn drill_status_shows_leaders_and_throughput() {
         expect![[r#"
             |   4.0 s  waiting for failover
             | leaders  2 of 4 partitions without a leader for 210 ms: 1, 3
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_an_unreachable_cluster() {
+    fn drill_status_reports_an_unreachable_cluster() {
         let state = WatchState::default();
         state.unreachable(Duration::ZERO, "connection refused".into());
         let text = render(state, Look::default());

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn describes_a_broker_restart() {
+    fn drill_event_messages_describe_a_broker_restart() {
         let looks = [
             snapshot(20, &[1, 3], &[(-1, 2, 2), (-1, 2, 2), (3, 2, 2)]),
             snapshot(350, &[1, 3], &[(3, 3, 2), (-1, 2, 2), (3, 2, 2)]),

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn latency_before_the_kill_is_excluded() {
+    fn max_produce_latency_excludes_time_before_the_broker_is_killed() {
         let sent = |at, ended| Sent {
             at: ms(at),
             ended: ms(ended),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn computes_min_median_and_max() {
+    fn duration_summary_has_min_median_and_max() {
         assert_eq!(Spread::of(Vec::new()), None);
         let spread = Spread::of(vec![ms(9), ms(1), ms(4)]).unwrap();
         assert_eq!(

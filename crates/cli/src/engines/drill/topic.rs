@@ -136,9 +136,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn min_isr_tolerates_one_offline_replica() {
+    fn drill_topic_min_isr_tolerates_one_offline_replica() {
         let plan = |brokers| DrillTopic::plan(Some("rehearsal"), 12, brokers);
-        let describe = |brokers| plan(brokers).expect("enough brokers").describe();
+        let describe = |brokers| {
+            plan(brokers)
+                .expect("broker count should be sufficient")
+                .describe()
+        };
         assert_eq!(
             describe(5),
             "12 partitions, replication factor 3, min ISR 2"
@@ -156,8 +160,12 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_are_unique() {
-        let name = || DrillTopic::plan(None, 1, 3).expect("a topic").name;
+    fn generated_drill_topic_names_are_unique() {
+        let name = || {
+            DrillTopic::plan(None, 1, 3)
+                .expect("drill topic should be valid")
+                .name
+        };
         assert!(name().starts_with("klamm-drill-"));
         assert_ne!(name(), name());
     }

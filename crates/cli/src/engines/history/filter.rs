@@ -127,7 +127,10 @@ mod tests {
             assert_eq!(time.to_string(), "2026-03-01T00:00:00Z", "{text}");
         }
         for text in ["", "5", "2026-02-30", "2026-03-01T01:00[Europe/Vienna]"] {
-            assert!(parse_time(text, now).is_err(), "{text}");
+            assert!(
+                parse_time(text, now).is_err(),
+                "time {text} must be rejected"
+            );
         }
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn existing_content_is_kept_until_the_page_is_written() {
+    fn existing_html_file_is_kept_until_the_new_page_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("drill.html");
         drop(PageFile::open(&path).unwrap());

@@ -132,18 +132,21 @@ mod tests {
         let ten = [0, 2, 4, 6, 8, 10].map(Duration::from_secs);
         assert_eq!(at(10.4), ten);
         for seconds in 1..200_000 {
-            assert!(at(f64::from(seconds)).len() <= 7, "{seconds}");
+            assert!(
+                at(f64::from(seconds)).len() <= 7,
+                "more than 7 ticks for {seconds} s"
+            );
         }
     }
 
     #[test]
-    fn numbers_have_at_most_one_decimal() {
+    fn plot_labels_have_at_most_one_decimal_place() {
         assert_eq!([short(1.04), short(99.95), short(0.0)], ["1", "100", "0"]);
         assert_eq!(short(12.34), "12.3");
     }
 
     #[test]
-    fn buckets_throughput_and_latency() {
+    fn drill_plot_groups_throughput_and_latency_into_time_buckets() {
         let sent = |at, ended| Sent {
             at: Duration::from_millis(at),
             ended: Duration::from_millis(ended),

@@ -133,7 +133,7 @@ fn render(report: &Report, history: &History, sent: &[Vec<Sent>]) -> String {
 }
 
 #[test]
-fn page_matches_the_snapshot() {
+fn drill_html_page_matches_the_snapshot() {
     let page = render(&report(), &history(), &sent());
     // Omit the style sheets and put each element on a line to keep the snapshot readable.
     let page = page.replace(BASE_STYLE, "").replace(STYLE, "");
@@ -142,18 +142,18 @@ fn page_matches_the_snapshot() {
 }
 
 #[test]
-fn page_loads_no_external_resources() {
+fn drill_html_page_loads_no_external_resources() {
     let page = render(&report(), &history(), &sent());
     for foreign in [
         "<script", "http:", "https:", "url(", "@import", "<link", "<img",
     ] {
-        assert!(!page.contains(foreign), "{foreign}");
+        assert!(!page.contains(foreign), "page must not contain {foreign}");
     }
     assert!(page.contains("prefers-color-scheme") || page.contains("light-dark("));
 }
 
 #[test]
-fn names_are_escaped() {
+fn drill_html_page_escapes_topic_names_events_and_failures() {
     let hostile = "<script>alert('&')</script>";
     let report = Report {
         events: vec![Event {
@@ -172,7 +172,7 @@ fn names_are_escaped() {
 }
 
 #[test]
-fn renders_empty_and_large_drills() {
+fn html_page_renders_empty_and_large_drills() {
     let none = Report {
         took: Duration::ZERO,
         leaders: Vec::new(),
@@ -189,11 +189,15 @@ fn renders_empty_and_large_drills() {
     let many = vec![sent().remove(1); 10_000];
     let page = render(&report(), &history(), &many);
     assert!(page.contains("48 of 10000 partitions, those with the highest latency."));
-    assert!(page.len() < 1 << 20, "{} bytes", page.len());
+    assert!(
+        page.len() < 1 << 20,
+        "page must be under 1 MiB, but has {} bytes",
+        page.len()
+    );
 }
 
 #[test]
-fn data_loss_is_highlighted() {
+fn drill_html_page_highlights_data_loss() {
     let mut report = report();
     report.audit.lost = 1;
     let page = render(&report, &history(), &sent());

@@ -267,7 +267,7 @@ fn plain_output_has_one_line_per_partition() {
 }
 
 #[test]
-fn json_is_one_object_on_one_line() {
+fn json_output_is_one_object_on_one_line() {
     let mut report = mixed();
     report.rows.truncate(3);
     report.rows[1].after = Leader::Unknown;
@@ -295,7 +295,7 @@ fn json_is_one_object_on_one_line() {
 }
 
 #[test]
-fn failure_group_lists_at_most_ten_partitions() {
+fn election_report_lists_at_most_ten_partitions_per_error() {
     let failure = failed(7, None);
     let report = report(
         (0..13)

@@ -124,8 +124,8 @@ mod tests {
         }
         assert_eq!(nanos("1.5..3"), Ok(Range(1_500_000_000, 3_000_000_000)));
         for text in ["", "x", "5..3", "1..2..3", "-1..2"] {
-            assert!(numbers(text).is_err(), "{text}");
-            assert!(nanos(text).is_err(), "{text}");
+            assert!(numbers(text).is_err(), "range {text} must be rejected");
+            assert!(nanos(text).is_err(), "time range {text} must be rejected");
         }
         assert!(nanos("1e300").is_err());
     }

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn dumps_are_parsed_when_pasted_or_uploaded() {
+    fn pasted_and_uploaded_byte_dumps_are_parsed() {
         let pasted = DecodeRequest::from_form(b"text=0000:+00c8++..", FormFields::default());
         let uploaded =
             DecodeRequest::from_file("\u{feff}[0, -56]".into(), FormFields::parse("name=a.txt"));

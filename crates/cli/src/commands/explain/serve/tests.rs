@@ -46,7 +46,10 @@ async fn connection_with_incomplete_request_headers_times_out() {
         client.write_all(said).await.unwrap();
         let start = Instant::now();
         connection.await.unwrap();
-        assert!(start.elapsed() < LIMITS.connection_time, "{said:?}");
+        assert!(
+            start.elapsed() < LIMITS.connection_time,
+            "header timeout must close the connection after {said:?}"
+        );
     }
 }
 

@@ -221,7 +221,7 @@ fn filters_select_brokers_and_partitions() {
     let all = Filter::default;
     assert_eq!(
         names(Filter {
-            topics: vec!["orders.*".parse().expect("a pattern")],
+            topics: vec!["orders.*".parse().expect("topic pattern should parse")],
             ..all()
         }),
         "1 2 3 | orders.eu-0 orders.eu-1 orders.eu-2 orders.us-0"

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lane_keeps_only_the_latest_changes() {
+    fn timeline_keeps_only_the_latest_state_changes() {
         let mut lane = Lane::default();
         for at_ms in 0..1000 {
             lane.set(at_ms, at_ms / 10);

@@ -21,29 +21,35 @@ fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
 async fn create(admin: &Admin, partitions: i32, replicas: i16) {
     let topic = NewTopic::new(TOPIC, partitions, replicas);
     let created = admin.create_topics(&[topic], Default::default()).await;
-    for (_, created) in created.expect("a response") {
-        created.expect("a topic");
+    for (_, created) in created.expect("CreateTopics should succeed") {
+        created.expect("topic should be created");
     }
 }
 
 async fn leaders(admin: &Admin) -> Vec<Option<BrokerId>> {
     let selection = TopicSelection::named([TOPIC]);
     let topics = admin.describe_topics(&selection, Default::default()).await;
-    let mut topics = topics.expect("a response").into_values().flatten();
-    let topic = topics.next().expect("the topic");
+    let mut topics = topics
+        .expect("failed to describe the topic")
+        .into_values()
+        .flatten();
+    let topic = topics.next().expect("topic should exist");
     topic.partitions.iter().map(|of| of.leader).collect()
 }
 
 /// Produces records with these sequence numbers and waits for their acknowledgements.
 async fn send(client: ClientBuilder, partition: i32, numbers: std::ops::Range<u64>) -> Vec<Sent> {
     let producer = client.producer(ProducerOptions::default()).await;
-    let producer = producer.expect("a producer");
+    let producer = producer.expect("producer should connect");
     let mut sent = Vec::new();
     for number in numbers {
         let record = ProducerRecord::new(TOPIC).partition(partition);
         let record = record.value(Bytes::copy_from_slice(&number.to_be_bytes()));
-        let delivery = producer.send(record).await.expect("buffer space");
-        delivery.await.expect("an acknowledgement");
+        let delivery = producer
+            .send(record)
+            .await
+            .expect("producer buffer should have space");
+        delivery.await.expect("record should be acknowledged");
         sent.push(Sent {
             at: Duration::ZERO,
             ended: Duration::ZERO,
@@ -74,20 +80,20 @@ async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> Rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_log_of_a_partitioned_leader_is_ignored() {
+async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
     let started = EmbeddedCluster::builder()
         .brokers(3)
         .property("broker.session.timeout.ms", "3000")
         .property("broker.heartbeat.interval.ms", "300")
         .start()
         .await;
-    let mut cluster = started.expect("a cluster");
+    let mut cluster = started.expect("cluster should start");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let all = clients_of(&cluster, &ids);
     let admin = all.admin().await.expect("admin client should connect");
     create(&admin, 1, 3).await;
     let mut sent = send(all.clone(), 0, 0..10).await;
-    let first = leaders(&admin).await[0].expect("a leader");
+    let first = leaders(&admin).await[0].expect("partition should have a leader");
     let others: Vec<BrokerId> = ids.into_iter().filter(|id| *id != first).collect();
     cluster
         .part(first, EmbeddedCluster::CONTROLLER)
@@ -110,13 +116,16 @@ async fn stale_log_of_a_partitioned_leader_is_ignored() {
         assert_eq!(read.numbers, [Some((0..20).collect())], "{read:?}");
     }
     cluster.heal_all();
-    cluster.stop().await.expect("a clean shutdown");
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn read_back_skips_only_the_leaderless_partition() {
     let started = EmbeddedCluster::builder().brokers(2).start().await;
-    let mut cluster = started.expect("a cluster");
+    let mut cluster = started.expect("cluster should start");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("admin client should connect");
@@ -125,8 +134,11 @@ async fn read_back_skips_only_the_leaderless_partition() {
     for partition in 0..2 {
         sent.push(send(client.clone(), partition, 0..5).await);
     }
-    let gone = leaders(&admin).await[1].expect("a leader");
-    cluster.kill_broker(gone).await.expect("a running broker");
+    let gone = leaders(&admin).await[1].expect("partition should have a leader");
+    cluster
+        .kill_broker(gone)
+        .await
+        .expect("broker should be running");
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("admin client should connect");
     while leaders(&admin).await[1].is_some() {
@@ -143,5 +155,8 @@ async fn read_back_skips_only_the_leaderless_partition() {
     sent[0].extend_from_within(..);
     let read = read_first_partition(&client, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect())], "{read:?}");
-    cluster.stop().await.expect("a clean shutdown");
+    cluster
+        .stop()
+        .await
+        .expect("cluster should shut down cleanly");
 }

@@ -177,7 +177,7 @@ fn leaderless_partition_recovers_by_unfencing_or_unclean_election() {
 }
 
 #[test]
-fn reassignment_to_a_replica_that_just_caught_up_is_clean() {
+fn reassignment_to_a_newly_in_sync_replica_is_not_reported_as_unclean() {
     let mut completion = change(3, &[3]);
     completion.replicas = completion.isr.clone();
     let change = &history("", &[completion.into()]).changes[0];
@@ -194,7 +194,7 @@ fn history_lists_topic_deletion_but_not_a_leader_epoch_bump() {
 }
 
 #[test]
-fn transaction_name_identifies_a_hung_broker() {
+fn failover_is_attributed_to_a_hung_broker_by_the_metadata_transaction_name() {
     let name = Some(klamm_controller::runtime::HUNG_BROKER_TRANSACTION.into());
     let records = [
         record!(BeginTransactionRecord { name }),

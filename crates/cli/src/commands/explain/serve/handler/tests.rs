@@ -129,7 +129,7 @@ fn cross_origin_post_is_rejected() {
 }
 
 #[test]
-fn input_is_decoded_and_errors_are_reported() {
+fn posted_frame_is_decoded_and_decoding_errors_are_shown() {
     let reply = decoded_text(REQUEST);
     assert!(
         reply
