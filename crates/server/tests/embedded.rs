@@ -61,7 +61,7 @@ async fn produce(cluster: &EmbeddedCluster, values: &[&'static str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_leader_is_elected_again() {
+async fn killed_leader_is_restored_by_a_preferred_election_after_its_restart() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
@@ -118,7 +118,10 @@ async fn broker_exits_when_its_directory_fails() {
     };
     assert_eq!(id, leader);
     let is_expected = matches!(source, BrokerFatal::Lifecycle(LifecycleError::NoLogDir(_)));
-    assert!(is_expected, "{source}");
+    assert!(
+        is_expected,
+        "expected a log directory failure, got: {source}"
+    );
     wait_for(&admin, TOPIC, has_other_leader(leader)).await;
     produce(&cluster, &["a"]).await;
     assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["a"]);
@@ -141,12 +144,15 @@ async fn poll_at_most<T>(times: usize, future: impl Future<Output = T>) -> Optio
 
 /// Cancelling startup at any point stops all nodes, so the directory is reusable immediately.
 #[tokio::test(flavor = "multi_thread")]
-async fn cancelled_start_leaves_nothing_running() {
+async fn cancelled_embedded_cluster_start_leaves_nothing_running() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder().dir(dir.path()).brokers(2);
     for times in 0.. {
         if let Some(started) = poll_at_most(times, builder.clone().start()).await {
-            assert!(times > 2, "startup waits for the nodes");
+            assert!(
+                times > 2,
+                "startup completed too early to test its cancellation"
+            );
             started.unwrap().stop().await.unwrap();
             break;
         }
@@ -155,7 +161,7 @@ async fn cancelled_start_leaves_nothing_running() {
 
 /// A persistent cluster resumes, even on other ports, but not with fewer brokers.
 #[tokio::test(flavor = "multi_thread")]
-async fn persistent_cluster_resumes() {
+async fn embedded_cluster_restarts_from_its_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     // The directory name may contain special characters.
     let dir = dir.path().join("a #cluster: 1");
@@ -195,7 +201,7 @@ async fn persistent_cluster_resumes() {
 
 /// A failed node is cleaned up whether or not its error was read, and the other nodes stop cleanly.
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_stops_after_a_node_has_failed() {
+async fn embedded_cluster_stops_cleanly_after_a_node_has_failed() {
     for (name, reads_error) in [
         ("broker-1", true),
         ("broker-1", false),
@@ -221,17 +227,20 @@ async fn cluster_stops_after_a_node_has_failed() {
             assert!(matches!(cluster.failed().await, EmbeddedError::Ended(_)));
         }
         let stopped = tokio::time::timeout(TIMEOUT, cluster.stop()).await;
-        let stopped = stopped.expect("the shutdown does not wait for the failed node");
+        let stopped = stopped.expect("shutdown must not wait for the failed node");
         assert!(stopped.is_ok() || !reads_error, "{stopped:?}");
         for id in 1..=2 {
             let marker = dir.path().join(format!("broker-{id}/.kafka_cleanshutdown"));
-            assert!(marker.exists(), "{name}, {id}, {reads_error}");
+            assert!(
+                marker.exists(),
+                "broker {id} must shut down cleanly after {name} fails ({reads_error})"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn invalid_configuration_is_rejected() {
+async fn invalid_embedded_cluster_configuration_is_rejected() {
     let start_error = |builder: klamm_server::EmbeddedClusterBuilder| async {
         builder.start().await.map(|_| ()).unwrap_err()
     };

@@ -231,12 +231,15 @@ impl Cluster {
         let failed = tokio::time::timeout(TIMEOUT, node.failed()).await;
         // This releases its ports.
         node.kill().await;
-        failed.expect("the node exits").unwrap_err().to_string()
+        failed
+            .expect("timed out waiting for the node to exit")
+            .unwrap_err()
+            .to_string()
     }
 
     /// Hands a running node to the caller.
     pub(crate) fn take(&mut self, id: i32) -> ServerNode {
-        self.nodes.remove(&id).expect("the node is running")
+        self.nodes.remove(&id).expect("the node should be running")
     }
 
     /// A node's log directory.
@@ -259,7 +262,7 @@ impl Cluster {
 
     pub(crate) fn http_address(&self, id: i32) -> SocketAddr {
         let address = self.nodes[&id].http_address();
-        address.expect("klamm.http.listener is set")
+        address.expect("klamm.http.listener should be set")
     }
 
     /// Connects to a node's broker, or to a dedicated controller.

@@ -218,20 +218,24 @@ mod tests {
     use klamm_protocol::{Listener, VersionRange};
 
     #[test]
-    fn routes_are_sorted_and_belong_to_this_listener_type() {
+    fn broker_routes_are_sorted_and_contain_only_broker_apis() {
         assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
         for route in ROUTES {
             assert!(
                 route.key.listeners().contains(&Listener::Broker),
-                "{}",
+                "{} must be a broker API",
                 route.key
             );
-            assert!(!route.versions.is_empty(), "{}", route.key);
+            assert!(
+                !route.versions.is_empty(),
+                "{} must support at least one version",
+                route.key
+            );
         }
     }
 
     #[test]
-    fn every_api_shared_with_controllers_is_served() {
+    fn broker_serves_every_api_that_brokers_and_controllers_share() {
         let both = [Listener::Broker, Listener::Controller];
         let is_shared = |key: &ApiKey| both.iter().all(|of| key.listeners().contains(of));
         let missing =
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_apis_are_limited_to_the_controller_versions() {
+    fn forwarded_apis_advertise_only_the_versions_that_the_controller_supports() {
         for route in ROUTES.iter().filter(|route| route.key != ApiKey::PRODUCE) {
             assert_eq!(announced(route, None), route.versions, "{}", route.key);
             let first = VersionRange::new(route.versions.min, route.versions.min);
@@ -255,7 +259,7 @@ mod tests {
                 assert_eq!(announced.is_empty(), expected.is_empty(), "{}", route.key);
                 assert!(
                     announced.is_empty() || announced == expected,
-                    "{}",
+                    "wrong advertised versions for {}",
                     route.key
                 );
             }
@@ -267,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn produce_is_announced_from_v0_and_served_from_v3() {
+    fn produce_is_advertised_from_v0_and_served_from_v3() {
         let produce = Route::find(ROUTES, ApiKey::PRODUCE).unwrap();
         assert_eq!(produce.versions.min, 3);
         for by_controller in [None, Some(VersionRange::NONE)] {
@@ -279,10 +283,14 @@ mod tests {
     }
 
     #[test]
-    fn docs_list_exactly_the_served_apis() {
+    fn broker_docs_list_exactly_the_served_apis() {
         let page = include_str!("../../../../docs/reference/klamm-broker.md");
-        let (_, table) = page.split_once("## Supported APIs").expect("a section");
-        let (table, _) = table.split_once("\n## ").expect("another section");
+        let (_, table) = page
+            .split_once("## Supported APIs")
+            .expect("the docs should have a Supported APIs section");
+        let (table, _) = table
+            .split_once("\n## ")
+            .expect("another section should follow Supported APIs");
         let rows = table.lines().filter(|line| line.starts_with("| "));
         let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));
         let named = words.filter_map(ApiKey::from_name);

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unread_updates_are_merged() {
+    async fn unread_metadata_updates_are_merged() {
         let feed = Feed::default();
         feed.put(published(1), MetadataDelta::All);
         feed.put(published(2), MetadataDelta::default());

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn delta_lists_the_changed_entities() {
+    fn metadata_delta_lists_the_changed_partitions_brokers_configs_and_topics() {
         assert!(delta(&[NoOpRecord::default().into()]).is_empty());
         let MetadataDelta::Some(changes) = delta(&[
             change(1),
@@ -155,7 +155,7 @@ mod tests {
             config(ConfigResourceKind::TOPIC, "t"),
             UnfenceBrokerRecord::default().into(),
         ]) else {
-            panic!("no snapshot came");
+            panic!("expected an incremental metadata delta, got a full one");
         };
         let indexes: Vec<i32> = changes.partitions.iter().map(|p| p.index.0).collect();
         assert_eq!(indexes, [1, 3]);
@@ -168,13 +168,13 @@ mod tests {
             ..RemoveTopicRecord::default()
         };
         let MetadataDelta::Some(changes) = delta(&[removed.into()]) else {
-            panic!("no snapshot came");
+            panic!("expected an incremental metadata delta, got a full one");
         };
         assert!(changes.removed_topics.contains(&TOPIC));
     }
 
     #[test]
-    fn deltas_merge() {
+    fn merged_metadata_deltas_contain_the_changes_of_both() {
         let mut all = delta(&[change(1)]);
         all.merge(delta(&[change(2)]));
         assert_eq!(all, delta(&[change(1), change(2)]));

@@ -144,15 +144,19 @@ mod tests {
     use klamm_protocol::{ApiKey, Listener};
 
     #[test]
-    fn routes_are_sorted_and_belong_to_this_listener_type() {
+    fn controller_routes_are_sorted_and_contain_only_controller_apis() {
         assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
         for route in ROUTES {
             assert!(
                 route.key.listeners().contains(&Listener::Controller),
-                "{}",
+                "{} must be a controller API",
                 route.key
             );
-            assert!(!route.versions.is_empty(), "{}", route.key);
+            assert!(
+                !route.versions.is_empty(),
+                "{} must support at least one version",
+                route.key
+            );
         }
     }
 
@@ -161,13 +165,18 @@ mod tests {
         let expected = ApiKey::all().filter(|key| key.listeners().contains(&Listener::Controller));
         let missing = expected.filter(|key| Route::find(ROUTES, *key).is_none());
         let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();
-        assert!(missing.is_empty(), "{missing:?}");
+        assert!(
+            missing.is_empty(),
+            "controller APIs without a handler: {missing:?}"
+        );
     }
 
     #[test]
-    fn docs_list_exactly_the_served_apis() {
+    fn controller_docs_list_exactly_the_served_apis() {
         let page = include_str!("../../../../docs/reference/klamm-controller.md");
-        let (_, table) = page.split_once("## APIs").expect("a section");
+        let (_, table) = page
+            .split_once("## APIs")
+            .expect("the docs should have an APIs section");
         let rows = table.lines().filter(|line| line.starts_with("| "));
         let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));
         let named = words.filter_map(ApiKey::from_name);

@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn total_record_size_is_limited() {
+    fn controller_write_above_the_total_size_limit_is_rejected() {
         let record = Record::from(UserScramCredentialRecord {
             salt: vec![0; MAX_WRITE_BYTES / 128].into(),
             ..Default::default()

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_response_in_the_listeners_protocol_is_an_answer() {
+    async fn liveness_probe_succeeds_only_on_a_response_in_the_listener_protocol() {
         for (tls, response, expected) in [
             (false, &b"\0\0\0\x06klam\0\0"[..], ProbeOutcome::Answered),
             (true, b"\x15\x03\x03\0\x02\x02\x28", ProbeOutcome::Answered),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn accepted_connection_is_not_an_answer() {
+    async fn liveness_probe_does_not_count_a_tcp_connect_as_a_response() {
         let (socket, address) = bind();
         let _listener = socket.listen(1).unwrap();
         let outcome = perform(&TcpConnector::default(), &address, false).await;
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn port_without_a_listener_refuses() {
+    async fn liveness_probe_of_a_closed_port_reports_connection_refused() {
         let (_socket, address) = bind();
         let outcome = perform(&TcpConnector::default(), &address, false).await;
         assert_eq!(outcome, ProbeOutcome::Refused);

@@ -403,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escaped_text_round_trips() {
+    fn escaped_property_values_round_trip_through_the_parser() {
         for text in ["", " a b ", "#=:!\\", "C:\\data", "a\nb\tc\r", "über"] {
             let line = format!("{}={}\n", escaped("a key"), escaped(text));
             let properties = Properties::parse("test", &line).unwrap();
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_keys_are_rejected() {
+    fn embedded_cluster_rejects_reserved_properties() {
         let wrong = lines(&[("listeners".into(), "PLAINTEXT://:1".into())]);
         assert!(matches!(wrong, Err(EmbeddedError::OwnProperty(key)) if key == "listeners"));
         let fine = lines(&[("min.insync.replicas".into(), "2".into())]).unwrap();

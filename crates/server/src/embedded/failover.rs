@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_follow_the_session_timeout_and_yield_to_the_caller() {
+    fn failover_timeouts_derive_from_the_session_timeout_unless_overridden() {
         for (given, has_kafka_failover, expected) in [
             (String::new(), false, "- 2250 4500 -"),
             (format!("{SESSION_TIMEOUT}=20000"), false, "- 5000 10000 -"),

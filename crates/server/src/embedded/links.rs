@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn brokers_are_reached_locally_whatever_they_advertise() {
+    async fn embedded_nodes_connect_to_the_bound_address_instead_of_the_advertised_one() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let links = Links::with_brokers_at(address.ip());
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_block_during_a_partition() {
+    async fn open_connections_block_during_a_network_partition_or_pause() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let links = Links::default();
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connect_times_out_during_a_partition() {
+    async fn connect_times_out_during_a_network_partition() {
         let links = Links::default();
         links.register(B, 9);
         links.part(A, B);

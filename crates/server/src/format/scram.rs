@@ -210,8 +210,8 @@ mod tests {
     use super::*;
 
     fn record(text: &str) -> UserScramCredentialRecord {
-        let user: NewScramCredential = text.parse().expect("a user");
-        user.record().expect("a random salt")
+        let user: NewScramCredential = text.parse().expect("the SCRAM credential should parse");
+        user.record().expect("failed to generate a random salt")
     }
 
     fn hex(bytes: &[u8]) -> String {
@@ -220,7 +220,7 @@ mod tests {
 
     /// The server key must reproduce the server signature in RFC 7677, section 3.
     #[test]
-    fn keys_match_the_rfc_example() {
+    fn scram_keys_match_the_rfc_7677_example() {
         let text = "SCRAM-SHA-256=[name=user,iterations=4096,password=pencil,\
                     salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\"]";
         let record = record(text);
@@ -228,7 +228,8 @@ mod tests {
             r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
             s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,\
             c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let mut mac = Hmac::<Sha256>::new_from_slice(&record.server_key).expect("any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(&record.server_key)
+            .expect("HMAC should accept a key of any length");
         mac.update(message);
         let signature = BASE64.encode(mac.finalize().into_bytes());
         assert_eq!(signature, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_salted_password_gives_the_keys_of_the_password() {
+    fn scram_password_and_salted_password_derive_the_same_keys() {
         // From Python's `hashlib.pbkdf2_hmac("sha512", b"secret", b"pepper", 8192)`.
         let salted = "+DQY1/MafaUgMcC7JijqwaDKti89HWJJePMiTIiEHTh1\
                       F+DbbNO6BHTKDBtsL7dnStwpD8MZ7O988RiCuV8sHQ==";
@@ -254,14 +255,14 @@ mod tests {
     }
 
     #[test]
-    fn salts_differ() {
+    fn scram_credential_gets_a_random_salt_by_default() {
         let text = "SCRAM-SHA-256=[name=a,password=b]";
         assert_ne!(record(text).salt, record(text).salt);
         assert_eq!(record(text).salt.len(), SALT_LEN);
     }
 
     #[test]
-    fn invalid_credentials_are_rejected() {
+    fn invalid_scram_credentials_are_rejected_without_leaking_the_password() {
         for text in [
             "",
             "foo",

@@ -22,7 +22,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create a temporary directory");
         Self { dir }
     }
 
@@ -40,8 +40,11 @@ impl Fixture {
             a.display(),
             b.display()
         );
-        let properties = Properties::parse("server.properties", &text).expect("readable");
-        NodeSettings::read(&properties).expect("usable").0
+        let properties =
+            Properties::parse("server.properties", &text).expect("the properties should parse");
+        NodeSettings::read(&properties)
+            .expect("the node settings should be valid")
+            .0
     }
 
     fn broker(&self) -> NodeSettings {
@@ -56,25 +59,40 @@ impl Fixture {
 
     /// The records of the bootstrap snapshot, as text.
     fn checkpoint(&self, name: &str) -> Vec<String> {
-        let dir = OsDir::open(&self.path(name).join("__cluster_metadata-0")).expect("there");
-        let snapshots = Snapshots::open(dir).expect("readable");
-        let snapshot = snapshots.read(SnapshotId::BOOTSTRAP).expect("readable");
-        let bytes = snapshot.expect("there").bytes(0, usize::MAX).expect("read");
+        let dir = OsDir::open(&self.path(name).join("__cluster_metadata-0"))
+            .expect("failed to open the metadata log directory");
+        let snapshots = Snapshots::open(dir).expect("failed to list the snapshots");
+        let snapshot = snapshots
+            .read(SnapshotId::BOOTSTRAP)
+            .expect("failed to open the bootstrap snapshot");
+        let bytes = snapshot
+            .expect("failed to read the bootstrap snapshot")
+            .bytes(0, usize::MAX)
+            .expect("the bootstrap snapshot should exist");
         let mut said = Vec::new();
         for batch in Batches::new(bytes) {
-            let Batch::V2(batch) = batch.expect("whole") else {
-                panic!("an old format")
+            let Batch::V2(batch) = batch.expect("the snapshot batch should decode") else {
+                panic!("expected a v2 record batch, got a legacy one")
             };
             let header = *batch.header();
             assert_eq!(header.partition_leader_epoch.0, 0);
-            for record in &batch.records(DecompressLimit::DEFAULT).expect("plain") {
-                let record = record.expect("whole");
-                let value = record.value_bytes().expect("a value");
+            for record in &batch
+                .records(DecompressLimit::DEFAULT)
+                .expect("failed to read the batch's records")
+            {
+                let record = record.expect("the snapshot record should decode");
+                let value = record
+                    .value_bytes()
+                    .expect("the record should have a value");
                 let what = if header.attributes.is_control() {
-                    let kind = ControlKey::parse(record.key()).expect("a key").kind;
+                    let kind = ControlKey::parse(record.key())
+                        .expect("the control record key should parse")
+                        .kind;
                     format!("{kind}")
                 } else {
-                    match klamm_metadata::Record::decode(&value).expect("a record") {
+                    match klamm_metadata::Record::decode(&value)
+                        .expect("the metadata record should decode")
+                    {
                         Record::FeatureLevel(level) => {
                             format!("{}={}", level.name, level.feature_level)
                         }
@@ -89,16 +107,17 @@ impl Fixture {
     }
 
     fn properties(&self, name: &str) -> klamm_log::MetaProperties {
-        let dir = OsDir::open(&self.path(name)).expect("there");
-        let read = klamm_log::MetaProperties::read(&*dir).expect("readable");
-        read.expect("there")
+        let dir = OsDir::open(&self.path(name)).expect("failed to open the log directory");
+        let read = klamm_log::MetaProperties::read(&*dir).expect("failed to read meta.properties");
+        read.expect("meta.properties should exist")
     }
 
     fn write(&self, name: &str, text: &str) {
         use std::fs;
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("a directory")).expect("made");
-        fs::write(path, text).expect("written");
+        fs::create_dir_all(path.parent().expect("the path should have a parent"))
+            .expect("failed to create the parent directory");
+        fs::write(path, text).expect("failed to write the file");
     }
 }
 
@@ -121,15 +140,18 @@ fn with(quorum: InitialQuorum) -> Request {
 }
 
 fn beginning(plan: Plan) -> Beginning {
-    plan.beginning.expect("a beginning")
+    plan.beginning
+        .expect("the plan should include bootstrap metadata")
 }
 
 fn feature(text: &str) -> FeatureLevel {
-    text.parse().expect("a feature's level")
+    text.parse().expect("the feature level should parse")
 }
 
 fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: &Expect) {
-    let error = fixture.format(node, request).expect_err("refused");
+    let error = fixture
+        .format(node, request)
+        .expect_err("formatting should fail");
     let root = fixture.dir.path().display().to_string();
     expected.assert_eq(&error.to_string().replace(&root, "DIR"));
 }
@@ -138,7 +160,7 @@ fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: 
 fn formats_a_standalone_controller() {
     let fixture = Fixture::new();
     let plan = fixture.format(&fixture.node(""), &standalone());
-    let plan = plan.expect("formatted");
+    let plan = plan.expect("formatting should succeed");
     let kinds: Vec<DirectoryKind> = plan.directories.iter().map(|dir| dir.kind).collect();
     let voter = DirectoryKind::DynamicMetadataVoter;
     assert_eq!(kinds, [voter, DirectoryKind::Data]);
@@ -162,8 +184,10 @@ fn formats_a_standalone_controller() {
     assert_eq!(a.cluster_id, CLUSTER);
     assert_eq!(a.node_id, BrokerId(1));
     assert_ne!(a.directory_id, b.directory_id);
-    let voters = beginning(plan).voters.expect("one");
-    let voter = voters.voter(BrokerId(1)).expect("itself");
+    let voters = beginning(plan)
+        .voters
+        .expect("the bootstrap metadata should list the voters");
+    let voter = voters.voter(BrokerId(1)).expect("node 1 should be a voter");
     assert_eq!(voter.key.directory, a.directory_id);
     let endpoints: Vec<String> = voter
         .endpoints
@@ -174,11 +198,11 @@ fn formats_a_standalone_controller() {
 }
 
 #[test]
-fn static_voters_need_no_control_records() {
+fn static_quorum_is_formatted_without_voter_records_and_rejects_initial_voters() {
     let fixture = Fixture::new();
     let node = fixture.node("controller.quorum.voters=1@localhost:9093");
     let plan = fixture.format(&node, &with(InitialQuorum::Unsaid));
-    assert!(!beginning(plan.expect("formatted")).dynamic);
+    assert!(!beginning(plan.expect("formatting should succeed")).dynamic);
     let said = fixture.checkpoint("a");
     assert_eq!(said[..2], ["0 SNAPSHOT_HEADER", "1 metadata.version=33"]);
 
@@ -186,7 +210,8 @@ fn static_voters_need_no_control_records() {
         InitialQuorum::Standalone,
         InitialQuorum::Controllers(Vec::new()),
     ] {
-        let error = Plan::new(&node, &with(quorum)).expect_err("refused");
+        let error = Plan::new(&node, &with(quorum))
+            .expect_err("a static quorum must reject initial voters");
         assert!(matches!(error, FormatError::VotersAreStatic), "{error}");
     }
     let error = Plan::new(&fixture.node(""), &with(InitialQuorum::Unsaid));
@@ -194,21 +219,30 @@ fn static_voters_need_no_control_records() {
 }
 
 #[test]
-fn formats_several_initial_voters() {
+fn format_writes_initial_controllers_and_rejects_duplicates() {
     let fixture = Fixture::new();
     let controllers = |text: &str| -> Vec<InitialController> {
         let each = text
             .split(' ')
-            .map(|one| one.parse().expect("a controller"));
+            .map(|one| one.parse().expect("the initial controller should parse"));
         each.collect()
     };
     let three = "2@b:1:W2X7vRaMSHauCfKw7b_Z8Q 1@[::1]:2:X2X7vRaMSHauCfKw7b_Z8Q";
     let request = with(InitialQuorum::Controllers(controllers(three)));
     let plan = fixture
         .format(&fixture.node(""), &request)
-        .expect("formatted");
-    assert_eq!(beginning(plan).voters.expect("two").len(), 2);
-    let id = fixture.properties("a").directory_id.expect("an id");
+        .expect("formatting should succeed");
+    assert_eq!(
+        beginning(plan)
+            .voters
+            .expect("the bootstrap metadata should list the voters")
+            .len(),
+        2
+    );
+    let id = fixture
+        .properties("a")
+        .directory_id
+        .expect("meta.properties should have a directory id");
     assert_eq!(id.to_string(), "X2X7vRaMSHauCfKw7b_Z8Q");
     let said = fixture.checkpoint("a");
     assert_eq!(said[1..3], ["1 KRAFT_VERSION", "2 KRAFT_VOTERS"]);
@@ -216,19 +250,22 @@ fn formats_several_initial_voters() {
     let others = with(InitialQuorum::Controllers(controllers(
         "2@b:1:W2X7vRaMSHauCfKw7b_Z8Q",
     )));
-    let plan = Plan::new(&Fixture::new().node(""), &others).expect("fine");
+    let plan =
+        Plan::new(&Fixture::new().node(""), &others).expect("the format request should be valid");
     assert_eq!(plan.directories[0].kind, DirectoryKind::DynamicMetadata);
 
     let twice = "1@b:1:W2X7vRaMSHauCfKw7b_Z8Q 1@c:1:X2X7vRaMSHauCfKw7b_Z8Q";
     let request = with(InitialQuorum::Controllers(controllers(twice)));
-    let error = Plan::new(&fixture.node(""), &request).expect_err("refused");
+    let error =
+        Plan::new(&fixture.node(""), &request).expect_err("a duplicate node id must be rejected");
     assert!(matches!(
         error,
         FormatError::InitialControllerTwice(BrokerId(1))
     ));
     let twice = "1@b:1:W2X7vRaMSHauCfKw7b_Z8Q 2@c:1:W2X7vRaMSHauCfKw7b_Z8Q";
     let request = with(InitialQuorum::Controllers(controllers(twice)));
-    let error = Plan::new(&fixture.node(""), &request).expect_err("refused");
+    let error = Plan::new(&fixture.node(""), &request)
+        .expect_err("a duplicate directory id must be rejected");
     assert!(matches!(error, FormatError::InitialDirectoryTwice(_)));
 }
 
@@ -250,12 +287,12 @@ fn invalid_initial_controllers_are_rejected() {
 }
 
 #[test]
-fn brokers_have_no_checkpoint() {
+fn formatting_a_broker_writes_no_bootstrap_checkpoint() {
     let fixture = Fixture::new();
     let node = fixture.broker();
     fixture
         .format(&node, &with(InitialQuorum::Unsaid))
-        .expect("formatted");
+        .expect("formatting should succeed");
     assert!(!fixture.path("a/__cluster_metadata-0").exists());
     assert_eq!(fixture.properties("a").node_id, BrokerId(1));
     refused(
@@ -267,9 +304,12 @@ fn brokers_have_no_checkpoint() {
 }
 
 #[test]
-fn scram_credentials_are_bootstrapped() {
+fn format_writes_scram_credentials_to_the_bootstrap_checkpoint() {
     let fixture = Fixture::new();
-    let user = |text: &str| text.parse::<NewScramCredential>().expect("a user");
+    let user = |text: &str| {
+        text.parse::<NewScramCredential>()
+            .expect("the SCRAM credential should parse")
+    };
     let request = Request {
         scram: vec![
             user("SCRAM-SHA-512=[name=bob,password=x]"),
@@ -279,7 +319,7 @@ fn scram_credentials_are_bootstrapped() {
     };
     fixture
         .format(&fixture.node(""), &request)
-        .expect("formatted");
+        .expect("formatting should succeed");
     let said = fixture.checkpoint("a").join(" ");
     assert!(
         said.contains("9 user bob 10 user a,b 11 SNAPSHOT_FOOTER"),
@@ -287,7 +327,7 @@ fn scram_credentials_are_bootstrapped() {
     );
 
     let old = Request {
-        release: Some("3.4".parse().expect("a release")),
+        release: Some("3.4".parse().expect("the release version should parse")),
         ..request.clone()
     };
     let fixture = Fixture::new();
@@ -322,10 +362,16 @@ fn standalone_voter_needs_a_fixed_port() {
         ],
     );
     let everywhere = fixture.node("listeners=CONTROLLER://:9093");
-    let plan = Plan::new(&everywhere, &standalone()).expect("fine");
-    let voters = beginning(plan).voters.expect("one");
-    let voter = voters.voter(BrokerId(1)).expect("itself");
-    let (_, endpoint) = voter.endpoints.iter().next().expect("one");
+    let plan = Plan::new(&everywhere, &standalone()).expect("the format request should be valid");
+    let voters = beginning(plan)
+        .voters
+        .expect("the bootstrap metadata should list the voters");
+    let voter = voters.voter(BrokerId(1)).expect("node 1 should be a voter");
+    let (_, endpoint) = voter
+        .endpoints
+        .iter()
+        .next()
+        .expect("the voter should have an endpoint");
     assert!(!endpoint.host.is_empty() && Path::new(&endpoint.host) != Path::new("0.0.0.0"));
 }
 

@@ -54,11 +54,13 @@ fn connect(server: Echo) -> Connected {
 /// Asserts that a connection's task finishes within `limit`.
 async fn assert_finishes(served: JoinHandle<()>, limit: Duration) {
     let finished = tokio::time::timeout(limit + Duration::from_secs(1), served).await;
-    finished.expect("the connection is closed in time").unwrap();
+    finished
+        .expect("timed out waiting for the connection to close")
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn incomplete_request_times_out() {
+async fn incomplete_http_request_times_out() {
     for sent in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
         let mut connected = connect(Echo::default());
         connected.client.write_all(sent).await.unwrap();
@@ -67,7 +69,7 @@ async fn incomplete_request_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_reader_is_disconnected() {
+async fn http_client_that_stops_reading_is_disconnected() {
     let mut connected = connect(Echo::default());
     connected.client.write_all(GET).await.unwrap();
     assert_finishes(connected.served, LIMITS.connection_time + DRAIN_TIMEOUT).await;
@@ -77,7 +79,7 @@ async fn stalled_reader_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_sends_the_pending_response() {
+async fn http_shutdown_sends_the_pending_response() {
     let may_respond = Arc::new(Notify::new());
     let mut connected = connect(Echo {
         may_respond: Some(Arc::clone(&may_respond)),
@@ -96,7 +98,7 @@ async fn shutdown_sends_the_pending_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_abandons_a_stuck_handler() {
+async fn http_shutdown_abandons_a_stuck_handler() {
     let mut connected = connect(Echo {
         may_respond: Some(Arc::default()),
     });
@@ -166,11 +168,12 @@ async fn assert_response(client: &mut DuplexStream) {
 async fn assert_closed(client: &mut DuplexStream) {
     let mut rest = Vec::new();
     let read = tokio::time::timeout(LIMITS.head_time, client.read_to_end(&mut rest)).await;
-    read.expect("the connection is closed in time").unwrap();
+    read.expect("timed out waiting for the connection to close")
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_connections_are_evicted() {
+async fn idle_http_connections_are_evicted_at_the_connection_limit() {
     let accepting = Accepting::new(Echo::default());
     let mut clients: Vec<_> = (0..LIMITS.connections)
         .map(|_| accepting.connect())
@@ -195,7 +198,7 @@ async fn idle_connections_are_evicted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_limit_is_enforced() {
+async fn http_connection_limit_is_enforced() {
     let may_respond = Arc::new(Notify::new());
     let accepting = Accepting::new(Echo {
         may_respond: Some(Arc::clone(&may_respond)),

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn different_key_is_logged_immediately() {
+    fn log_rate_limiter_does_not_suppress_a_different_event() {
         let mut limiter = LogLimiter::new(MAX);
         assert_eq!(limiter.admit("one", (), tenths(0)), Some(0));
         assert_eq!(limiter.admit("two", (), tenths(1)), Some(0));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_bounded() {
+    fn log_rate_limiter_tracks_a_bounded_number_of_events() {
         let mut limiter = LogLimiter::new(MAX);
         for number in 0..10_000 {
             assert_eq!(limiter.admit(number, (), tenths(0)), Some(0));

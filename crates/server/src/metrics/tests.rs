@@ -47,11 +47,14 @@ fn docs_list_exactly_the_defined_metrics() {
 }
 
 #[test]
-fn alert_rules_use_only_defined_metrics_of_their_own_job() {
+fn alert_rules_use_only_defined_metrics_and_select_the_klamm_job() {
     let rules = include_str!("../../../../monitoring/alerts.yml");
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in words.filter(|word| word.starts_with("kafka_") || word.starts_with("klamm_")) {
-        assert!(descriptors().any(|it| it.name == name), "{name}");
+        assert!(
+            descriptors().any(|it| it.name == name),
+            "an alert rule uses the undefined metric {name}"
+        );
         let count = |text: &str| rules.matches(text).count();
         let selected = format!("{name}{{job=\"klamm\"}}");
         assert_eq!(count(name), count(&selected), "{name}");
@@ -59,14 +62,18 @@ fn alert_rules_use_only_defined_metrics_of_their_own_job() {
 }
 
 #[test]
-fn names_are_valid_and_unique() {
+fn metric_names_are_valid_and_unique() {
     let mut names = BTreeSet::new();
     for descriptor in descriptors() {
         let of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-        assert!(descriptor.name.chars().all(of_name), "{}", descriptor.name);
+        assert!(
+            descriptor.name.chars().all(of_name),
+            "invalid character in metric name {}",
+            descriptor.name
+        );
         assert!(
             names.insert(descriptor.name),
-            "{} is there twice",
+            "metric {} is defined twice",
             descriptor.name
         );
         let is_counter = descriptor.kind == super::text::Kind::Counter;

@@ -119,7 +119,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn output_follows_the_prometheus_text_format() {
+    fn metrics_output_follows_the_prometheus_text_format() {
         let descriptor = |name, kind, label, help| Descriptor {
             name,
             kind,

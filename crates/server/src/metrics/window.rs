@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_expire_and_totals_persist() {
+    fn latency_quantiles_expire_while_count_and_sum_persist() {
         let mut window = Window::new(ms(0));
         assert!(window.summary(ms(1)).quantiles_ms[0].is_nan());
         for duration in 1..=100 {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn any_time_can_be_recorded() {
+    fn latency_window_records_zero_and_extreme_durations() {
         let mut window = Window::new(ms(0));
         for duration in [Duration::ZERO, Duration::from_nanos(1), Duration::MAX] {
             window.record(duration, ms(1));
@@ -182,14 +182,18 @@ mod tests {
     }
 
     #[test]
-    fn idle_ratio_covers_the_recent_window() {
+    fn idle_ratio_is_computed_over_the_recent_window_only() {
         let mut idle = Idle::new(ms(0));
         idle.waited(ms(750), ms(1_000));
         assert_eq!(idle.ratio(ms(1_000)), 0.75);
         idle.waited(ms(0), HALF);
         idle.waited(HALF, HALF * 2);
         idle.waited(HALF, HALF * 3);
-        assert_eq!(idle.ratio(HALF * 3), 1.0, "old periods expire");
+        assert_eq!(
+            idle.ratio(HALF * 3),
+            1.0,
+            "the idle ratio must exclude expired periods"
+        );
         assert_eq!(Idle::new(ms(5)).ratio(ms(5)), 1.0);
     }
 }

@@ -487,7 +487,10 @@ mod tests {
         let _stalled = node.shared.as_ref().unwrap().store.log();
         let deadline = Instant::now() + long;
         while call::<DescribeClusterRequest>(&node, short).await.is_some() {
-            assert!(Instant::now() < deadline, "reads do not wait for commits");
+            assert!(
+                Instant::now() < deadline,
+                "DescribeCluster should block while a commit is stalled"
+            );
         }
         let after = call::<ApiVersionsRequest>(&node, long).await.unwrap();
         assert_eq!(after.finalized_features, before.finalized_features);
@@ -558,18 +561,21 @@ mod tests {
         };
         tokio::select! {
             biased;
-            _ = &mut admin => panic!("an admin request bypassed the decision queue"),
+            _ = &mut admin => panic!("an admin request bypassed the controller's request queue"),
             () = cluster_traffic => {}
         }
 
         drop(release);
-        assert!(blocked.await.unwrap(), "an outdated decision took effect");
+        assert!(
+            blocked.await.unwrap(),
+            "the handler must run again on the metadata that includes broker 2"
+        );
         admin.await.unwrap();
         waiting.join_all().await;
     }
 
     #[tokio::test]
-    async fn abandoned_request_is_freed_and_never_decided() {
+    async fn cancelled_controller_request_is_freed_without_running_its_handler() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path(), "").await;
         let (release, released) = std::sync::mpsc::channel::<()>();
@@ -581,7 +587,7 @@ mod tests {
             Ok(Decision::answer(()).into())
         }));
         tokio::select! {
-            _ = &mut blocked => panic!("the handler did not block"),
+            _ = &mut blocked => panic!("the request completed although its handler should block"),
             _ = has_entered.recv() => {}
         }
 
@@ -593,7 +599,7 @@ mod tests {
         // The first poll queues the request.
         tokio::select! {
             biased;
-            _ = abandoned => panic!("a request bypassed the decision queue"),
+            _ = abandoned => panic!("a request bypassed the controller's request queue"),
             () = std::future::ready(()) => {}
         }
         assert!(node.handle.queued() > 0);

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_unique_and_do_not_start_with_a_dash() {
+    fn random_uuids_are_unique_and_do_not_start_with_a_dash() {
         let ids: std::collections::BTreeSet<String> = (0..1_000)
             .flat_map(|_| [random_uuid().unwrap(), random_id()])
             .map(|id| id.to_string())
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn canonical_name_is_the_confirmed_reverse_lookup() {
+    fn canonical_host_name_uses_forward_confirmed_reverse_dns() {
         let v4 = IpAddr::from([127, 0, 1, 1]);
         let resolve = |host: &str| match host {
             "unknown" => Vec::new(),

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_errors_are_described() {
+    fn raft_fetch_error_responses_are_converted_to_readable_messages() {
         assert_eq!(response_error(&response(ErrorCode::NONE, 1)), None);
         let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         assert_eq!(response_error(&response(not_leader, 2)), None);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_error_of_a_controller_is_kept() {
+    fn only_the_last_error_of_each_controller_is_kept() {
         let last_errors = LastErrors::default();
         let server = |port| ServerAddress::new("a", port);
         for port in 1..=100 {

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn read_starts_at_any_batch_and_spans_appends() {
+    fn log_tail_cache_reads_from_any_batch_and_across_appends() {
         let mut tail = Tail::default();
         assert_eq!(tail.read(Offset(0), 1000), None);
         tail.push(append(1, 10, 2, 10));
@@ -163,14 +163,22 @@ mod tests {
         assert_eq!(all(10, 10_000), [10, 11, 12, 13, 14, 15]);
         assert_eq!(all(13, 10_000), [13, 14, 15]);
         let one = append(9, 0, 1, 10).batches.len();
-        assert_eq!(all(10, 1), [10], "one batch in any case");
-        assert_eq!(all(12, one * 2), [12, 13], "and no part of one");
+        assert_eq!(
+            all(10, 1),
+            [10],
+            "a read must return the first batch even if it exceeds max_bytes"
+        );
+        assert_eq!(
+            all(12, one * 2),
+            [12, 13],
+            "a read must return only whole batches"
+        );
         assert_eq!(all(13, one * 2), [13, 14]);
         assert_eq!(all(14, one * 2), [14, 15]);
     }
 
     #[test]
-    fn large_append_is_shared_between_readers() {
+    fn log_tail_cache_shares_a_large_append_between_readers_without_copying() {
         let mut tail = Tail::default();
         tail.push(append(1, 0, 1, MAX_JOINED_BYTES));
         tail.push(append(2, 1, 1, 10));
@@ -179,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn small_append_does_not_retain_its_read_buffer() {
+    fn log_tail_cache_does_not_retain_the_network_buffer_of_a_small_append() {
         let mut fetched = append(1, 0, 1, 10);
         let buffer = Bytes::from([&fetched.batches, &[0; 8192][..]].concat());
         fetched.batches = buffer.slice(..fetched.batches.len());
@@ -190,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_written_appends_are_evicted() {
+    fn log_tail_cache_evicts_only_appends_that_were_written_to_disk() {
         let mut tail = Tail::default();
         let len = KEPT_BYTES / 2;
         for id in 1..=4 {
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn read_after_a_truncation_skips_no_records() {
+    fn log_tail_cache_skips_no_records_after_a_truncation() {
         let mut tail = Tail::default();
         tail.push(append(1, 0, 2, 10));
         tail.push(append(2, 2, 2, 10));

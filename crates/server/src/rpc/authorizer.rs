@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn denials_are_deduplicated_and_capped_per_window() {
+    fn authorization_denial_logs_are_deduplicated_and_rate_limited() {
         let mut limiter = DenialLimiter::default();
         let first = ["a", "b", "a", "b", "c"].map(|name| limiter.admit(name, Duration::ZERO));
         assert_eq!(first, [Some(0), Some(0), None, None, Some(2)]);
@@ -235,9 +235,11 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_not_read_without_an_authorizer() {
+    fn access_check_without_an_authorizer_does_not_read_the_metadata_image() {
         let client = Client::anonymous([127, 0, 0, 1].into());
-        let access: Access<'_> = Access::new(None, &client, || panic!("the image was read"));
+        let access: Access<'_> = Access::new(None, &client, || {
+            panic!("the metadata image must not be read without an authorizer")
+        });
         assert!(access.allows(Operation::Write, ResourceType::Topic, "orders"));
     }
 }

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_share_the_process_limit() {
+    fn listeners_share_the_process_wide_connection_limit() {
         let of_process = Arc::new(Semaphore::new(3));
         let listeners = [(); 2].map(|()| limits_within(&of_process, 99, 99, &[]));
         let ip: IpAddr = "10.0.0.1".parse().unwrap();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_beyond_the_burst_are_paced() {
+    fn connection_creation_rate_is_throttled_after_the_initial_burst() {
         let limits = limits(99, 99, &[]);
         let mut now = Instant::now();
         assert_eq!(limits.throttle(now), Duration::ZERO);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn override_replaces_the_per_ip_limit() {
+    fn per_ip_override_replaces_the_default_per_ip_connection_limit() {
         let limits = limits(9, 0, &[("10.0.0.1", 1)]);
         let [a, b]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         assert!(limits.admit(b).is_none());
@@ -310,10 +310,16 @@ mod tests {
         let first = limits.admit(a);
         let second = limits.admit(a);
         assert!(first.is_some() && second.is_some());
-        assert!(limits.admit(a).is_none(), "two from one address");
+        assert!(
+            limits.admit(a).is_none(),
+            "a third connection from one IP address must be refused"
+        );
         let third = limits.admit(b);
         assert!(third.is_some());
-        assert!(limits.admit(b).is_none(), "three in all");
+        assert!(
+            limits.admit(b).is_none(),
+            "a fourth connection must exceed the total limit"
+        );
         let stats = |open, accepted, refused| ListenerStats {
             open,
             accepted,

@@ -101,7 +101,7 @@ mod tests {
     const IDLE: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn slow_reader_is_tolerated_and_stalled_reader_times_out() {
+    async fn write_timeout_tolerates_a_slow_reader_but_not_a_stalled_one() {
         let (mut reader, writer) = duplex(100);
         let mut writer = WriteTimeout::new(writer, Some(IDLE));
         let reads = async {

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_valid_dynamic_limit_applies() {
+    fn last_valid_dynamic_connection_limit_overrides_the_static_one() {
         let file = ConnectionLimits {
             max: 9,
             max_per_ip: 8,

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_configs_that_change_trust_contradict_the_file() {
+    fn only_security_relevant_dynamic_configs_conflict_with_static_configs() {
         let file = StaticSecurity {
             protocols: [("a".into(), "SSL"), ("b".into(), "SASL_PLAINTEXT")].into(),
             bound: vec!["a".into()],

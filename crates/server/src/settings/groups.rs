@@ -116,14 +116,14 @@ mod tests {
     }
 
     #[test]
-    fn key_table_has_the_coordinator_defaults() {
+    fn default_group_configs_match_the_group_coordinator_defaults() {
         let mut expected = GroupSettings::default();
         expected.broker = klamm_protocol::BrokerId(1);
         assert_eq!(read("").unwrap(), expected);
     }
 
     #[test]
-    fn invalid_group_settings_name_their_line() {
+    fn invalid_group_config_error_includes_the_key_and_value() {
         for line in [
             "group.max.size=many",
             "group.min.session.timeout.ms=soon",

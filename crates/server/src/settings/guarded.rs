@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_the_guard_does_not_use_are_not_validated() {
+    fn guard_validates_only_the_broker_configs_that_it_uses() {
         let extra = "authorizer.class.name=com.example.Authorizer\nmin.insync.replicas=2\n\
                      create.topic.policy.class.name=com.example.Policy\nnum.io.threads=many";
         assert_eq!(read(extra).unwrap().min_isr, 2);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn each_listener_has_its_own_login() {
+    fn guard_uses_separate_sasl_mechanisms_for_controllers_and_brokers() {
         let broker = read(
             "listener.security.protocol.map=INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
              sasl.mechanism.controller.protocol=PLAIN\n\

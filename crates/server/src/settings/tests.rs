@@ -17,12 +17,12 @@ log.dirs=/data
 ";
 
 fn properties(text: &str) -> Properties {
-    Properties::parse("server.properties", text).expect("readable")
+    Properties::parse("server.properties", text).expect("the properties should parse")
 }
 
 fn read(more: &str) -> ControllerSettings {
     let read = ControllerSettings::read(&properties(&format!("{CONTROLLER}{more}")));
-    read.expect("usable").0
+    read.expect("the controller config should be valid").0
 }
 
 /// Checks the diagnostics for a file that ends with these lines.
@@ -42,7 +42,7 @@ fn says_of(more: &str, expected: &Expect) {
 }
 
 #[test]
-fn defaults_are_kafkas() {
+fn controller_config_defaults_match_apache_kafka() {
     let settings = read("");
     assert_eq!(settings.node.id, BrokerId(1));
     assert_eq!(settings.node.metadata_log_dir, Path::new("/data"));
@@ -92,7 +92,7 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn early_fencing_without_proof_is_off_by_default() {
+fn silence_timeout_and_connection_loss_grace_are_unset_unless_configured() {
     for (line, grace, silence) in [
         ("", None, None),
         ("klamm.broker.silence.timeout.ms=700", None, Some(700)),
@@ -110,7 +110,7 @@ fn early_fencing_without_proof_is_off_by_default() {
 }
 
 #[test]
-fn only_settings_that_add_risk_are_reported() {
+fn only_risky_failure_detection_configs_cause_a_warning() {
     for (line, is_risk) in [
         ("", false),
         ("klamm.broker.silence.timeout.ms=2250", true),
@@ -132,7 +132,7 @@ fn only_settings_that_add_risk_are_reported() {
 }
 
 #[test]
-fn replica_probe_settings_have_derived_defaults() {
+fn stall_and_unclean_recovery_timeouts_default_from_the_session_timeout() {
     for (lines, stall, recovery) in [
         ("", Some(9_000), Some(9_000)),
         ("broker.session.timeout.ms=3000", Some(4_000), Some(3_000)),
@@ -156,7 +156,7 @@ fn replica_probe_settings_have_derived_defaults() {
 }
 
 #[test]
-fn zero_and_minus_one_turn_things_off() {
+fn zero_or_minus_one_disables_optional_timeouts_and_retention_limits() {
     let settings = read(
         "klamm.broker.connection.loss.grace.ms=0\nconnections.max.idle.ms=-1\n\
          auto.leader.rebalance.enable=false\nmetadata.max.idle.interval.ms=0\n\
@@ -173,7 +173,7 @@ fn zero_and_minus_one_turn_things_off() {
 }
 
 #[test]
-fn empty_file_reports_every_missing_key() {
+fn empty_config_file_reports_every_missing_required_key() {
     says(
         "",
         &expect![[r#"
@@ -186,7 +186,7 @@ fn empty_file_reports_every_missing_key() {
 }
 
 #[test]
-fn all_errors_are_reported_together() {
+fn all_config_errors_are_reported_together() {
     says_of(
         "num.partitions=0\nmin.insync.replicas=two\nbroker.id=2\nlog.dirs=\n\
          controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1\nsuper.users=admin\n\
@@ -248,7 +248,7 @@ fn invalid_listeners_are_rejected() {
 }
 
 #[test]
-fn wildcard_controller_listener_advertises_its_voter_entry() {
+fn wildcard_controller_listener_advertises_its_quorum_voters_address() {
     let advertised = |more: &str| {
         let voters = "controller.quorum.voters=1@ctl-1:19093,2@ctl-2:19093";
         let node = read(&format!("{voters}\n{more}\n")).node;
@@ -280,7 +280,7 @@ fn wildcard_controller_listener_advertises_its_voter_entry() {
 }
 
 #[test]
-fn advertised_addresses_are_resolved() {
+fn bind_and_advertised_addresses_are_parsed_from_the_listener_configs() {
     let listeners = |more: &str| read(more).node.controller_listeners;
     let only = |more: &str| listeners(more).remove(0);
 
@@ -305,7 +305,7 @@ fn advertised_addresses_are_resolved() {
 }
 
 #[test]
-fn directories_are_deduplicated() {
+fn log_directories_are_deduplicated() {
     let node = |more: &str| read(more).node;
     let of = |more: &str| {
         let node = node(more);
@@ -322,12 +322,13 @@ fn directories_are_deduplicated() {
     assert_eq!(of("metadata.log.dir=\n"), two("/data", "/data"));
     assert_eq!(of("log.dir=/x\n"), two("/data", "/data"));
     let without = CONTROLLER.replace("log.dirs=/data\n", "log.dir=/x,/y\n");
-    let (settings, _) = ControllerSettings::read(&properties(&without)).expect("usable");
+    let (settings, _) = ControllerSettings::read(&properties(&without))
+        .expect("the controller config should be valid");
     assert_eq!(settings.node.metadata_log_dir, Path::new("/x"));
 }
 
 #[test]
-fn unused_and_unknown_keys_are_reported() {
+fn unused_and_unknown_controller_configs_cause_warnings() {
     says_of(
         "num.io.threads=8\nlog.retention.hours=168\nssl.key.password=hunter2\n\
          num.partition=3\nlog.retention.hour=1\nklamm.broker.conection.loss.grace.ms=1\n\
@@ -376,7 +377,8 @@ fn http_listener_is_optional() {
     );
     assert_eq!(address("[::1]:9101"), Some(ServerAddress::new("::1", 9101)));
     let text = format!("{CONTROLLER}klamm.http.listener=9101\n");
-    let error = ControllerSettings::read(&properties(&text)).expect_err("no port");
+    let error = ControllerSettings::read(&properties(&text))
+        .expect_err("an HTTP listener that is not HOST:PORT must be rejected");
     let error = error.to_string();
     assert!(error.contains("klamm.http.listener"), "{error}");
     assert!(
@@ -388,7 +390,8 @@ fn http_listener_is_optional() {
 #[test]
 fn append_linger_is_reported_as_unused() {
     let text = format!("{CONTROLLER}controller.quorum.append.linger.ms=25\n");
-    let (_, warnings) = ControllerSettings::read(&properties(&text)).expect("usable");
+    let (_, warnings) = ControllerSettings::read(&properties(&text))
+        .expect("the controller config should be valid");
     let [warning] = &warnings[..] else {
         panic!("{warnings:?}");
     };
@@ -411,7 +414,7 @@ fn short_session_timeout_causes_a_warning() {
 }
 
 #[test]
-fn broker_file_is_valid_only_as_node_settings() {
+fn broker_config_is_valid_as_node_settings_but_not_as_controller_settings() {
     let broker = CONTROLLER
         .replace("roles=controller", "roles=broker")
         .replace("listeners=CONTROLLER", "listeners=PLAINTEXT");
@@ -421,7 +424,8 @@ fn broker_file_is_valid_only_as_node_settings() {
             server.properties:2: process.roles=broker: must be controller for klamm controller; use klamm broker with this file
         "#]],
     );
-    let (node, warnings) = NodeSettings::read(&properties(&broker)).expect("usable");
+    let (node, warnings) =
+        NodeSettings::read(&properties(&broker)).expect("the node settings should be valid");
     assert_eq!(warnings, []);
     assert_eq!(node.controller_listeners, []);
     assert!(!node.is_controller());
@@ -434,7 +438,8 @@ fn broker_file_is_valid_only_as_node_settings() {
             server.properties:2: process.roles=controller,broker: must be controller for klamm controller; klamm server runs both in one process
         "#]],
     );
-    let (node, _) = NodeSettings::read(&properties(&both)).expect("usable");
+    let (node, _) =
+        NodeSettings::read(&properties(&both)).expect("the node settings should be valid");
     assert!(node.is_controller());
     assert_eq!(node.controller_listeners.len(), 1);
 }
@@ -445,7 +450,9 @@ fn super_users_are_parsed() {
         "authorizer.class.name={}\nsuper.users= User:a;User:CN=b,OU=c ;;Group:d\n",
         authorization::STANDARD_AUTHORIZER
     ));
-    let authorizer = settings.authorizer.expect("named");
+    let authorizer = settings
+        .authorizer
+        .expect("an authorizer should be configured");
     let users: Vec<&str> = authorizer.super_users.iter().map(|user| &**user).collect();
     assert_eq!(users, ["Group:d", "User:CN=b,OU=c", "User:a"]);
     assert!(!authorizer.allow_everyone_if_no_acl_found);
@@ -454,7 +461,7 @@ fn super_users_are_parsed() {
 }
 
 #[test]
-fn secrets_are_never_printed() {
+fn settings_debug_output_contains_no_secrets() {
     let settings = read("delegation.token.secret.key=hunter2\nssl.key.password=hunter2\n");
     let secret = settings.tokens.config.secret_key.as_deref();
     assert_eq!(secret, Some("hunter2"));
@@ -462,7 +469,7 @@ fn secrets_are_never_printed() {
 }
 
 #[test]
-fn per_address_limits_are_parsed() {
+fn per_ip_connection_limit_overrides_are_parsed() {
     let settings =
         read("max.connections.per.ip=0\nmax.connections.per.ip.overrides=::1:5, kafka-1:2\n");
     let overrides = settings.connections.max_per_ip_overrides;
@@ -482,7 +489,7 @@ fn only_secrets_are_withheld_from_describe_configs() {
 }
 
 #[test]
-fn keys_are_unique() {
+fn config_key_table_has_no_duplicates() {
     let table = server_keys();
     let lists = [table.unused, table.silent].concat();
     let names: Vec<&str> = table.keys.iter().map(|key| key.name).chain(lists).collect();
@@ -495,7 +502,7 @@ fn keys_are_unique() {
                 // Its value is a number.
                 key.name.starts_with("delegation.token.")
             },
-            "{}",
+            "secret config {} must have the password type",
             key.name
         );
     }

@@ -120,7 +120,7 @@ async fn produce_appends_only_to_authorized_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revoked_read_applies_to_open_sessions_and_after_a_restart() {
+async fn revoked_read_acl_applies_to_open_fetch_sessions_and_after_a_restart() {
     let (mut cluster, connection) = start().await;
     let session_id = connection.call_version(12, &new_session()).await.session_id;
     let incremental = |session_epoch| FetchRequest {

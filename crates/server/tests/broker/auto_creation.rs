@@ -16,7 +16,7 @@ use super::versions::{named, names};
 use crate::fixture::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_are_created_only_if_client_and_broker_allow_it() {
+async fn topics_are_auto_created_only_if_client_and_broker_allow_it() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.set("num.partitions", "2");
     cluster.set("offsets.topic.num.partitions", "3");
@@ -52,7 +52,7 @@ async fn topics_are_created_only_if_client_and_broker_allow_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_creation_is_retried() {
+async fn failed_topic_auto_creation_is_retried() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.set("default.replication.factor", "2");
     cluster.add(1).await;
@@ -110,7 +110,10 @@ async fn auto_creation_uses_the_mutation_quota_and_the_broker_throttles_the_clie
     assert_eq!(code, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
     assert!(response.throttle_time_ms > 500_000);
     let next = timeout(Duration::from_millis(200), app.call_version(12, &metadata));
-    assert!(next.await.is_err(), "the client is not throttled");
+    assert!(
+        next.await.is_err(),
+        "the client's next request should be throttled"
+    );
     assert_eq!(
         other.call_version(5, &delete).await.responses[0].error_code,
         0

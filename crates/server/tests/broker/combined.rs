@@ -46,7 +46,7 @@ fn set_dirs(cluster: &mut Cluster, metadata: &str, logs: [&str; 2]) {
 
 /// A single node recovers from a shutdown and a crash, with any directory layout.
 #[tokio::test(flavor = "multi_thread")]
-async fn single_node_recovers_with_any_directory_layout() {
+async fn combined_node_recovers_with_any_log_directory_layout() {
     let single = |_: &mut Cluster| {};
     let separate = |cluster: &mut Cluster| set_dirs(cluster, "metadata", ["a", "b"]);
     let shared = |cluster: &mut Cluster| set_dirs(cluster, "b", ["a", "b"]);
@@ -79,7 +79,7 @@ async fn single_node_recovers_with_any_directory_layout() {
 
 /// The broker completes controlled shutdown while its controller is still running.
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_shuts_down_before_its_controller() {
+async fn combined_node_shuts_down_its_broker_before_its_controller() {
     let mut cluster = Cluster::start_combined(2).await;
     cluster.create(2, TOPIC, &[COMBINED, 2]).await;
     cluster.wait_for(2, TOPIC, has_isr_size(2)).await;
@@ -120,7 +120,7 @@ async fn combined_and_dedicated_brokers_fail_over() {
 
 /// The broker loads the controller's snapshot once the log prefix is deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn shared_metadata_log_is_trimmed() {
+async fn combined_node_restarts_after_its_metadata_log_prefix_is_deleted() {
     let mut cluster = Cluster::combined();
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1000");
     cluster.set("metadata.max.retention.bytes", "0");
@@ -134,7 +134,10 @@ async fn shared_metadata_log_is_trimmed() {
         let topic = format!("topic-{}", topics.len());
         cluster.create(COMBINED, &topic, &[COMBINED]).await;
         topics.push(topic);
-        assert!(topics.len() < 1_000, "the log is never trimmed");
+        assert!(
+            topics.len() < 1_000,
+            "the first metadata log segment was never deleted"
+        );
     }
     for is_crash in [false, true] {
         if is_crash {
@@ -153,7 +156,7 @@ async fn shared_metadata_log_is_trimmed() {
 
 /// A metadata disk failure stops both roles.
 #[tokio::test(flavor = "multi_thread")]
-async fn disk_failure_stops_the_node() {
+async fn metadata_disk_failure_stops_a_combined_node() {
     let mut cluster = Cluster::combined();
     let metadata = cluster.path(0);
     cluster.set("metadata.log.dir", &metadata.display().to_string());
@@ -173,7 +176,7 @@ async fn disk_failure_stops_the_node() {
 
 /// Only one node at a time can use a directory.
 #[tokio::test(flavor = "multi_thread")]
-async fn directory_is_locked() {
+async fn second_node_cannot_start_on_a_locked_log_directory() {
     let cluster = Cluster::start_combined(1).await;
     let second = cluster.try_spawn(COMBINED).await.err();
     assert!(matches!(second, Some(StartError::Lock(_))), "{second:?}");
@@ -181,7 +184,7 @@ async fn directory_is_locked() {
 
 /// Health, readiness and metrics of both roles are at one address.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_http_endpoint_covers_both_roles() {
+async fn combined_node_serves_broker_and_controller_metrics_on_one_http_endpoint() {
     let mut cluster = Cluster::combined();
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     cluster.add(COMBINED).await;

@@ -10,7 +10,7 @@ fn record(topic: &str, n: usize) -> ProducerRecord {
 
 /// Idempotent acks=all records survive leader crashes, exactly once and in order.
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_records_outlive_their_leaders() {
+async fn acknowledged_records_survive_leader_crashes() {
     let mut cluster = Cluster::start_dedicated(3).await;
     cluster.create(1, "orders", &[1, 2, 3]).await;
     cluster.wait_for(3, "orders", has_isr_size(3)).await;

@@ -99,7 +99,7 @@ async fn alter_all(cluster: &Cluster, dir: &Path, error: ErrorCode) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directory_that_cannot_be_opened_is_offline() {
+async fn log_directory_that_cannot_be_opened_is_marked_offline() {
     let mut cluster = Cluster::start_dedicated(0).await;
     let (first, second) = (cluster.path(1), cluster.path(2));
     let dirs = format!("{},{}", first.display(), second.display());
@@ -113,7 +113,7 @@ async fn directory_that_cannot_be_opened_is_offline() {
     assert_eq!(in_first + logs_in(&second), PARTITIONS);
     assert!(
         (1..PARTITIONS).contains(&in_first),
-        "{in_first} in the first"
+        "replicas should span both log directories, but the first has {in_first}"
     );
     assert_eq!(alter_all(&cluster, &first, ErrorCode::NONE).await, in_first);
     let rejected = ErrorCode::INVALID_REPLICA_ASSIGNMENT;

@@ -46,7 +46,7 @@ async fn cluster() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cleanly_stopped_replica_is_eligible() {
+async fn cleanly_stopped_elr_member_is_elected_leader() {
     let mut cluster = cluster().await;
     cluster.stop(2).await;
     wait_for_state(&cluster, Some(1), &[1], &[2]).await;
@@ -57,7 +57,7 @@ async fn cleanly_stopped_replica_is_eligible() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crashed_replica_is_not_eligible() {
+async fn crashed_replica_is_removed_from_the_elr_and_not_elected() {
     let mut cluster = cluster().await;
     cluster.kill(2).await;
     wait_for_state(&cluster, Some(1), &[1], &[2]).await;

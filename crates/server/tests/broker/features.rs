@@ -17,13 +17,13 @@ async fn broker_accepts_default_features_without_advertising_share_or_streams_ap
         let name = ApiKey(api.api_key).name().unwrap();
         assert!(
             !name.contains("Share") && !name.contains("Streams"),
-            "{name}"
+            "the broker must not advertise {name}"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unstable_metadata_version_runs_only_while_it_is_enabled() {
+async fn unstable_metadata_version_requires_unstable_feature_versions_enable() {
     const KEY: &str = "unstable.feature.versions.enable";
     let mut cluster = Cluster::dedicated();
     cluster.set(KEY, "true");
@@ -46,7 +46,10 @@ async fn unstable_metadata_version_runs_only_while_it_is_enabled() {
         let request = ApiVersionsRequest::default();
         let response = cluster.connect(id).await.call_version(4, &request).await;
         let mut supported = response.supported_features.iter();
-        assert!(supported.any(|feature| feature.max_version == 34), "{id}");
+        assert!(
+            supported.any(|feature| feature.max_version == 34),
+            "node {id} must support metadata.version level 34"
+        );
         cluster.stop(id).await;
     }
 
@@ -77,7 +80,7 @@ async fn duplicate_broker_id_is_rejected() {
 
 /// The registration error names the controller that the broker contacted.
 #[tokio::test(flavor = "multi_thread")]
-async fn registration_error_names_a_controller_of_another_cluster() {
+async fn cluster_id_mismatch_error_includes_the_controller_address() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.id = "AAAAAAAAAAAAAAAAAAAAAg";
     cluster.format(1);

@@ -126,7 +126,7 @@ async fn group_apis_enforce_acls() {
             let is_denied = |error: &i16| *error == ErrorCode::GROUP_AUTHORIZATION_FAILED.0;
             assert!(
                 errors.iter().all(|it| is_denied(it) != is_allowed),
-                "{group}: {errors:?}"
+                "wrong authorization result for group {group}: {errors:?}"
             );
         }
     }

@@ -21,7 +21,7 @@ async fn broker_without_a_controller_is_healthy_but_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_count_replicas_and_shrunken_isrs() {
+async fn broker_metrics_count_leaders_and_under_replicated_partitions() {
     let mut cluster = Cluster::dedicated();
     cluster.tolerate_slow_brokers();
     cluster.add(CONTROLLER).await;

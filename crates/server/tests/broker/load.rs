@@ -55,7 +55,10 @@ impl Load {
                             let position =
                                 (written.partition.partition.0, written.offset.unwrap().0);
                             let before = sent.acknowledged.insert(position, value);
-                            assert_eq!(before, None, "two records at {position:?}");
+                            assert_eq!(
+                                before, None,
+                                "two records were acknowledged at (partition, offset) {position:?}"
+                            );
                         }
                         Err(_) => drop(sent.unknown.insert(value)),
                     }
@@ -74,7 +77,8 @@ impl Load {
         let from = *self.count.borrow();
         let more = self.count.wait_for(|count| *count >= from + records);
         let more = tokio::time::timeout(TIMEOUT, more).await;
-        more.expect("records are acknowledged").unwrap();
+        more.expect("timed out waiting for produce acknowledgements")
+            .unwrap();
     }
 
     pub(crate) async fn stop(self) -> Sent {
@@ -102,7 +106,10 @@ pub(crate) async fn check(config: ClientConfig, topic: &str, partitions: i32, se
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !missing.is_empty() {
         let first = missing.first_key_value();
-        assert!(tokio::time::Instant::now() < deadline, "missing: {first:?}");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "timed out waiting to consume acknowledged record {first:?}"
+        );
         for fetched in consumer.poll(Duration::from_millis(500)).await.unwrap() {
             let index = fetched.partition().partition.0;
             for record in fetched.records() {
@@ -112,13 +119,19 @@ pub(crate) async fn check(config: ClientConfig, topic: &str, partitions: i32, se
                 let expected = next.entry(index).or_default();
                 assert_eq!(
                     offset, *expected,
-                    "offsets of partition {index} have no gaps"
+                    "offsets of partition {index} must have no gaps"
                 );
                 *expected += 1;
-                assert!(seen.insert(value.clone()), "{value} is duplicated");
+                assert!(
+                    seen.insert(value.clone()),
+                    "record {value} was consumed twice"
+                );
                 match missing.remove(&(index, offset)) {
                     Some(acknowledged) => assert_eq!(acknowledged, value),
-                    None => assert!(sent.unknown.contains(&value), "{value} was never sent"),
+                    None => assert!(
+                        sent.unknown.contains(&value),
+                        "consumed record {value} was never produced"
+                    ),
                 }
             }
         }

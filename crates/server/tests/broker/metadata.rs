@@ -116,7 +116,7 @@ async fn brokers_survive_a_controller_restart() {
 
 /// A broker that joins after the log prefix was deleted fetches a snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn late_broker_fetches_a_snapshot() {
+async fn broker_that_joins_after_metadata_log_deletion_fetches_a_snapshot() {
     let mut cluster = Cluster::dedicated();
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1");
     cluster.set("metadata.max.retention.bytes", "1");

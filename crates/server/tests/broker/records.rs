@@ -34,7 +34,11 @@ async fn produced_records_are_consumed() {
     let mut load = Load::start(cluster.client_config(), TOPIC, PARTITIONS).await;
     load.wait_for_acks(600).await;
     let sent = load.stop().await;
-    assert!(sent.unknown.is_empty(), "{:?}", sent.unknown);
+    assert!(
+        sent.unknown.is_empty(),
+        "deliveries failed: {:?}",
+        sent.unknown
+    );
     check(cluster.client_config(), TOPIC, PARTITIONS, &sent).await;
     cluster.stop_all().await;
 }
@@ -90,7 +94,11 @@ async fn records_survive_a_broker_shutdown() {
     }
     let sent = load.stop().await;
     // No delivery failed.
-    assert!(sent.unknown.is_empty(), "{:?}", sent.unknown);
+    assert!(
+        sent.unknown.is_empty(),
+        "deliveries failed: {:?}",
+        sent.unknown
+    );
     check(cluster.client_config(), TOPIC, PARTITIONS, &sent).await;
     cluster.stop_all().await;
 }

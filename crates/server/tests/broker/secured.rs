@@ -175,7 +175,7 @@ async fn create_token(connection: &Client, max_lifetime_ms: i64) -> CreateDelega
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn principal_comes_from_the_certificate_or_the_login() {
+async fn principal_comes_from_the_tls_certificate_or_the_sasl_login() {
     let files = Files::new();
     let node = files.start("ssl.client.auth=requested").await;
     for (listener, client, principal) in [
@@ -197,7 +197,7 @@ async fn principal_comes_from_the_certificate_or_the_login() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_credentials_are_rejected_with_their_cause() {
+async fn authentication_failure_error_includes_the_cause() {
     let files = Files::new();
     let node = files.start("").await;
     for (listener, client, cause) in [
@@ -240,7 +240,7 @@ async fn bad_credentials_are_rejected_with_their_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn delegation_token_logs_in_until_it_expires_and_cannot_create_tokens() {
+async fn delegation_token_authenticates_until_it_expires_and_cannot_create_tokens() {
     let files = Files::new();
     let node = files.start("").await;
     let owner = files
@@ -279,7 +279,7 @@ async fn delegation_token_logs_in_until_it_expires_and_cannot_create_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renewed_stores_are_used_and_broken_ones_are_not() {
+async fn renewed_keystores_and_truststores_are_reloaded_and_invalid_ones_are_ignored() {
     let files = Files::new();
     let node = files.start("").await;
     let connect = async |client: &str| files.connect(port(&node, TLS), client).await;
@@ -304,7 +304,7 @@ async fn renewed_stores_are_used_and_broken_ones_are_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_without_a_quorum_knows_the_users_on_its_disk() {
+async fn controller_without_a_quorum_authenticates_scram_users_from_its_local_log() {
     let files = Files::new();
     // The other voter never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -353,7 +353,7 @@ async fn controller_without_a_quorum_knows_the_users_on_its_disk() {
 }
 
 #[test]
-fn unusable_inter_node_settings_are_rejected_by_name() {
+fn invalid_inter_node_security_config_error_includes_the_key() {
     let files = Files::new();
     for (more, key) in [
         (
@@ -385,7 +385,7 @@ fn unusable_inter_node_settings_are_rejected_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn principal_name_must_fit_in_a_forwarded_request() {
+async fn principal_name_too_long_for_an_envelope_request_is_rejected() {
     let files = Files::new();
     let longest = "a".repeat(32_767);
     let rules = format!("RULE:CN=alice/{longest}/,RULE:CN=bob/{longest}b/");

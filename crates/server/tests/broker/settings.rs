@@ -22,7 +22,7 @@ const CLIENT_METRICS: i8 = 16;
 
 /// Alters configs through one broker and describes them through the other.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_broker_describes_configs() {
+async fn quotas_and_config_resources_altered_on_one_broker_are_visible_on_another() {
     let cluster = Cluster::start_dedicated(2).await;
     let (first, second) = (cluster.connect(1).await, cluster.connect(2).await);
     let quota = RequestEntryData {
@@ -93,7 +93,7 @@ async fn every_broker_describes_configs() {
 
 /// Requests that need authentication are rejected, and controller requests are forwarded.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_reject_or_forward_admin_requests() {
+async fn broker_rejects_token_and_acl_requests_without_security_and_forwards_others() {
     let cluster = Cluster::start_dedicated(1).await;
     let connection = cluster.connect(1).await;
     // If forwarded, the controller would trust the broker and report a missing token secret.
@@ -116,7 +116,7 @@ async fn brokers_reject_or_forward_admin_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_valid_config_changes_are_forwarded() {
+async fn broker_forwards_only_valid_config_changes_to_the_controller() {
     let cluster = Cluster::start_dedicated(1).await;
     let connection = cluster.connect(1).await;
     let set = |name: &str, key: &str, value: Option<&str>| AlterConfigsResource {

@@ -27,7 +27,7 @@ async fn controlled_shutdown_moves_leadership() {
 /// Other brokers acknowledge the new leaders immediately, although their next heartbeat is 15
 /// minutes away.
 #[tokio::test(flavor = "multi_thread")]
-async fn shutdown_does_not_wait_for_scheduled_heartbeats() {
+async fn controlled_shutdown_does_not_wait_for_the_next_scheduled_heartbeat() {
     let mut cluster = Cluster::dedicated();
     cluster.set("broker.session.timeout.ms", "2000000");
     cluster.set("broker.heartbeat.interval.ms", "900000");
@@ -38,7 +38,7 @@ async fn shutdown_does_not_wait_for_scheduled_heartbeats() {
     }
     cluster.create(1, "t", &[1, 2, 3]).await;
     let stopped = tokio::time::timeout(TIMEOUT, cluster.stop(1)).await;
-    stopped.expect("the shutdown completes");
+    stopped.expect("timed out waiting for the controlled shutdown");
     let partition = cluster.partition(3, "t").await.unwrap();
     assert_eq!(partition.leader, Some(BrokerId(2)));
     assert!(!partition.isr.contains(&BrokerId(1)), "{partition:?}");

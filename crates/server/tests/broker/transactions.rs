@@ -298,7 +298,7 @@ async fn open_transaction_commits_after_a_coordinator_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn version_1_writes_are_verified_and_fenced() {
+async fn transaction_v1_produce_is_verified_and_the_old_producer_epoch_is_fenced() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(10, 0).await, ErrorCode::INVALID_TXN_STATE);
     assert_eq!(
@@ -314,7 +314,7 @@ async fn version_1_writes_are_verified_and_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn abandoned_transaction_gets_an_abort_marker() {
+async fn timed_out_transaction_gets_an_abort_marker() {
     let fixture = Fixture::start(1).await;
     assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
     fixture.aborted_before(1).await;
@@ -329,7 +329,7 @@ async fn abandoned_transaction_gets_an_abort_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transaction_above_max_message_bytes_commits_but_cannot_grow() {
+async fn transaction_state_above_max_message_bytes_commits_but_cannot_add_partitions() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
     fixture
@@ -487,7 +487,7 @@ async fn transaction_apis_are_authorized() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inter_broker_apis_require_a_cluster_acl() {
+async fn inter_broker_transaction_apis_require_a_cluster_acl() {
     let mut fixture = Fixture::start(600_000).await;
     // Only the combined node keeps receiving metadata without CLUSTER_ACTION.
     fixture.coordinator = LEADER;

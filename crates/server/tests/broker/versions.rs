@@ -71,8 +71,16 @@ async fn metadata_is_served_in_every_version() {
     assert_eq!((partition.leader_id, code), (-1, ErrorCode::NONE));
     for version in MetadataRequest::STABLE.min..=MetadataRequest::STABLE.max {
         let response = connection.call_version(version, &named("both")).await;
-        assert_eq!(response.brokers.len(), 1, "version {version}");
-        assert_eq!(names(&response), ["both"], "version {version}");
+        assert_eq!(
+            response.brokers.len(),
+            1,
+            "wrong broker count in Metadata v{version}"
+        );
+        assert_eq!(
+            names(&response),
+            ["both"],
+            "wrong topics in Metadata v{version}"
+        );
         let partition = &response.topics[0].partitions[0];
         assert_eq!((partition.leader_id, &*partition.isr_nodes), (1, &[1][..]));
         // Version 0 clients assume that every listed replica is reachable.
@@ -80,13 +88,24 @@ async fn metadata_is_served_in_every_version() {
             0 => (&[1], ErrorCode::REPLICA_NOT_AVAILABLE),
             _ => (&[1, 2], ErrorCode::NONE),
         };
-        assert_eq!(&*partition.replica_nodes, replicas, "version {version}");
-        assert_eq!(codes(&response.topics[0]), [code], "version {version}");
+        assert_eq!(
+            &*partition.replica_nodes, replicas,
+            "wrong replicas in Metadata v{version}"
+        );
+        assert_eq!(
+            codes(&response.topics[0]),
+            [code],
+            "wrong partition error code in Metadata v{version}"
+        );
 
         let response = connection.call_version(version, &named("second")).await;
         assert_eq!(response.topics[0].partitions[0].leader_id, -1);
         let expected = [ErrorCode::LEADER_NOT_AVAILABLE];
-        assert_eq!(codes(&response.topics[0]), expected, "version {version}");
+        assert_eq!(
+            codes(&response.topics[0]),
+            expected,
+            "wrong error code for a leaderless partition in Metadata v{version}"
+        );
 
         let response = connection.call_version(version, &named("unknown")).await;
         let code = ErrorCode(response.topics[0].error_code);
@@ -101,14 +120,22 @@ async fn metadata_is_served_in_every_version() {
             ..EMPTY_MEANS_NONE => &["both", "second"],
             _ => &[],
         };
-        assert_eq!(names(&response), expected, "version {version}");
+        assert_eq!(
+            names(&response),
+            expected,
+            "wrong topics for an empty topic list in Metadata v{version}"
+        );
         if version >= EMPTY_MEANS_NONE {
             let all = MetadataRequest {
                 topics: None,
                 ..MetadataRequest::default()
             };
             let response = connection.call_version(version, &all).await;
-            assert_eq!(names(&response), ["both", "second"], "version {version}");
+            assert_eq!(
+                names(&response),
+                ["both", "second"],
+                "wrong topics for a null topic list in Metadata v{version}"
+            );
         }
     }
 }
@@ -147,7 +174,7 @@ async fn metadata_looks_up_a_topic_id_regardless_of_the_name() {
                         topic.name.as_deref()
                     ),
                     (topic_id, error, expected),
-                    "version {version}, name {name:?}"
+                    "wrong topic id lookup result in Metadata v{version} with name {name:?}"
                 );
             }
         }
@@ -203,7 +230,7 @@ async fn fetch_is_served_in_every_version() {
         assert_eq!((code, actual.high_watermark), (ErrorCode::NONE, 1));
         let batch = Batches::new(actual.records.clone().unwrap()).next();
         let Some(Ok(Batch::V2(batch))) = batch else {
-            panic!("version {version}: {batch:?}");
+            panic!("expected a v2 record batch in Fetch v{version}, got {batch:?}");
         };
         let records = batch.records(DecompressLimit::DEFAULT).unwrap();
         let values = records
@@ -223,13 +250,16 @@ async fn fetch_is_served_in_every_version() {
             _ => ErrorCode::UNKNOWN_TOPIC_ID,
         };
         let code = ErrorCode(response.responses[0].partitions[0].error_code);
-        assert_eq!(code, expected, "version {version}");
+        assert_eq!(
+            code, expected,
+            "wrong error code for an unknown topic in Fetch v{version}"
+        );
     }
 }
 
 /// For any page size, the combined pages equal an unpaginated response.
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_pages_add_up_to_the_full_response() {
+async fn describe_topic_partitions_pages_add_up_to_the_full_response() {
     let cluster = Cluster::start_dedicated(1).await;
     let sizes = [("a", 3), ("b", 1), ("c", 4)];
     let admin = cluster.admin(1).await;
@@ -266,18 +296,27 @@ async fn partition_pages_add_up_to_the_full_response() {
                         .map(|partition| partition.partition_index);
                     actual.extend(indexes.map(|index| (name.to_owned(), index)));
                 }
-                assert!(actual.len() - before <= limit as usize, "{page:?}");
+                assert!(
+                    actual.len() - before <= limit as usize,
+                    "the page exceeds the partition limit: {page:?}"
+                );
                 let Some(next) = page.next_cursor.clone() else {
                     break;
                 };
-                assert!(actual.len() > before, "a page without partitions: {page:?}");
+                assert!(
+                    actual.len() > before,
+                    "a page with a next cursor must not be empty: {page:?}"
+                );
                 request.cursor = Some(RequestCursor {
                     topic_name: next.topic_name,
                     partition_index: next.partition_index,
                     ..RequestCursor::default()
                 });
             }
-            assert_eq!(actual, all, "{names:?} in pages of {limit}");
+            assert_eq!(
+                actual, all,
+                "wrong partitions for topics {names:?} with a page size of {limit}"
+            );
         }
     }
 }

@@ -15,12 +15,15 @@ async fn broker_is_unfenced_after_catching_up() {
     let cluster = Cluster::start_controller().await;
     let mut broker = cluster.unregistered_broker(1, 1).await;
     broker.register().await.unwrap();
-    assert!(broker.heartbeat().await.is_fenced, "it has no metadata");
+    assert!(
+        broker.heartbeat().await.is_fenced,
+        "a broker must stay fenced until it has fetched the metadata"
+    );
     broker.unfence().await;
     let applied = broker.follower.applied();
     assert!(
         applied >= broker.incarnation.epoch,
-        "{applied} of {}",
+        "applied offset {applied} must have reached the broker epoch {}",
         broker.incarnation.epoch
     );
     let response = broker.heartbeat().await;
@@ -57,7 +60,7 @@ async fn new_incarnation_is_unfenced_after_fetching_its_registration() {
 }
 
 #[tokio::test]
-async fn creates_topics_and_elects_leaders() {
+async fn controller_creates_topics_and_serves_elect_leaders() {
     let cluster = Cluster::start_controller().await;
     let mut one = cluster.scripted_broker(1).await;
     let _two = cluster.scripted_broker(2).await;
@@ -71,7 +74,7 @@ async fn creates_topics_and_elects_leaders() {
 }
 
 #[tokio::test]
-async fn acknowledged_changes_survive_a_restart() {
+async fn acknowledged_metadata_changes_survive_a_controller_restart() {
     let mut cluster = Cluster::start_controller().await;
     let mut broker = cluster.scripted_broker(1).await;
     let client = cluster.connect(CONTROLLER).await;
@@ -128,7 +131,7 @@ async fn silent_broker_is_fenced_on_session_expiry() {
 }
 
 #[tokio::test]
-async fn controlled_shutdown_moves_leaders_first() {
+async fn controlled_shutdown_waits_until_other_brokers_see_the_new_leaders() {
     let cluster = Cluster::start_controller().await;
     let one = cluster.scripted_broker(1).await;
     let mut two = cluster.scripted_broker(2).await;
@@ -138,12 +141,12 @@ async fn controlled_shutdown_moves_leaders_first() {
     let response = one.heartbeat_with(shut_down).await;
     assert!(
         !response.should_shut_down,
-        "broker 2 has not fetched the leader change"
+        "shutdown must wait until broker 2 has fetched the leader change"
     );
     two.follower.fetch_until_leader("orders", 0, 2).await;
     assert!(
         !one.heartbeat_with(shut_down).await.should_shut_down,
-        "broker 2 has not reported its offset"
+        "shutdown must wait until broker 2 has reported its metadata offset"
     );
     two.heartbeat().await;
     assert!(one.heartbeat_with(shut_down).await.should_shut_down);
@@ -161,7 +164,7 @@ async fn second_incarnation_of_a_live_broker_is_rejected() {
 }
 
 #[tokio::test]
-async fn quorum_reports_its_observers() {
+async fn describe_quorum_lists_brokers_as_observers() {
     let cluster = Cluster::start_controller().await;
     let _broker = cluster.scripted_broker(1).await;
     let request = describe_quorum_request();
@@ -175,7 +178,7 @@ async fn quorum_reports_its_observers() {
 }
 
 #[tokio::test]
-async fn idle_log_gets_periodic_no_op_records() {
+async fn idle_metadata_log_gets_periodic_no_op_records() {
     let mut cluster = Cluster::controller();
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.start(CONTROLLER).await;

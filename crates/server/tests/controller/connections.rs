@@ -129,7 +129,7 @@ async fn idle_connections_are_closed() {
 }
 
 #[tokio::test]
-async fn connection_limit_is_enforced() {
+async fn controller_enforces_max_connections() {
     let mut cluster = Cluster::controller();
     cluster.set("max.connections", "1");
     cluster.start(CONTROLLER).await;
@@ -138,7 +138,7 @@ async fn connection_limit_is_enforced() {
     assert_eq!(
         send_and_read_to_end(&cluster, &[]).await,
         b"",
-        "the second connection is closed"
+        "a connection above max.connections must be closed"
     );
     first.call(&ApiVersionsRequest::default()).await;
     drop(first);
@@ -152,7 +152,7 @@ async fn connection_limit_is_enforced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dynamic_connection_limits_apply_to_every_role() {
+async fn dynamic_connection_limits_apply_to_brokers_and_controllers() {
     let dedicated = Cluster::start_dedicated(1).await;
     let combined = Cluster::start_combined(1).await;
     for (cluster, controller) in [(dedicated, CONTROLLER), (combined, COMBINED)] {
@@ -187,7 +187,7 @@ async fn dynamic_connection_limits_apply_to_every_role() {
 }
 
 #[tokio::test]
-async fn describe_cluster_is_unsupported_before_controllers_can_register() {
+async fn controller_describe_cluster_is_unsupported_at_metadata_version_3_6() {
     let mut cluster = Cluster::dedicated();
     cluster.release = Some("3.6");
     cluster.add(CONTROLLER).await;
@@ -203,7 +203,7 @@ async fn describe_cluster_is_unsupported_before_controllers_can_register() {
 }
 
 #[tokio::test]
-async fn clients_find_the_controllers() {
+async fn describe_cluster_lists_the_controller_endpoints() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     let request = DescribeClusterRequest {

@@ -72,7 +72,7 @@ async fn out_of_sync(cluster: &Cluster) -> (ScriptedBroker, ScriptedBroker, Meta
 }
 
 #[tokio::test]
-async fn leaders_move_when_the_last_connection_closes() {
+async fn broker_is_fenced_and_loses_leadership_when_its_last_connection_closes() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let one = cluster.scripted_broker(1).await;
@@ -191,7 +191,7 @@ async fn unclean_election_runs_when_the_session_expires() {
 }
 
 #[tokio::test]
-async fn new_incarnation_registers_at_once_when_the_first_has_no_connection() {
+async fn new_incarnation_registers_immediately_if_the_previous_one_is_disconnected() {
     // The first incarnation is still within its grace period.
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
@@ -207,7 +207,7 @@ async fn new_incarnation_registers_at_once_when_the_first_has_no_connection() {
 }
 
 #[tokio::test]
-async fn new_incarnation_registers_at_once_after_a_controller_restart() {
+async fn new_incarnation_registers_immediately_after_a_controller_restart() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let first = cluster.scripted_broker(1).await;
@@ -224,7 +224,7 @@ async fn new_incarnation_registers_at_once_after_a_controller_restart() {
 }
 
 #[tokio::test]
-async fn new_incarnation_does_not_leave_its_isr_to_a_broker_that_is_down() {
+async fn early_reregistration_waits_while_the_other_isr_member_is_disconnected() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let brokers = [
@@ -249,7 +249,7 @@ async fn new_incarnation_does_not_leave_its_isr_to_a_broker_that_is_down() {
 }
 
 #[tokio::test]
-async fn new_incarnation_that_registers_at_once_causes_no_unclean_election() {
+async fn early_reregistration_of_a_broker_causes_no_unclean_election() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let (one, two, mut observer) = out_of_sync(&cluster).await;
@@ -288,7 +288,7 @@ async fn no_broker_is_fenced_early_after_a_controller_restart() {
 }
 
 #[tokio::test]
-async fn zero_grace_disables_early_fencing() {
+async fn zero_connection_loss_grace_disables_early_fencing() {
     let mut cluster = prepare("0", LONG_SESSION);
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.start(CONTROLLER).await;

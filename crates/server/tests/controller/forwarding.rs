@@ -156,7 +156,7 @@ async fn describe_cluster_requires_alter_on_the_cluster() {
 }
 
 #[tokio::test]
-async fn brokers_require_authorization() {
+async fn broker_registration_and_envelope_requests_require_cluster_authorization() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("super.users", "User:admin");
@@ -179,7 +179,7 @@ async fn brokers_require_authorization() {
 }
 
 #[tokio::test]
-async fn rejection_lists_the_requested_resources() {
+async fn reassignment_authorization_error_lists_the_requested_partitions() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.start(CONTROLLER).await;

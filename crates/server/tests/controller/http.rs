@@ -77,7 +77,7 @@ async fn damaged_snapshot_is_counted_and_does_not_stop_retention() {
 }
 
 #[tokio::test]
-async fn endpoint_is_disabled_by_default() {
+async fn http_endpoint_is_disabled_by_default() {
     let cluster = Cluster::start_controller().await;
     assert!(cluster.nodes[&CONTROLLER].http_address().is_none());
 }
@@ -104,7 +104,7 @@ async fn controller_is_healthy_and_becomes_ready() {
 }
 
 #[tokio::test]
-async fn unknown_path_lists_available_endpoints() {
+async fn unknown_http_path_returns_404_with_the_available_endpoints() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let (status, text) = get(&cluster, "/").await;
@@ -121,7 +121,7 @@ async fn unknown_path_lists_available_endpoints() {
 }
 
 #[tokio::test]
-async fn connection_serves_multiple_requests() {
+async fn http_connection_serves_multiple_requests() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let mut stream = connect(&cluster).await;
@@ -136,7 +136,7 @@ async fn connection_serves_multiple_requests() {
 }
 
 #[tokio::test]
-async fn brokers_and_partitions_are_counted() {
+async fn controller_metrics_count_brokers_and_partitions() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let one = cluster.scripted_broker(1).await;
@@ -210,7 +210,7 @@ async fn brokers_and_partitions_are_counted() {
 }
 
 #[tokio::test]
-async fn elections_are_counted_by_reason() {
+async fn leader_change_metrics_are_labelled_by_reason() {
     let mut cluster = prepare();
     cluster.set("klamm.broker.connection.loss.grace.ms", "1");
     cluster.start(CONTROLLER).await;
@@ -243,7 +243,7 @@ async fn elections_are_counted_by_reason() {
 }
 
 #[tokio::test]
-async fn connections_are_counted_by_listener() {
+async fn connection_metrics_are_labelled_by_listener() {
     let mut cluster = prepare();
     cluster.set("max.connections", "1");
     cluster.start(CONTROLLER).await;
@@ -267,7 +267,7 @@ async fn connections_are_counted_by_listener() {
 }
 
 #[tokio::test]
-async fn requests_late_heartbeats_and_the_log_are_measured() {
+async fn controller_exports_request_late_heartbeat_and_metadata_log_metrics() {
     let mut cluster = prepare();
     // Half of this interval is 0 ms, so every heartbeat is late.
     cluster.set("broker.heartbeat.interval.ms", "1");
@@ -301,7 +301,7 @@ async fn requests_late_heartbeats_and_the_log_are_measured() {
 }
 
 #[tokio::test]
-async fn errors_are_counted_by_api_and_code() {
+async fn request_error_metrics_are_labelled_by_api_and_error_code() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
@@ -328,7 +328,7 @@ async fn errors_are_counted_by_api_and_code() {
 }
 
 #[tokio::test]
-async fn unsupported_requests_add_no_series() {
+async fn unsupported_requests_create_no_metric_series() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let address = cluster.controller_address(CONTROLLER).to_string();
@@ -347,7 +347,7 @@ async fn unsupported_requests_add_no_series() {
 }
 
 #[tokio::test]
-async fn quorum_reports_election_latency_and_the_lag_of_standbys() {
+async fn controllers_export_election_latency_and_applied_record_lag() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     let started = SystemTime::now();
@@ -389,14 +389,14 @@ async fn every_metric_is_exported() {
         while lines.next_if(|line| !line.starts_with('#')).is_some() {
             samples += 1;
         }
-        assert!(samples > 0, "{name}");
+        assert!(samples > 0, "metric {name} must have a sample");
         metrics += 1;
     }
     assert!(metrics > 40, "{metrics}");
 }
 
 #[tokio::test]
-async fn endpoint_closes_when_the_node_stops() {
+async fn http_endpoint_closes_when_the_node_stops() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let address = cluster.http_address(CONTROLLER);
@@ -412,7 +412,7 @@ async fn endpoint_closes_when_the_node_stops() {
 }
 
 #[tokio::test]
-async fn brokers_are_served_while_request_memory_is_exhausted() {
+async fn broker_heartbeats_are_served_while_request_memory_is_exhausted() {
     const REQUEST_BYTES: i32 = 100 << 20;
     for (setting, reserved) in [
         (None, 256 << 20),
@@ -444,7 +444,7 @@ async fn brokers_are_served_while_request_memory_is_exhausted() {
 }
 
 #[tokio::test]
-async fn elect_leaders_is_queued_once_and_sasl_never() {
+async fn elect_leaders_queues_one_controller_event_and_sasl_handshake_queues_none() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let client = cluster.connect(CONTROLLER).await;

@@ -13,7 +13,7 @@ const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 const TOPIC_PARTITIONS: i32 = 5_000;
 
 #[tokio::test]
-async fn one_request_elects_20_000_partitions() {
+async fn one_elect_leaders_request_handles_20_000_partitions() {
     let mut cluster = Cluster::controller();
     // The brokers of this test send no heartbeats by themselves.
     cluster.set("broker.session.timeout.ms", "3600000");

@@ -62,7 +62,7 @@ async fn large_snapshot_is_fetched_completely() {
 }
 
 #[tokio::test]
-async fn log_before_a_snapshot_is_deleted() {
+async fn metadata_log_segments_covered_by_a_snapshot_are_deleted() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
@@ -72,7 +72,10 @@ async fn log_before_a_snapshot_is_deleted() {
     while file_names(&cluster.metadata_dir(CONTROLLER)).contains(&first) {
         client.create(&topic(&format!("topic-{id}"), &[&[1]])).await;
         id += 1;
-        assert!(id < 10_000, "the log is never trimmed");
+        assert!(
+            id < 10_000,
+            "the first metadata log segment was never deleted"
+        );
     }
     let bootstrap = "00000000000000000000-0000000000.checkpoint".to_owned();
     assert!(checkpoints(&cluster).contains(&bootstrap));
@@ -96,7 +99,7 @@ async fn log_before_a_snapshot_is_deleted() {
 }
 
 #[tokio::test]
-async fn snapshot_is_written_after_the_interval() {
+async fn snapshot_is_written_after_the_max_snapshot_interval() {
     let mut cluster = Cluster::controller();
     cluster.set("metadata.log.max.snapshot.interval.ms", "1");
     cluster.start(CONTROLLER).await;

@@ -28,14 +28,14 @@ async fn startup_error(cluster: &Cluster) -> String {
 }
 
 #[tokio::test]
-async fn unformatted_directory_is_rejected() {
+async fn controller_refuses_to_start_on_an_unformatted_directory() {
     let cluster = Cluster::unformatted_controller();
     expect!["DIR is not formatted: run klamm format first"]
         .assert_eq(&startup_error(&cluster).await);
 }
 
 #[tokio::test]
-async fn missing_directory_is_rejected() {
+async fn controller_refuses_to_start_on_a_missing_metadata_log_dir() {
     let mut cluster = Cluster::unformatted_controller();
     cluster.set("metadata.log.dir", "/nowhere/at/all");
     expect!["/nowhere/at/all is not formatted: run klamm format first"]
@@ -43,7 +43,7 @@ async fn missing_directory_is_rejected() {
 }
 
 #[tokio::test]
-async fn file_as_directory_is_rejected() {
+async fn controller_refuses_to_start_if_metadata_log_dir_is_a_file() {
     let mut cluster = Cluster::unformatted_controller();
     let file = cluster.path(CONTROLLER).join("file");
     std::fs::write(&file, "").unwrap();
@@ -53,7 +53,7 @@ async fn file_as_directory_is_rejected() {
 }
 
 #[tokio::test]
-async fn directory_of_another_node_is_rejected() {
+async fn controller_refuses_to_start_on_a_directory_formatted_for_another_node() {
     let cluster = Cluster::controller();
     let file = cluster.path(CONTROLLER).join("meta.properties");
     let text = std::fs::read_to_string(&file).unwrap();
@@ -63,7 +63,7 @@ async fn directory_of_another_node_is_rejected() {
 }
 
 #[tokio::test]
-async fn locked_directory_is_rejected() {
+async fn controller_refuses_to_start_on_a_locked_directory() {
     let mut cluster = Cluster::start_controller().await;
     expect!["DIR is in use: another process, or another node in this one, holds .lock; stop it first, or give this node a directory of its own (log.dirs)"]
         .assert_eq(&startup_error(&cluster).await);
@@ -95,7 +95,7 @@ async fn http_port_in_use_fails_startup() {
 }
 
 #[tokio::test]
-async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
+async fn torn_metadata_log_tail_is_truncated_but_earlier_corruption_fails_startup() {
     let cluster = Cluster::controller();
     start_and_stop(&cluster).await;
     let file = first_segment(&cluster);
@@ -112,7 +112,7 @@ async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
 }
 
 #[tokio::test]
-async fn corrupt_metadata_files_advise_disk_replacement() {
+async fn corrupt_metadata_file_error_advises_disk_replacement() {
     for (name, byte) in [
         ("00000000000000000000.log", 70),
         ("00000000000000000000-0000000000.checkpoint", 70),
@@ -134,7 +134,7 @@ async fn corrupt_metadata_files_advise_disk_replacement() {
 
 /// Starting would bootstrap a new cluster without the brokers' partitions.
 #[tokio::test]
-async fn log_that_lost_its_records_is_rejected() {
+async fn controller_refuses_to_start_if_its_metadata_log_lost_its_records() {
     let cluster = Cluster::controller();
     start_and_stop(&cluster).await;
     let file = first_segment(&cluster);
@@ -148,7 +148,7 @@ async fn log_that_lost_its_records_is_rejected() {
 }
 
 #[tokio::test]
-async fn log_that_lost_its_records_is_rejected_after_a_snapshot() {
+async fn controller_refuses_to_start_on_an_emptied_metadata_log_despite_a_snapshot() {
     let mut cluster = Cluster::controller();
     cluster.set("metadata.log.max.snapshot.interval.ms", "1");
     cluster.start(CONTROLLER).await;
@@ -185,7 +185,7 @@ async fn static_quorum_state_survives_a_restart() {
 
 /// Older storage tools write the bootstrap records to a file next to the log.
 #[tokio::test]
-async fn legacy_bootstrap_file_is_loaded() {
+async fn legacy_bootstrap_checkpoint_file_is_loaded() {
     let mut cluster = Cluster::static_controller();
     let checkpoint = cluster
         .metadata_dir(CONTROLLER)

@@ -39,7 +39,7 @@ fn has_tokens(image: &Image) -> bool {
 }
 
 #[tokio::test]
-async fn expired_tokens_are_removed() {
+async fn expired_delegation_tokens_are_removed() {
     let mut cluster = Cluster::controller();
     cluster.set("delegation.token.secret.key", "secret");
     cluster.set("delegation.token.expiry.check.interval.ms", "20");
@@ -79,7 +79,7 @@ async fn expired_tokens_are_removed() {
 }
 
 #[tokio::test]
-async fn tokens_require_a_secret_and_authentication() {
+async fn delegation_tokens_require_a_secret_key_and_an_authenticated_client() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     let created = create(&client, "alice", -1).await;
@@ -96,7 +96,7 @@ async fn tokens_require_a_secret_and_authentication() {
 }
 
 #[tokio::test]
-async fn token_for_another_owner_requires_permission() {
+async fn delegation_token_for_another_owner_requires_permission() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("super.users", "User:ANONYMOUS;User:admin");

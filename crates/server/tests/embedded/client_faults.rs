@@ -144,7 +144,7 @@ macro_rules! row {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_request_takes_effect_after_its_client_has_disconnected() {
+async fn request_delayed_by_a_fault_takes_effect_after_its_client_has_disconnected() {
     type Step = fn(&mut Fixture);
     let cut: [Step; 2] = [|it| drop(it.inject(ClientFault::Cut)), Fixture::heal];
     let pause: [Step; 2] = [
@@ -185,7 +185,7 @@ async fn held_request_takes_effect_after_its_client_has_disconnected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drop_and_failure_hit_different_requests_in_the_order_of_their_injection() {
+async fn injected_drop_and_error_apply_to_separate_requests_in_injection_order() {
     let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
     let mut fixture = Fixture::start().await;
     let (dropped, failed) = ((DROP, None), (fail(ApiKey::PRODUCE, error), Some(error)));
@@ -209,7 +209,7 @@ async fn drop_and_failure_hit_different_requests_in_the_order_of_their_injection
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn produce_gets_only_the_errors_of_its_acks_producer_and_version() {
+async fn injected_produce_errors_respect_acks_producer_type_and_api_version() {
     use Producer::{Idempotent, Plain, Transactional};
 
     let mut fixture = Fixture::start().await;
@@ -237,7 +237,7 @@ async fn produce_gets_only_the_errors_of_its_acks_producer_and_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fetch_gets_only_the_errors_of_its_version_and_session() {
+async fn injected_fetch_errors_respect_the_api_version_and_fetch_session() {
     let mut fixture = Fixture::start().await;
     for (error, (version, session_epoch, current_leader_epoch), expected) in [
         row!(KAFKA_STORAGE_ERROR, (6, -1, -1)),
@@ -271,7 +271,7 @@ async fn fetch_gets_only_the_errors_of_its_version_and_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_errors_concern_requested_topics_or_partitions() {
+async fn injected_metadata_errors_apply_to_requested_topics_or_to_partitions() {
     let mut fixture = Fixture::start().await;
     let all = metadata::MetadataRequest {
         topics: None,
@@ -305,7 +305,7 @@ async fn metadata_errors_concern_requested_topics_or_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn coordinator_errors_follow_the_protocol_and_version_of_the_client() {
+async fn injected_coordinator_errors_respect_the_group_protocol_and_api_version() {
     let mut fixture = Fixture::start().await;
     fixture.cluster.group_coordinator("new").await.unwrap();
     let client = Client::connect(&fixture.address).await;

@@ -119,7 +119,7 @@ async fn applied_writes(cluster: &Cluster, id: i32, marker: &str) -> usize {
 /// Only voters 1 and 2 have the committed writes, and voter 2 stays down. Voter 1 must therefore
 /// recover them from its own files, and replicate them to voter 3.
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
+async fn voter_with_a_damaged_file_recovers_or_fails_with_the_file_name() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("controller.quorum.election.timeout.ms", "50");
     cluster.set("metadata.max.idle.interval.ms", "0");
@@ -173,12 +173,18 @@ async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
                     assert!(error.to_string().contains(name(&file)), "{case}: {error}");
                 }
                 Ok(node) => {
-                    assert!(has_vote, "{case}: the voter has forgotten its vote");
+                    assert!(
+                        has_vote,
+                        "{case}: the voter started although it lost its persisted vote"
+                    );
                     cluster.nodes.insert(1, node);
                     cluster.spawn(3).await;
                     for id in [1, 3] {
                         let applied = applied_writes(&cluster, id, "recovered").await;
-                        assert_eq!(applied, writes, "{case}: node {id}");
+                        assert_eq!(
+                            applied, writes,
+                            "{case}: node {id} must have applied every committed write"
+                        );
                     }
                     cluster.kill(3).await;
                     cluster.kill(1).await;

@@ -102,7 +102,7 @@ async fn paused_broker_does_not_respond_until_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_that_is_killed_during_a_pause_responds_to_nothing() {
+async fn broker_killed_while_paused_does_not_respond_to_pending_requests() {
     /// ApiVersions v0 without a client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255];
     let builder = EmbeddedCluster::builder().brokers(1).skip_fsync();
@@ -120,7 +120,7 @@ async fn broker_that_is_killed_during_a_pause_responds_to_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_is_not_current_while_the_brokers_miss_records() {
+async fn is_metadata_current_is_false_while_brokers_lag_the_controller() {
     let builder = EmbeddedCluster::builder().brokers(1);
     let builder = builder.property("broker.session.timeout.ms", "1000");
     let builder = builder.property("broker.heartbeat.interval.ms", "100");
@@ -138,7 +138,7 @@ async fn metadata_is_not_current_while_the_brokers_miss_records() {
 
 /// A deposed leader must not acknowledge an acks=all write.
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_leader_acknowledges_nothing() {
+async fn deposed_leader_does_not_acknowledge_an_acks_all_write() {
     let (mut cluster, _, leader) = start().await;
     let rest = others(&cluster, leader);
     produce(&cluster, &["before"]).await;
@@ -196,7 +196,7 @@ fn log_bytes(cluster: &EmbeddedCluster, id: BrokerId) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stalled_follower_appends_nothing_but_applies_metadata() {
+async fn follower_with_a_stalled_disk_appends_nothing_but_applies_metadata() {
     let (mut cluster, admin, leader) = start().await;
     let stalled = others(&cluster, leader)[0];
     let follower = stalled.0;
@@ -220,7 +220,7 @@ async fn stalled_follower_appends_nothing_but_applies_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn write_to_a_stalled_leader_succeeds_after_it_is_killed() {
+async fn produce_to_a_leader_with_a_stalled_disk_succeeds_after_the_leader_is_killed() {
     let (mut cluster, _, leader) = start().await;
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients(&cluster), options).await.unwrap();
@@ -278,7 +278,7 @@ async fn isolated_leader_is_replaced_and_elected_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn absent_node_cannot_be_paused_or_partitioned() {
+async fn fault_injection_rejects_an_unknown_or_stopped_node() {
     let builder = EmbeddedCluster::builder().brokers(1);
     let mut cluster = builder.start().await.unwrap();
     let (one, two) = (BrokerId(1), BrokerId(2));

@@ -27,7 +27,7 @@ async fn partition(
 
 /// The brokers require TLS, SASL and ACLs, so the controller needs `klamm.broker.client.config`.
 #[tokio::test(flavor = "multi_thread")]
-async fn hung_broker_is_fenced_and_readmitted() {
+async fn hung_broker_is_fenced_and_rejoins_the_isr_after_it_recovers() {
     let builder = EmbeddedCluster::builder()
         .secure()
         .property("klamm.broker.stall.timeout.ms", "1500")

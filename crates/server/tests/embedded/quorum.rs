@@ -41,7 +41,7 @@ async fn log_start(cluster: &Cluster, id: i32) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_does_not_wait_for_the_fetch_timeout() {
+async fn controller_failover_does_not_wait_for_the_fetch_timeout() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("controller.quorum.fetch.timeout.ms", "3600000");
     cluster.start_static(3).await;
@@ -100,7 +100,7 @@ async fn standby_catches_up_from_a_snapshot_and_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_and_dedicated_brokers_follow_a_failover() {
+async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_failover() {
     let mut cluster = Cluster::quorum(Role::Combined, 3);
     cluster.start_dynamic(3).await;
     cluster.format(4);
@@ -120,7 +120,7 @@ async fn combined_and_dedicated_brokers_follow_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed() {
+async fn static_quorum_from_an_old_release_upgrades_and_replaces_its_only_voter() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.roles.insert(1, Role::Combined);
     cluster.set_static_voters([1]);
@@ -163,7 +163,7 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
         let code = call_with_retries(&broker, &addition, |it| it.error_code).await;
         let is_retry = code == ErrorCode::DUPLICATE_VOTER
             && cluster.quorum_status(|_| true).await.leader_epoch > status.leader_epoch;
-        assert!(code.is_ok() || is_retry, "{code}");
+        assert!(code.is_ok() || is_retry, "AddRaftVoter failed with {code}");
     }
 
     let status = cluster.wait_for_voters(3).await;
@@ -175,7 +175,10 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
     };
     let code = call_with_retries(&broker, &removal, |it| it.error_code).await;
     // The broker resends the request if the leader changes before it has the response.
-    assert!(code.is_ok() || code == ErrorCode::VOTER_NOT_FOUND, "{code}");
+    assert!(
+        code.is_ok() || code == ErrorCode::VOTER_NOT_FOUND,
+        "RemoveRaftVoter failed with {code}"
+    );
     let response = call(&broker, &describe_quorum_request()).await;
     let voters = response.topics[0].partitions[0].current_voters.iter();
     assert_eq!(Vec::from_iter(voters.map(|it| it.replica_id)), [2, 3]);
@@ -184,7 +187,7 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
 }
 
 #[tokio::test]
-async fn voter_change_that_loses_leadership_is_logged_with_its_client() {
+async fn voter_change_interrupted_by_leadership_loss_is_logged_with_its_principal() {
     let log = tempfile::NamedTempFile::new().unwrap();
     // With a single dispatcher, tracing lets other tests' threads disable a call site for good.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
@@ -257,7 +260,7 @@ async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_process_with_a_voters_id_does_not_start() {
+async fn second_process_with_the_node_id_of_a_running_voter_does_not_start() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     // The startup check needs two timely responses from the same epoch.
     cluster.set("controller.quorum.request.timeout.ms", "60000");
@@ -274,7 +277,7 @@ async fn second_process_with_a_voters_id_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
+async fn without_a_quorum_metadata_writes_time_out_and_brokers_keep_serving() {
     let mut cluster = Cluster::quorum(Role::Combined, 2);
     // The leader must not resign before the request times out.
     cluster.set("controller.quorum.fetch.timeout.ms", "3600000");
@@ -312,7 +315,7 @@ async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_serves_ordinary_users_once_it_has_caught_up() {
+async fn standby_controller_serves_non_super_users_once_it_has_caught_up() {
     let mut cluster = Cluster::quorum(Role::Controller, 2);
     cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");

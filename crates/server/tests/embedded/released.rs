@@ -43,7 +43,7 @@ const NO_EXPIRY: [(&str, &str); 2] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded_cluster_directory_of_format_1_opens() {
+async fn embedded_cluster_directory_in_storage_format_1_still_opens() {
     let dir = copy_fixture("up");
     let builder = EmbeddedCluster::builder().brokers(2).dir(dir.path());
     let cluster = builder.start().await.unwrap();
@@ -52,7 +52,7 @@ async fn embedded_cluster_directory_of_format_1_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crashed_node_directory_of_format_1_opens() {
+async fn crashed_node_directory_in_storage_format_1_still_opens() {
     let mut cluster = Cluster::new(Role::Combined, [COMBINED]);
     copy_fixture_to("node", &cluster.path(COMBINED));
     cluster.start(COMBINED).await;
@@ -61,7 +61,7 @@ async fn crashed_node_directory_of_format_1_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_voter_directory_of_format_1_grows_to_three_voters() {
+async fn single_voter_quorum_in_storage_format_1_expands_to_three_voters() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     copy_fixture_to("node", &cluster.path(1));
     cluster.id = "2vo5BUS9RxGrg0WrfKXlSw";
@@ -81,22 +81,22 @@ async fn single_voter_directory_of_format_1_grows_to_three_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded_cluster_directory_of_637cdc60_opens() {
+async fn embedded_cluster_directory_from_release_637cdc60_still_opens() {
     assert_embedded_cluster_opens("637cdc60").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded_cluster_directory_of_b1773334_opens() {
+async fn embedded_cluster_directory_from_release_b1773334_still_opens() {
     assert_embedded_cluster_opens("b1773334").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crashed_quorum_directories_of_637cdc60_open() {
+async fn crashed_quorum_directories_from_release_637cdc60_still_open() {
     assert_crashed_quorum_opens("637cdc60").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crashed_quorum_directories_of_b1773334_open() {
+async fn crashed_quorum_directories_from_release_b1773334_still_open() {
     assert_crashed_quorum_opens("b1773334").await;
 }
 

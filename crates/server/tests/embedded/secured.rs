@@ -60,7 +60,7 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificate_must_name_the_advertised_host() {
+async fn tls_certificate_must_be_valid_for_the_advertised_host() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder()
         .brokers(1)

@@ -240,7 +240,7 @@ mod tests {
     use klamm_protocol::messages::delete_topics::DeletableTopicResult;
 
     #[test]
-    fn deletion_does_not_wait_for_a_recreated_topic() {
+    fn forwarded_delete_topics_does_not_wait_on_a_recreated_topic_of_the_same_name() {
         let [old, new] = [7, 8].map(|byte| Uuid::from_bytes([byte; 16]));
         let [before, recreated] = [old, new].map(|topic_id| {
             let record = TopicRecord {
@@ -270,11 +270,13 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_names_the_client() {
+    fn envelope_request_carries_the_client_address_and_principal() {
         let host: IpAddr = "10.0.0.1".parse().unwrap();
         let envelope = envelope(&Client::anonymous(host), Bytes::from_static(b"frame"));
         assert_eq!(&envelope.client_host_address[..], [10, 0, 0, 1]);
-        let principal = envelope.request_principal.expect("it is named");
+        let principal = envelope
+            .request_principal
+            .expect("the envelope should carry a principal");
         assert_eq!(principal[..2], [0, 0]);
         let data = decode_message::<DefaultPrincipalData>(&principal.slice(2..), 0).unwrap();
         assert_eq!(data.left, 0);
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn response_gets_a_size_prefix() {
+    fn forwarded_response_gets_a_size_prefix() {
         let framed = framed(&Bytes::from_static(b"abc")).unwrap().into_bytes();
         assert_eq!(&framed[..], b"\0\0\0\x03abc");
     }

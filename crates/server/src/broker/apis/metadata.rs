@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_topics_are_described_once() {
+    fn metadata_request_deduplicates_repeated_topics() {
         let topic = |(id, name): (u8, &str)| MetadataRequestTopic {
             topic_id: Uuid::from_bytes([id; 16]),
             name: Some(name.into()),

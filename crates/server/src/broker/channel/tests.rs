@@ -72,7 +72,7 @@ async fn heartbeat(channel: &ControllerChannel) -> Result<bool, String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_share_a_connection() {
+async fn requests_to_the_controller_share_one_connection() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| well());
@@ -86,7 +86,7 @@ async fn requests_share_a_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waits_for_an_active_controller() {
+async fn controller_request_waits_until_a_controller_is_elected() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| well());
@@ -100,13 +100,13 @@ async fn waits_for_an_active_controller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn times_out_without_an_active_controller() {
+async fn controller_request_times_out_without_an_active_controller() {
     let error = heartbeat(&Quorum::new().channel()).await.unwrap_err();
     assert!(error.contains("no active controller is known"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_on_the_new_active_controller() {
+async fn not_controller_error_is_retried_on_the_new_active_controller() {
     let quorum = Quorum::new();
     let [old, new] = [1, 2].map(|id| quorum.add(id));
     old.on(|_, _: BrokerHeartbeatRequest| not_controller());
@@ -121,11 +121,14 @@ async fn retries_on_the_new_active_controller() {
     assert_eq!(answer, Ok(true));
     // The retries backed off exponentially.
     let asked = old.versions_of(BrokerHeartbeatRequest::KEY).len();
-    assert!((3..30).contains(&asked), "{asked}");
+    assert!(
+        (3..30).contains(&asked),
+        "expected 3 to 29 attempts with backoff, got {asked}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn hung_controller_is_abandoned_after_a_leader_change() {
+async fn request_to_a_hung_controller_is_resent_to_the_new_active_controller() {
     let quorum = Quorum::new();
     let [old, new] = [1, 2].map(|id| quorum.add(id));
     old.on(|_, _: BrokerHeartbeatRequest| Reply::Silence);
@@ -145,7 +148,7 @@ async fn hung_controller_is_abandoned_after_a_leader_change() {
 
 /// A resent Envelope would be executed twice and fail the second time.
 #[tokio::test(start_paused = true)]
-async fn request_is_not_resent_to_a_reelected_controller() {
+async fn in_flight_request_is_not_resent_to_a_reelected_controller() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| match well() {
@@ -166,7 +169,7 @@ async fn request_is_not_resent_to_a_reelected_controller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disconnects_and_timeouts_are_retried() {
+async fn controller_request_is_retried_after_a_disconnect_or_timeout() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     let mut replies = [Reply::Close, Reply::Silence, well()].into_iter();
@@ -177,7 +180,7 @@ async fn disconnects_and_timeouts_are_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_error_names_the_address() {
+async fn controller_connection_error_includes_the_address() {
     let quorum = Quorum::new();
     quorum.elect(3, 1);
     let error = heartbeat(&quorum.channel()).await.unwrap_err();
@@ -185,7 +188,7 @@ async fn connection_error_names_the_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unsupported_version_is_not_retried() {
+async fn controller_request_with_an_unsupported_version_is_not_retried() {
     let quorum = Quorum::new();
     let server = FakeServer::offering(&[]);
     quorum.network.add(&address(1), &server);

@@ -103,7 +103,7 @@ async fn next_update(combined: &Combined) -> (i64, usize, bool) {
 }
 
 #[tokio::test]
-async fn committed_records_are_published() {
+async fn combined_node_publishes_only_committed_metadata_to_its_broker() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..3);
     combined.follow().unwrap();
@@ -116,7 +116,7 @@ async fn committed_records_are_published() {
 }
 
 #[tokio::test]
-async fn lagging_broker_reloads_from_the_snapshot() {
+async fn lagging_combined_broker_reloads_metadata_from_the_snapshot() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
@@ -131,7 +131,7 @@ async fn lagging_broker_reloads_from_the_snapshot() {
 }
 
 #[tokio::test]
-async fn fetched_snapshot_is_published_once_committed() {
+async fn fetched_metadata_snapshot_is_published_once_committed() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
@@ -147,7 +147,7 @@ async fn fetched_snapshot_is_published_once_committed() {
 }
 
 #[tokio::test]
-async fn stops_after_the_controller_exits() {
+async fn combined_metadata_follower_stops_cleanly_after_the_controller_exits() {
     let (controller, combined) = Controller::new();
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let running = tokio::spawn(combined.run(stopped));

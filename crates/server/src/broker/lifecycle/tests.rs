@@ -54,7 +54,7 @@ fn running() -> Lifecycle {
 }
 
 #[test]
-fn a_broker_starts_step_by_step() {
+fn broker_requests_unfencing_only_after_catching_up_and_opening_its_logs() {
     let mut lifecycle = registered();
     let first = lifecycle.heartbeat(Offset(5), Vec::new());
     assert_eq!((first.broker_epoch, first.current_metadata_offset), (7, 4));
@@ -84,7 +84,7 @@ fn a_broker_starts_step_by_step() {
 }
 
 #[test]
-fn fenced_broker_is_unfenced_again() {
+fn fenced_running_broker_resumes_running_once_unfenced() {
     let mut lifecycle = running();
     assert_eq!(
         lifecycle.handle_heartbeat(&answer(true, true, false)),
@@ -96,7 +96,7 @@ fn fenced_broker_is_unfenced_again() {
 }
 
 #[test]
-fn stops_after_controlled_shutdown() {
+fn broker_stops_once_the_controller_approves_controlled_shutdown() {
     let mut lifecycle = running();
     lifecycle.shut_down();
     assert!(lifecycle.heartbeat(Offset(9), Vec::new()).want_shut_down);
@@ -110,7 +110,7 @@ fn stops_after_controlled_shutdown() {
 }
 
 #[test]
-fn broker_without_leaderships_stops_immediately() {
+fn broker_that_was_never_unfenced_skips_controlled_shutdown() {
     let mut lifecycle = Lifecycle::new(NODE, INTERVAL);
     lifecycle.shut_down();
     assert_eq!(lifecycle.stage(), Stage::Stopped);
@@ -120,14 +120,14 @@ fn broker_without_leaderships_stops_immediately() {
 }
 
 #[test]
-fn heartbeat_reports_failed_directories() {
+fn heartbeat_reports_offline_log_directories() {
     let dir = Uuid::from_bytes([9; 16]);
     let request = running().heartbeat(Offset(9), vec![dir]);
     assert_eq!(request.offline_log_dirs, [dir]);
 }
 
 #[test]
-fn errors_are_retriable_or_fatal() {
+fn registration_and_heartbeat_errors_are_classified_as_retriable_or_fatal() {
     let mut lifecycle = Lifecycle::new(NODE, INTERVAL);
     let code = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
     assert_eq!(
@@ -157,7 +157,7 @@ fn errors_are_retriable_or_fatal() {
 }
 
 #[test]
-fn error_names_the_unsupported_features() {
+fn registration_error_lists_the_unsupported_feature_levels() {
     let mut image = Image::new();
     for (name, level) in [
         ("metadata.version", 33),
@@ -170,7 +170,9 @@ fn error_names_the_unsupported_features() {
             feature_level: level,
             ..FeatureLevelRecord::default()
         };
-        image.apply(&record.into()).expect("a level");
+        image
+            .apply(&record.into())
+            .expect("the feature level record should apply");
     }
     let supported = [("eligible.leader.replicas.version", VersionRange::new(0, 1))];
     let found = unsupported(image.features(), &supported);

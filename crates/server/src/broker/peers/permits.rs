@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_partition_leaves_a_connection_for_each_other_partition() {
+    async fn slow_partition_cannot_exhaust_inter_broker_connection_permits() {
         let (permits, mut held) = (Permits::default(), Vec::new());
         while let Some(permit) = acquire(&permits, 0).await {
             held.push(permit);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn busy_connections_are_not_stalled() {
+    async fn busy_inter_broker_connections_do_not_use_the_permits_reserved_for_stalls() {
         let (permits, mut tasks) = (Arc::new(Permits::default()), tokio::task::JoinSet::new());
         for _ in 0..10 * SHARED {
             let permits = Arc::clone(&permits);

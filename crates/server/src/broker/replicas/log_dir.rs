@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_survive_reopening() {
+    fn offset_checkpoints_survive_reopening_the_log_directory() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         let points = || vec![entry(1, 9), entry(0, 7)];
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_write_is_repeated_by_a_retry() {
+    fn failed_checkpoint_update_is_written_on_retry() {
         let lower = |dir: &LogDir| dir.lower_checkpoints(&[(&partition(0), Offset(0))]);
         let remove = |dir: &LogDir| dir.remove_from_checkpoints(&partition(0));
         for change in [lower, remove] {
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn cleaner_checkpoint_of_another_program_is_reset() {
+    fn cleaner_offset_checkpoint_not_written_by_klamm_is_reset() {
         let temporary = tempfile::tempdir().unwrap();
         let file = temporary.path().join("cleaner-offset-checkpoint");
         std::fs::write(&file, "0\n1\nt 0 5\n").unwrap();
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_checkpoint_is_ignored() {
+    fn malformed_recovery_point_checkpoint_is_ignored_and_rewritten() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         let points = temporary.path().join("recovery-point-offset-checkpoint");
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_are_scanned_only_after_a_change() {
+    fn checkpointing_collects_log_offsets_only_after_a_change() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         let looks = std::cell::Cell::new(0);
@@ -495,7 +495,7 @@ mod tests {
 
     /// A truncation occurs between the scan and the write.
     #[test]
-    fn stale_scan_does_not_raise_a_lowered_recovery_point() {
+    fn checkpoint_racing_with_a_truncation_keeps_the_lowered_recovery_point() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, || vec![entry(0, 9)])
@@ -523,7 +523,7 @@ mod tests {
 
     /// The topic is deleted and recreated between the scan and the write.
     #[test]
-    fn stale_scan_does_not_restore_the_offsets_of_a_deleted_log() {
+    fn checkpoint_racing_with_a_topic_deletion_does_not_restore_its_offsets() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         dir.partitions().create(&partition(0)).unwrap();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn index_rebuild_resumes_after_a_corrupt_batch() {
+    fn transaction_index_rebuild_resumes_after_a_corrupt_batch() {
         // The base offset, the length, the magic (twice) and the first record's length.
         for (field, byte) in [(0, 0x7f), (8, 0x7f), (16, 9), (16, 1), (61, 0x7e)] {
             for (has_index, expected) in [(true, &[0, 2, 4][..]), (false, &[0, 4])] {
@@ -203,13 +203,16 @@ mod tests {
                 let slice = log.read(Offset(0), log.end(), usize::MAX).unwrap();
                 let aborted = log.aborted_transactions(&slice).unwrap();
                 let first_offsets = Vec::from_iter(aborted.iter().map(|it| it.first_offset));
-                assert_eq!(first_offsets, expected, "byte {field}");
+                assert_eq!(
+                    first_offsets, expected,
+                    "wrong aborted transactions after corrupting batch byte {field}"
+                );
             }
         }
     }
 
     #[test]
-    fn state_is_rebuilt_from_the_snapshot_and_later_batches() {
+    fn producer_state_is_rebuilt_from_the_snapshot_and_later_batches() {
         let temporary = tempfile::tempdir().unwrap();
         let mut log = log(temporary.path());
         for sequence in 0..20 {

@@ -129,14 +129,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dropped_watches_are_pruned() {
+    fn dropped_fetch_watches_are_pruned_from_the_partition_watchers() {
         let mut watchers = Watchers::default();
         let waits = Arc::new(Watch::new(None));
         watchers.add(&waits, 7);
         for _ in 0..1_000 {
             watchers.add(&Arc::new(Watch::new(None)), 1);
         }
-        assert!(watchers.0.capacity() < 10, "{}", watchers.0.capacity());
+        assert!(
+            watchers.0.capacity() < 10,
+            "dropped watches must be pruned, but the capacity is {}",
+            watchers.0.capacity()
+        );
         watchers.wake();
         assert!(watchers.0.is_empty());
         assert_eq!(waits.take_changed(), [7]);
@@ -148,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_are_listed_until_the_partition_changes() {
+    fn partition_watchers_list_waiting_followers_until_the_partition_changes() {
         let mut watchers = Watchers::default();
         let follower = Arc::new(Watch::new(Some(BrokerId(2))));
         watchers.add(&follower, 1);
@@ -162,13 +166,17 @@ mod tests {
     }
 
     #[test]
-    fn superseded_subscriptions_are_pruned() {
+    fn superseded_fetch_session_watches_are_pruned() {
         let mut watchers = Watchers::default();
         let sessions = [None; 2].map(Watch::new).map(Arc::new);
         for watch in &sessions {
             (0..1_000).for_each(|key| watchers.add(watch, key));
         }
-        assert!(watchers.0.len() < 10, "{}", watchers.0.len());
+        assert!(
+            watchers.0.len() < 10,
+            "superseded watches must be pruned, but {} remain",
+            watchers.0.len()
+        );
         watchers.wake();
         assert!(
             sessions

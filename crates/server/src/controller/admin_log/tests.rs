@@ -24,7 +24,7 @@ fn partition(partition_id: i32) -> Record {
 }
 
 #[test]
-fn each_change_is_one_line_without_secrets() {
+fn admin_log_has_one_line_per_change_and_hides_secrets() {
     let topic = Record::Topic(TopicRecord {
         name: "orders".into(),
         topic_id: ORDERS,
@@ -133,7 +133,7 @@ fn each_change_is_one_line_without_secrets() {
 }
 
 #[test]
-fn huge_request_is_logged_in_bounded_space() {
+fn admin_log_truncates_the_entries_of_a_huge_request() {
     let long = "é".repeat(10_000);
     let record = set_config(ConfigResourceKind::GROUP, &long, &long, None);
     let (records, image) = (vec![record; MAX_CHANGES + 7], Image::new());

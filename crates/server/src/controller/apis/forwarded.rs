@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_family_is_detected_by_length() {
+    fn envelope_client_address_is_parsed_as_ipv4_or_ipv6_by_length() {
         let of = |bytes: &'static [u8]| address(&Bytes::from_static(bytes));
         let text = |ip: Option<IpAddr>| ip.map(|ip| ip.to_string());
         assert_eq!(text(of(&[10, 0, 0, 1])).as_deref(), Some("10.0.0.1"));

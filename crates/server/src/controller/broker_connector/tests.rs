@@ -14,7 +14,7 @@ fn connector(cluster_id: &str, transport: impl Connector) -> BrokerConnector {
 }
 
 #[test]
-fn address_of_another_unfenced_broker_is_not_used() {
+fn probe_skips_an_address_that_another_unfenced_broker_also_advertises() {
     let mut image = Image::new();
     for (broker_id, fenced, ports) in [
         (1, false, &[1, 9][..]),
@@ -50,7 +50,7 @@ fn address_of_another_unfenced_broker_is_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_registered_broker_of_this_cluster_is_accepted() {
+async fn probe_connection_verifies_the_broker_id_and_cluster_id() {
     let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let address = cluster.bootstrap_servers();
     let bootstrap = Bootstrap::Brokers(vec![address.parse().unwrap()]);
@@ -75,7 +75,7 @@ async fn only_the_registered_broker_of_this_cluster_is_accepted() {
 }
 
 #[tokio::test]
-async fn broker_before_4_4_is_identified_by_its_configs() {
+async fn probe_identifies_a_broker_older_than_4_4_with_describe_configs() {
     for (error, denial) in [
         (ErrorCode::NONE, None),
         (ErrorCode::INVALID_REQUEST, Some("another broker")),
@@ -111,7 +111,7 @@ async fn broker_before_4_4_is_identified_by_its_configs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_packets_are_a_failed_connection_and_not_a_slow_response() {
+async fn probe_connect_timeout_is_reported_as_a_disconnect() {
     let (network, address) = (FakeNetwork::new(), ServerAddress::new("broker", 1));
     network.swallow(&address);
     let (connector, start) = (connector("id", network), Instant::now());

@@ -60,14 +60,14 @@ async fn open(store: &Arc<Store>, read: Read, permits: &Arc<Semaphore>) -> Paylo
 }
 
 #[tokio::test]
-async fn large_range_is_read_in_chunks_under_a_permit() {
+async fn large_metadata_fetch_is_streamed_in_chunks_while_holding_a_permit() {
     let (store, bytes) = store();
     let permits = Arc::new(Semaphore::new(1));
     let rest = &bytes[bytes.len() / BATCHES as usize..];
     for max_bytes in [CHUNK_BYTES + 1, 8 << 20] {
         for read in reads(&bytes, max_bytes) {
             let Payload::File(region) = open(&store, read, &permits).await else {
-                panic!("{read:?} was read at once");
+                panic!("{read:?} should be streamed from the file, not buffered");
             };
             assert_eq!(permits.available_permits(), 0);
             let mut sent = Vec::new();
@@ -76,13 +76,16 @@ async fn large_range_is_read_in_chunks_under_a_permit() {
                 assert!((1..=CHUNK_BYTES).contains(&chunk.len()));
                 sent.extend(chunk);
             }
-            assert!(sent == rest[..rest.len().min(max_bytes)], "{read:?}");
+            assert!(
+                sent == rest[..rest.len().min(max_bytes)],
+                "{read:?} returned the wrong bytes"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn at_most_one_chunk_is_read_at_once() {
+async fn metadata_fetch_buffers_at_most_one_chunk_in_memory() {
     let (store, bytes) = store();
     let expected = &bytes[bytes.len() / BATCHES as usize..][..CHUNK_BYTES];
     for (count, max_bytes) in [(0, 8 << 20), (1, CHUNK_BYTES)] {
@@ -96,11 +99,11 @@ async fn at_most_one_chunk_is_read_at_once() {
 }
 
 #[tokio::test]
-async fn response_does_not_continue_with_records_that_replaced_its_own() {
+async fn streamed_metadata_fetch_fails_after_the_log_is_truncated_and_rewritten() {
     let (store, bytes) = store();
     let [read, _] = reads(&bytes, 8 << 20);
     let Payload::File(region) = open(&store, read, &Arc::new(Semaphore::new(1))).await else {
-        panic!("the log was read at once");
+        panic!("the log should be streamed from the file, not buffered");
     };
     assert!(region.read(0, CHUNK_BYTES).await.is_ok());
     store.log_mut().truncate_to(Offset(2)).unwrap();

@@ -6,10 +6,12 @@ use klamm_log::DirLock;
 use super::*;
 
 #[test]
-fn formatted_directories_are_preserved() {
+fn format_never_overwrites_a_formatted_directory() {
     let fixture = Fixture::new();
     let node = fixture.node("");
-    fixture.format(&node, &standalone()).expect("formatted");
+    fixture
+        .format(&node, &standalone())
+        .expect("formatting should succeed");
     refused(
         &node,
         &standalone(),
@@ -19,18 +21,24 @@ fn formatted_directories_are_preserved() {
         ],
     );
     let before = fixture.properties("a");
-    fs::remove_dir_all(fixture.path("b")).expect("removed");
+    fs::remove_dir_all(fixture.path("b")).expect("failed to remove the log directory");
     let ignoring = Request {
         ignore_formatted: true,
         ..standalone()
     };
-    let plan = fixture.format(&node, &ignoring).expect("formatted");
+    let plan = fixture
+        .format(&node, &ignoring)
+        .expect("formatting should succeed");
     assert!(plan.directories[0].is_formatted && !plan.directories[1].is_formatted);
     assert_eq!(plan.directories[0].id, before.directory_id);
     assert!(plan.beginning.is_none());
     assert_eq!(fixture.properties("a"), before);
     assert_eq!(fixture.properties("b").cluster_id, CLUSTER);
-    assert!(Plan::new(&node, &ignoring).expect("fine").is_done());
+    assert!(
+        Plan::new(&node, &ignoring)
+            .expect("the format request should be valid")
+            .is_done()
+    );
 
     let other = Request {
         cluster_id: OTHER_CLUSTER.to_owned(),
@@ -54,7 +62,7 @@ fn formatted_directories_are_preserved() {
 }
 
 #[test]
-fn nothing_is_written_if_any_directory_is_invalid() {
+fn format_writes_nothing_if_any_directory_is_invalid() {
     let other_cluster = format!("version=1\ncluster.id={OTHER_CLUSTER}\nnode.id=1\n");
     let formatted = format!("version=1\ncluster.id={CLUSTER}\nnode.id=1\n");
     let wrong = [
@@ -70,41 +78,50 @@ fn nothing_is_written_if_any_directory_is_invalid() {
         fixture.write(file, text);
         let error = fixture.format(&fixture.node(""), &standalone());
         let error = error.expect_err(file);
-        assert!(!error.is_misuse(), "{file}: {error}");
+        assert!(
+            !error.is_misuse(),
+            "{file} must not cause a usage error: {error}"
+        );
         let written = fixture.path("a/meta.properties").exists();
-        assert!(!written, "{file}: {error}");
+        assert!(
+            !written,
+            "meta.properties was written although {file} is invalid: {error}"
+        );
     }
 }
 
 #[test]
-fn dangling_symlink_is_rejected() {
+fn format_rejects_a_log_directory_that_is_a_dangling_symlink() {
     let fixture = Fixture::new();
-    std::os::unix::fs::symlink("/nowhere/at/all", fixture.path("b")).expect("linked");
+    std::os::unix::fs::symlink("/nowhere/at/all", fixture.path("b"))
+        .expect("failed to create the symlink");
     let error = fixture.format(&fixture.node(""), &standalone());
     assert!(matches!(error, Err(FormatError::Dir { .. })), "{error:?}");
     assert!(!fixture.path("a/meta.properties").exists());
 }
 
 #[test]
-fn locked_directory_is_not_modified() {
+fn format_does_not_modify_a_locked_directory() {
     let fixture = Fixture::new();
-    fs::create_dir(fixture.path("b")).expect("made");
-    let lock = DirLock::acquire(&fixture.path("b")).expect("free");
+    fs::create_dir(fixture.path("b")).expect("failed to create the log directory");
+    let lock = DirLock::acquire(&fixture.path("b")).expect("failed to lock the log directory");
     let error = fixture.format(&fixture.node(""), &standalone());
     assert!(matches!(error, Err(FormatError::Lock(_))), "{error:?}");
     assert!(!fixture.path("a/meta.properties").exists());
     drop(lock);
     fixture
         .format(&fixture.node(""), &standalone())
-        .expect("free now");
+        .expect("formatting should succeed once the lock is released");
 }
 
 #[test]
-fn aliased_directory_is_detected() {
+fn format_rejects_two_paths_to_the_same_directory() {
     let fixture = Fixture::new();
     let (one, other) = (fixture.path("x"), fixture.path("y/../x"));
     let node = fixture.node(&format!("log.dirs={},{}", one.display(), other.display()));
-    let error = fixture.format(&node, &standalone()).expect_err("refused");
+    let error = fixture
+        .format(&node, &standalone())
+        .expect_err("formatting should fail");
     assert!(matches!(error, FormatError::Lock(_)), "{error}");
     assert!(!one.join("meta.properties").exists());
 }
@@ -117,19 +134,23 @@ fn interrupted_format_can_be_retried() {
     fixture.write(&format!("{name}.part"), "half");
     fixture
         .format(&fixture.node(""), &standalone())
-        .expect("formatted");
+        .expect("formatting should succeed");
     assert_eq!(fixture.checkpoint("a").len(), 10);
     let dir = fixture.path("a/__cluster_metadata-0");
-    let names = fs::read_dir(dir).expect("there").count();
+    let names = fs::read_dir(dir)
+        .expect("failed to list the metadata log directory")
+        .count();
     assert_eq!(names, 1);
 }
 
 #[test]
-fn parent_directories_are_created() {
+fn format_creates_missing_parent_directories() {
     let fixture = Fixture::new();
     let metadata = fixture.path("far/down/meta");
     let node = fixture.node(&format!("metadata.log.dir={}", metadata.display()));
-    let plan = fixture.format(&node, &standalone()).expect("formatted");
+    let plan = fixture
+        .format(&node, &standalone())
+        .expect("formatting should succeed");
     let kinds: Vec<DirectoryKind> = plan.directories.iter().map(|dir| dir.kind).collect();
     let (data, voter) = (DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter);
     assert_eq!(kinds, [data, data, voter]);

@@ -3,10 +3,11 @@ use expect_test::expect;
 use super::*;
 
 #[test]
-fn levels_follow_the_release() {
+fn feature_levels_default_to_the_release_version() {
     let levels = |release: Option<&str>, features: &[&str]| {
         let request = Request {
-            release: release.map(|release| release.parse().expect("a release")),
+            release: release
+                .map(|release| release.parse().expect("the release version should parse")),
             features: features.iter().map(|text| feature(text)).collect(),
             ..standalone()
         };
@@ -63,9 +64,9 @@ fn levels_follow_the_release() {
 }
 
 #[test]
-fn unstable_levels_must_be_enabled() {
+fn format_defaults_to_the_unstable_metadata_version_when_it_is_enabled() {
     let fixture = Fixture::new();
     let node = fixture.node("unstable.feature.versions.enable=true");
-    let plan = Plan::new(&node, &standalone()).expect("fine");
+    let plan = Plan::new(&node, &standalone()).expect("the format request should be valid");
     assert_eq!(beginning(plan).metadata_version.to_string(), "4.5-IV0");
 }

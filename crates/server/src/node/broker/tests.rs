@@ -32,7 +32,7 @@ fn formatted(dir: &std::path::Path) -> BrokerSettings {
 
 /// Threads that wait for a slow disk may outlive a broker that is dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn directories_stay_locked_while_a_writer_remains() {
+async fn log_directories_stay_locked_until_the_last_writer_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let settings = formatted(dir.path());
     let node = BrokerNode::start(settings.clone()).await.unwrap();

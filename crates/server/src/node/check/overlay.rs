@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn later_changes_on_disk_are_invisible() {
+    fn directory_overlay_does_not_see_later_changes_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name| dir.path().join(name);
         let large = vec![1; 10_000];
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_stay_in_memory() {
+    fn directory_overlay_writes_do_not_reach_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let original = vec![1; 10_000];
         fs::write(dir.path().join("a"), &original).unwrap();

@@ -54,7 +54,7 @@ fn voter_log_survives_a_crash() {
 
 /// After any crash, an observer's log opens and holds a prefix of its records.
 #[test]
-fn observer_log_loses_at_most_a_suffix() {
+fn observer_log_loses_at_most_a_suffix_in_a_crash() {
     let mut lost = 0;
     for seed in 0..500_u64 {
         let dir = MemDir::default();
@@ -67,7 +67,10 @@ fn observer_log_loses_at_most_a_suffix() {
             (state >> 33) as usize % below
         });
         let end = open(&dir).log().end();
-        assert!(end <= Offset(RECORDS), "{end:?}");
+        assert!(
+            end <= Offset(RECORDS),
+            "the recovered log must not grow, but ends at {end:?}"
+        );
         lost += u64::from(end < Offset(RECORDS));
         // Fetching resumes at the log end.
         let store = open(&dir);
@@ -78,7 +81,7 @@ fn observer_log_loses_at_most_a_suffix() {
 
 /// Recovery assumes that the log before a snapshot was flushed.
 #[test]
-fn an_observer_flushes_before_a_snapshot() {
+fn observer_fsyncs_its_log_before_writing_a_snapshot() {
     let dir = MemDir::default();
     let store = open(&dir);
     write_all(&store, Durability::Written);
@@ -119,7 +122,7 @@ fn an_observer_flushes_before_a_snapshot() {
 }
 
 #[test]
-fn barrier_returns_the_cause_of_a_failed_append() {
+fn flush_barrier_returns_the_error_of_a_failed_append() {
     for operation in [Operation::Write, Operation::Sync] {
         let dir = MemDir::default();
         let (events, mut received) = unbounded_channel();
@@ -134,7 +137,10 @@ fn barrier_returns_the_cause_of_a_failed_append() {
         let failure = disk.barrier().unwrap_err();
         assert!(matches!(failure, StoreError::Log(_)), "{failure}");
         assert!(matches!(received.try_recv(), Ok(DiskEvent::Failed)));
-        assert!(disk.barrier().is_err(), "the failure is permanent");
+        assert!(
+            disk.barrier().is_err(),
+            "the flush barrier must keep failing after a failed append"
+        );
     }
 }
 
@@ -155,5 +161,6 @@ fn reading_control_records_does_not_deadlock_with_a_writer() {
         }
     });
     let read = finished.recv_timeout(std::time::Duration::from_secs(120));
-    read.expect("no deadlock").unwrap();
+    read.expect("the reader timed out, probably deadlocked with the writer")
+        .unwrap();
 }

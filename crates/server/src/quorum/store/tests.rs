@@ -159,7 +159,7 @@ fn bootstrap_snapshot_needs_only_a_header_and_a_footer() {
 }
 
 #[test]
-fn snapshot_from_before_the_bootstrap_is_discarded() {
+fn snapshot_taken_before_the_bootstrap_records_is_discarded() {
     let (dir, _) = directory(&[]);
     let [header, _, footer] = snapshot(&[version()]);
     dir.put(&id(1, 1).file_name(), &[header, footer].concat());
@@ -169,7 +169,7 @@ fn snapshot_from_before_the_bootstrap_is_discarded() {
 }
 
 #[test]
-fn invalid_download_is_discarded() {
+fn corrupt_or_incomplete_fetched_snapshot_is_discarded() {
     let (dir, store) = directory(&[]);
     let (events, _received) = unbounded_channel();
     let mut storage = LogStorage::start(Arc::new(store), Durability::Flushed, events).unwrap();
@@ -187,7 +187,10 @@ fn invalid_download_is_discarded() {
     corrupt[70] ^= 1;
     assert!(!is_accepted(corrupt));
     for (bytes, reason) in incomplete_snapshots() {
-        assert!(!is_accepted(bytes), "{reason}");
+        assert!(
+            !is_accepted(bytes),
+            "an incomplete snapshot must be rejected: {reason}"
+        );
     }
     assert!(
         !dir.names()
@@ -199,7 +202,7 @@ fn invalid_download_is_discarded() {
 }
 
 #[test]
-fn voter_refuses_any_loss_of_flushed_records() {
+fn voter_refuses_to_start_after_losing_flushed_records() {
     let (dir, _) = directory(&[6]);
     let intact = dir.bytes(LAST_SEGMENT).unwrap();
     let mut corrupt = intact.clone();
@@ -218,7 +221,7 @@ fn voter_refuses_any_loss_of_flushed_records() {
 }
 
 #[test]
-fn voter_never_forgets_its_vote() {
+fn corrupt_or_missing_quorum_state_never_lets_a_voter_vote_twice() {
     let (dir, store) = directory(&[]);
     vote(&store, 3).unwrap();
     let files = [QuorumState::FILE_NAME, voter_checkpoint::FILE_NAME];
@@ -258,7 +261,7 @@ fn missing_quorum_state_is_restored_as_documented() {
 
 /// Apache Kafka and earlier releases do not update `voter-checkpoint`.
 #[test]
-fn truncation_by_another_implementation_is_accepted() {
+fn voter_accepts_a_log_truncated_without_updating_the_voter_checkpoint() {
     let (dir, _) = directory(&[]);
     let other = open(&dir, BROKER).unwrap();
     vote(&other, 2).unwrap();
@@ -317,7 +320,7 @@ fn write_everything(
 }
 
 #[test]
-fn no_crash_makes_a_node_refuse_its_files() {
+fn metadata_store_reopens_after_a_crash_at_any_write() {
     let mut rng = fastrand::Rng::with_seed(1);
     let operations = [
         Operation::Write,
@@ -346,7 +349,10 @@ fn no_crash_makes_a_node_refuse_its_files() {
                     let case = format!("{operation:?} {after}, {crash:?}, {dir:?}");
                     let store =
                         open(&dir, options).unwrap_or_else(|error| panic!("{case}: {error}"));
-                    assert!(store.log().end() >= Offset(durable), "{case}");
+                    assert!(
+                        store.log().end() >= Offset(durable),
+                        "flushed records were lost in the crash: {case}"
+                    );
                 }
                 if is_done {
                     break;
@@ -439,7 +445,7 @@ fn retention_skips_and_reports_a_damaged_snapshot() {
 }
 
 #[test]
-fn retention_continues_past_snapshots_before_the_log_start() {
+fn metadata_retention_skips_snapshots_before_the_log_start_offset() {
     let (_, store) = directory(&[3, 6, 9]);
     store.delete_before(Offset(6)).unwrap();
     let (trim_to, errors) = retention::check(&store, &no_retention(), 1);

@@ -127,7 +127,7 @@ async fn throttling_delays_the_next_request_but_not_the_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_pauses_at_the_limit_except_for_cluster_traffic() {
+async fn request_memory_limit_pauses_reads_except_for_cluster_traffic() {
     let memory = RequestMemory::new(LIMIT);
     let stalled = stall(&memory, LIMIT, LIMIT).await;
     let mut producer = connect(&memory);
@@ -142,14 +142,17 @@ async fn reading_pauses_at_the_limit_except_for_cluster_traffic() {
         (ApiKey::ALTER_PARTITION, LIMIT),
     ] {
         let served = timeout(2 * SECOND, round_trip(connect(&memory), api, len));
-        assert!(served.await.is_ok(), "{api}");
+        assert!(
+            served.await.is_ok(),
+            "{api} must be served while request memory is exhausted"
+        );
     }
     drop(stalled);
     timeout(SECOND, sending).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn interleaved_and_oversized_requests_are_served_one_at_a_time() {
+async fn requests_that_together_exceed_the_memory_limit_are_served_one_at_a_time() {
     let memory = RequestMemory::new(LIMIT);
     let start = tokio::time::Instant::now();
     let clients: JoinSet<()> = (6..=15)
@@ -161,7 +164,7 @@ async fn interleaved_and_oversized_requests_are_served_one_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_sender_is_disconnected_only_when_its_memory_is_needed() {
+async fn stalled_sender_is_disconnected_only_when_request_memory_is_exhausted() {
     let memory = RequestMemory::new(LIMIT);
     let mut stalled = stall(&memory, LIMIT / 2, LIMIT / 4).await;
     assert!(timeout(2 * HOLD_TIMEOUT, stalled.read_u8()).await.is_err());
@@ -171,7 +174,7 @@ async fn stalled_sender_is_disconnected_only_when_its_memory_is_needed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delayed_response_holds_memory_only_until_it_is_needed() {
+async fn blocked_connection_releases_request_memory_when_another_needs_it() {
     let produce = request(ApiKey::PRODUCE, LIMIT / 2);
     for sent in [
         request(LONG_POLL, LIMIT / 2),
@@ -190,7 +193,7 @@ async fn delayed_response_holds_memory_only_until_it_is_needed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exhaustion_closes_a_waiting_connection_only_if_its_response_is_unread() {
+async fn request_memory_exhaustion_closes_only_connections_with_an_unread_response() {
     let memory = RequestMemory::new(LIMIT);
     let all = memory.account().reserve(ApiKey::PRODUCE, LIMIT).await;
     let (mut polling, mut unread) = (connect(&memory), connect(&memory));
@@ -209,14 +212,14 @@ async fn exhaustion_closes_a_waiting_connection_only_if_its_response_is_unread()
 }
 
 #[tokio::test(start_paused = true)]
-async fn header_alone_reserves_nothing() {
+async fn request_header_alone_reserves_no_request_memory() {
     let memory = RequestMemory::new(LIMIT);
     let _stalled = stall(&memory, LIMIT, 100).await;
     assert_eq!(memory.reserved_bytes(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_that_is_not_being_read_closes_after_the_idle_timeout() {
+async fn half_closed_connection_with_a_queued_request_closes_after_the_idle_timeout() {
     let memory = RequestMemory::new(LIMIT);
     let mut stream = connect_with(&memory, ListenerSecurity::default(), Some(10 * SECOND));
     stream.write_all(&request(LONG_POLL, 100)).await.unwrap();

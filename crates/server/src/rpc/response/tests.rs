@@ -105,7 +105,7 @@ async fn written(response: Response) -> (Result<(), WriteError>, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn regions_are_sent_in_order_despite_sendfile_errors() {
+async fn file_regions_are_sent_in_order_despite_sendfile_errors() {
     use Attempt::{Fails, Sends};
     let long = 5 << 20;
     let scripts: [&[Attempt]; 4] = [
@@ -128,12 +128,15 @@ async fn regions_are_sent_in_order_despite_sendfile_errors() {
         let (response, whole) = response(regions);
         let (written, got) = written(response).await;
         written.unwrap();
-        assert!(got == whole, "{attempts:?}");
+        assert!(
+            got == whole,
+            "wrong response bytes after sendfile results {attempts:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn truncated_region_aborts_the_response() {
+async fn truncated_file_region_aborts_the_response() {
     let sent = 1000;
     let cut = region(5000, &[Attempt::Sends(sent), Attempt::Eof]);
     let (response, whole) = response(vec![cut, region(10, &[])]);
@@ -146,7 +149,7 @@ async fn truncated_region_aborts_the_response() {
 }
 
 #[tokio::test]
-async fn unreadable_region_aborts_the_response() {
+async fn unreadable_file_region_aborts_the_response() {
     let sent = 1000;
     let fails = Attempt::Fails(io::ErrorKind::Other);
     let mut lost = region(5000, &[Attempt::Sends(sent), fails]);
@@ -162,7 +165,7 @@ async fn unreadable_region_aborts_the_response() {
 
 /// Covers both `sendfile` and the fallback.
 #[tokio::test(start_paused = true)]
-async fn stalled_reader_times_out() {
+async fn response_write_times_out_when_the_client_stops_reading() {
     let scripts: [&[Attempt]; 2] = [&[], &[Attempt::Fails(io::ErrorKind::Unsupported); 1000]];
     for attempts in scripts {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -183,14 +186,14 @@ async fn stalled_reader_times_out() {
 
 #[test]
 #[should_panic(expected = "each region must match the length of its gap")]
-fn region_must_match_its_gap() {
+fn file_region_whose_length_differs_from_the_encoded_length_panics() {
     let gaps = vec![(segments(b"before"), 11)];
     let last = segments(b"after");
     Response::with_regions(Gapped { gaps, last }, vec![Box::new(region(10, &[]))]);
 }
 
 #[tokio::test]
-async fn other_transports_do_not_use_sendfile() {
+async fn non_tcp_transport_does_not_use_sendfile() {
     let (response, whole) = response(vec![region(2 * CHUNK_BYTES + 1, &[Attempt::Eof])]);
     let (mut client, server) = tokio::io::duplex(whole.len());
     let mut sink = WriteTimeout::new(tokio::io::split(server).1, None);

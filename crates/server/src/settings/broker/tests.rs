@@ -6,17 +6,19 @@ const BROKER: &str = "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://loc
      log.dirs=/a,/b\n";
 
 fn read(text: &str) -> Result<(BrokerSettings, Vec<Warning>), ConfigError> {
-    BrokerSettings::read(&Properties::parse("server.properties", text).expect("readable"))
+    BrokerSettings::read(
+        &Properties::parse("server.properties", text).expect("the properties should parse"),
+    )
 }
 
 fn says(text: &str, expected: &Expect) {
-    let error = read(text).expect_err("it is refused");
+    let error = read(text).expect_err("the broker config should be rejected");
     expected.assert_eq(&error.to_string());
 }
 
 #[test]
-fn defaults_are_kafkas() {
-    let (settings, warnings) = read(BROKER).expect("usable");
+fn broker_config_defaults_match_apache_kafka() {
+    let (settings, warnings) = read(BROKER).expect("the broker config should be valid");
     assert_eq!(warnings, []);
     assert_eq!(settings.inter_broker_listener, "PLAINTEXT");
     assert_eq!(settings.heartbeat_interval, Duration::from_secs(2));
@@ -29,13 +31,13 @@ fn defaults_are_kafkas() {
     assert_eq!(replicas.fetch.response_max_bytes, 10 << 20);
     assert_eq!(replicas.fetch_max_bytes, 55 << 20);
     let off = format!("{BROKER}controlled.shutdown.enable=false\nbroker.rack=r1\n");
-    let (settings, _) = read(&off).expect("usable");
+    let (settings, _) = read(&off).expect("the broker config should be valid");
     assert_eq!(settings.controlled_shutdown, None);
     assert_eq!(settings.rack.as_deref(), Some("r1"));
 }
 
 #[test]
-fn only_an_unknown_replica_selector_is_reported() {
+fn only_an_unknown_replica_selector_class_causes_a_warning() {
     for (class, count) in [
         (
             "org.apache.kafka.common.replica.RackAwareReplicaSelector",
@@ -55,7 +57,7 @@ fn only_an_unknown_replica_selector_is_reported() {
 }
 
 #[test]
-fn formatting_does_not_report_keys_that_the_node_reads() {
+fn format_does_not_warn_about_configs_that_the_running_node_uses() {
     let text = format!(
         "{BROKER}sasl.enabled.mechanisms=PLAIN\nssl.keystore.type=PEM\n\
          listener.name.internal.ssl.client.auth=required\nconnections.max.reauth.ms=1\n\
@@ -68,7 +70,7 @@ fn formatting_does_not_report_keys_that_the_node_reads() {
 }
 
 #[test]
-fn unsupported_settings_are_rejected() {
+fn unsupported_broker_configs_are_rejected() {
     says(
         &format!("{BROKER}authorizer.class.name=com.example.Authorizer\n"),
         &expect![
@@ -109,9 +111,9 @@ fn unsupported_settings_are_rejected() {
 }
 
 #[test]
-fn unused_and_unknown_keys_are_reported() {
+fn unused_and_unknown_broker_configs_cause_warnings() {
     let text = format!("{BROKER}num.io.threads=8\nlog.cleaner.threads=2\nlog.retention.hour=1\n");
-    let (_, warnings) = read(&text).expect("usable");
+    let (_, warnings) = read(&text).expect("the broker config should be valid");
     let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     expect![[r#"
         server.properties:7: num.io.threads has no effect here: ignored
@@ -126,16 +128,19 @@ fn auto_created_topics_use_the_controller_defaults_unless_overridden() {
         ("num.partitions=1", (1, -1)),
         ("default.replication.factor=2", (-1, 2)),
     ] {
-        let (settings, _) = read(&format!("{BROKER}{text}")).expect("usable");
+        let (settings, _) =
+            read(&format!("{BROKER}{text}")).expect("the broker config should be valid");
         let topic = settings.auto_creation().definition("orders").unwrap();
         assert_eq!((topic.num_partitions, topic.replication_factor), expected);
     }
 }
 
 #[test]
-fn topic_defaults_are_validated() {
+fn invalid_topic_defaults_in_the_broker_config_are_rejected() {
     let text = format!("{BROKER}log.retention.bytes=lots\nlog.segment.bytes=1\n");
-    let error = read(&text).expect_err("it is refused").to_string();
+    let error = read(&text)
+        .expect_err("the broker config should be rejected")
+        .to_string();
     assert!(error.contains("log.retention.bytes=lots"), "{error}");
     assert!(error.contains("log.segment.bytes=1"), "{error}");
 }

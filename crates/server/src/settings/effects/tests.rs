@@ -73,7 +73,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
 }
 
 #[test]
-fn every_static_key_is_honoured_refused_or_reported() {
+fn every_static_config_is_applied_rejected_or_reported_as_ignored() {
     let mut ignored = Vec::new();
     for role in [BROKER, CONTROLLER, COMBINED] {
         let (defaults, _) = read(role, "").unwrap();
@@ -105,7 +105,7 @@ fn every_static_key_is_honoured_refused_or_reported() {
 }
 
 #[test]
-fn klamm_keys_are_known_to_every_role() {
+fn klamm_specific_configs_are_recognized_by_every_process_role() {
     let own_keys = node_keys()
         .iter()
         .filter(|key| key.name.starts_with("klamm."));
@@ -120,7 +120,7 @@ fn klamm_keys_are_known_to_every_role() {
 }
 
 #[test]
-fn authorizer_keys_need_an_authorizer() {
+fn authorizer_configs_cause_a_warning_without_an_authorizer_class() {
     for line in ["super.users=User:a", "allow.everyone.if.no.acl.found=true"] {
         let (_, warnings) = read(BROKER, line).unwrap();
         let reasons = Vec::from_iter(warnings.iter().map(|it| &it.what));
@@ -129,14 +129,14 @@ fn authorizer_keys_need_an_authorizer() {
 }
 
 #[test]
-fn topic_key_in_the_file_names_its_broker_key() {
+fn topic_config_in_server_properties_gets_a_warning_with_its_broker_synonym() {
     let (_, warnings) = read(BROKER, "retention.ms=-1").unwrap();
     let names_key = |it: &Warning| it.what.contains("log.retention.ms");
     assert!(warnings.iter().any(names_key), "{warnings:?}");
 }
 
 #[test]
-fn invalid_topic_defaults_stop_every_role() {
+fn invalid_topic_defaults_are_rejected_for_every_process_role() {
     let synonyms = TOPIC_KEYS.iter().flat_map(|key| key.synonyms);
     let mistyped = synonyms.map(|it| format!("{}=72h", it.name));
     let out_of_range = [
@@ -168,7 +168,7 @@ fn negative_retention_is_accepted() {
 }
 
 #[test]
-fn overridden_units_are_reported() {
+fn retention_hours_overridden_by_retention_minutes_causes_a_warning() {
     let lines = "log.retention.hours=0\nlog.retention.minutes=5";
     let (_, warnings) = read(BROKER, lines).unwrap();
     let keys: Vec<_> = warnings.iter().map(|it| &it.key).collect();
@@ -176,7 +176,7 @@ fn overridden_units_are_reported() {
 }
 
 #[test]
-fn cleaner_rate_must_be_a_positive_number() {
+fn log_cleaner_io_rate_must_be_a_positive_number() {
     for (rate, is_valid) in [
         ("1.5E7", true),
         ("0", false),
@@ -199,16 +199,19 @@ fn unsupported_group_configs_are_reported() {
 }
 
 #[test]
-fn reasons_contain_no_secrets() {
+fn ignored_config_warnings_contain_no_secrets() {
     let secrets = broker_keys().filter(|key| key.kind.is_secret());
     for key in secrets.map(|key| key.name).chain(["plugin.password"]) {
         let reason = ignored_reason(&ConfigResource::all_nodes(), key, "hunter2").unwrap();
-        assert!(!reason.contains("hunter2"), "{reason}");
+        assert!(
+            !reason.contains("hunter2"),
+            "the warning contains the secret: {reason}"
+        );
     }
 }
 
 #[test]
-fn controller_reports_every_dynamic_key_except_connection_limits_and_election_settings() {
+fn controller_applies_only_dynamic_connection_limits_and_election_configs() {
     let applied = broker_keys().filter(|key| {
         let value = other_value(key.name, key.kind, key.default);
         controller_reason(Scope::Node, key.name, value).is_none()

@@ -14,7 +14,9 @@ log.dirs=/a,/b
 ";
 
 fn read(text: &str) -> Result<(ServerSettings, Vec<Warning>), ConfigError> {
-    ServerSettings::read(&Properties::parse("server.properties", text).expect("readable"))
+    ServerSettings::read(
+        &Properties::parse("server.properties", text).expect("the properties should parse"),
+    )
 }
 
 fn says(text: &str, expected: &Expect) {
@@ -29,8 +31,8 @@ fn says(text: &str, expected: &Expect) {
 }
 
 #[test]
-fn roles_select_the_settings() {
-    let roles = |text: &str| match read(text).expect("usable").0 {
+fn process_roles_selects_broker_controller_or_combined_settings() {
+    let roles = |text: &str| match read(text).expect("the server config should be valid").0 {
         ServerSettings::Controller(_) => "controller",
         ServerSettings::Broker(_) => "broker",
         ServerSettings::Combined { .. } => "both",
@@ -47,14 +49,15 @@ fn roles_select_the_settings() {
 }
 
 #[test]
-fn both_roles_have_one_file() {
+fn combined_node_reads_broker_and_controller_settings_from_one_file() {
     let more = "metadata.log.dir=/m\nbroker.rack=r1\nklamm.http.listener=localhost:9101\n\
                 log.retention.hours=1\n";
-    let (settings, warnings) = read(&format!("{COMBINED}{more}")).expect("usable");
+    let (settings, warnings) =
+        read(&format!("{COMBINED}{more}")).expect("the server config should be valid");
     assert_eq!(warnings, []);
     assert_eq!(settings.node().id, BrokerId(1));
     let ServerSettings::Combined { controller, broker } = settings else {
-        panic!("both roles are named");
+        panic!("expected combined broker and controller settings");
     };
     assert_eq!(controller.node, broker.node);
     assert_eq!(controller.node.directories().count(), 3);
@@ -75,7 +78,7 @@ fn both_roles_have_one_file() {
 }
 
 #[test]
-fn roles_are_required() {
+fn missing_or_unknown_process_roles_are_rejected() {
     let without = COMBINED.replace("process.roles=broker,controller\n", "");
     says(
         &without,
@@ -92,7 +95,7 @@ fn roles_are_required() {
 }
 
 #[test]
-fn each_role_needs_a_listener_of_its_own() {
+fn combined_node_requires_separate_broker_and_controller_listeners() {
     says(
         &COMBINED.replace("names=CONTROLLER", "names=INTERNAL"),
         &expect![[r#"
@@ -130,7 +133,7 @@ fn each_role_needs_a_listener_of_its_own() {
 }
 
 #[test]
-fn settings_unsupported_by_either_role_are_rejected() {
+fn combined_node_rejects_configs_that_are_invalid_for_either_role() {
     says(
         &format!(
             "{COMBINED}authorizer.class.name=com.example.Authorizer\n\

@@ -82,7 +82,7 @@ fn controller_port(node: &ServerNode, listener: usize) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_applies_stored_stores_before_it_has_a_quorum() {
+async fn controller_applies_dynamic_ssl_stores_before_it_has_a_quorum() {
     let files = Files::new();
     files.format("");
     let node = files.try_start(CONTROLLER).await.unwrap();
@@ -114,7 +114,7 @@ async fn controller_applies_stored_stores_before_it_has_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_applies_stored_stores_before_it_serves_clients() {
+async fn broker_applies_a_dynamic_truststore_before_it_serves_clients() {
     let files = Files::new();
     let combined = files.start("").await;
     let client = login("node", "hunter2", false) + "security.protocol=SASL_PLAINTEXT";
@@ -152,7 +152,7 @@ async fn broker_applies_stored_stores_before_it_serves_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_rejects_a_store_that_does_not_load() {
+async fn broker_rejects_a_dynamic_keystore_or_truststore_that_fails_to_load() {
     let files = Files::new();
     let node = files.start("").await;
     let port = port(&node, TLS);
@@ -177,7 +177,7 @@ async fn broker_rejects_a_store_that_does_not_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_trust_config_that_is_not_dynamic_must_match_the_file() {
+async fn startup_fails_if_dynamic_ssl_client_auth_conflicts_with_the_static_config() {
     let files = Files::new();
     files.format("");
     let open = format!("{CONTROLLER}ssl.client.auth=none");
@@ -193,7 +193,7 @@ async fn stored_trust_config_that_is_not_dynamic_must_match_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn configs_stored_by_637cdc60_are_applied_or_can_be_removed() {
+async fn dynamic_ssl_configs_from_release_637cdc60_are_applied_or_can_be_removed() {
     let files = Files::new();
     copy_dir("broker/secured/637cdc60", &files.0.path().join("data"));
     let ignore = format!("{IGNORED}={CONTROLLER_TRUST}");

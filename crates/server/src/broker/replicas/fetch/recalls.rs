@@ -109,7 +109,7 @@ mod tests {
     const ME: BrokerId = BrokerId(2);
 
     #[test]
-    fn wait_grows_with_the_time_since_the_recall() {
+    fn follower_fetch_wait_backs_off_exponentially_after_an_election() {
         let recalls = Recalls::default();
         let begun = Instant::now();
         let watch = Arc::new(Watch::new(Some(ME)));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn consumers_are_not_recalled() {
+    fn consumer_fetch_is_not_completed_early_by_an_election() {
         let recalls = Recalls::default();
         let watch = Arc::new(Watch::new(None));
         assert_eq!(recalls.begin(&watch, Instant::now()), None);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_watches_are_pruned() {
+    fn dropped_fetch_watches_are_pruned_from_the_waiting_follower_list() {
         let recalls = Recalls::default();
         let watch = Arc::new(Watch::new(Some(ME)));
         for _ in 0..100 {

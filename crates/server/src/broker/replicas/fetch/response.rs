@@ -90,7 +90,7 @@ impl Fetched {
             if let Some(region) = region {
                 let records = region.slice().bytes();
                 partition.records =
-                    Some(records.expect("the segment file of a fetched range is readable"));
+                    Some(records.expect("failed to read the fetched range from its segment file"));
             }
         }
         self.response

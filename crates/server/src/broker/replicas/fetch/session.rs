@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn unchanged_partitions_are_skipped() {
+    fn fetch_session_skips_unchanged_partitions() {
         let mut watchers: [Watchers; 4] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2, 3], &[]), true);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn reordered_partition_is_still_watched() {
+    fn fetch_session_still_watches_a_partition_after_reordering_it() {
         let mut watchers: [Watchers; 3] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2], &[]), true);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn session_does_not_retain_the_request_frame() {
+    fn fetch_session_does_not_retain_the_request_buffer() {
         let mut request = request(&[0], &[]);
         request.topics[0].topic = "a".repeat(200).as_str().into();
         let frame = bytes::Bytes::copy_from_slice(&klamm_protocol::encode(&request, 12).unwrap());

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn incremental_request_resumes_the_session() {
+    fn incremental_fetch_updates_its_session_and_validates_the_id_and_epoch() {
         let mut sessions = Sessions::new(10);
         let begun = begin(
             &mut sessions,
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_without_a_session() {
+    fn fetch_with_session_epoch_minus_one_is_sessionless_and_closes_the_session() {
         let mut sessions = Sessions::new(10);
         let begun = begin(&mut sessions, &request(0, -1, &[(0, 1)], &[])).unwrap();
         assert_eq!((begun.id, wanted(&begun)), (0, vec![(0, 1)]));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_come_before_consumers() {
+    fn follower_fetch_session_evicts_a_consumer_session_when_the_cache_is_full() {
         let mut sessions = Sessions::new(1);
         let mut open = |follower: Option<i32>, now| {
             let new = request(0, 0, &[(0, 1)], &[]);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_session_is_evicted_and_served_without_a_session() {
+    fn oversized_fetch_session_is_evicted_and_the_retry_is_sessionless() {
         let mut sessions = Sessions::new(10);
         let offsets: Vec<_> = (0..).zip([0; PARTITIONS + PARTITION_MARGIN + 1]).collect();
         let (extra, full) = offsets.split_at(1);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn overlong_topic_name_is_not_cached() {
+    fn fetch_with_an_overlong_topic_name_gets_no_session() {
         for (len, id) in [(249, 1), (250, 0)] {
             let mut request = request(0, 0, &[(0, 0)], &[]);
             request.topics[0].topic = "a".repeat(len).as_str().into();

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn incremental_request_contains_only_changes() {
+    fn incremental_follower_fetch_contains_only_changed_partitions() {
         let mut session = Session::default();
         let draft = session.draft(dirty(&[(0, 5), (1, 6)], &[4]));
         assert_eq!((draft.session_id, draft.session_epoch), (0, 0));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn one_off_request_is_sessionless() {
+    fn one_off_follower_fetch_is_sessionless() {
         let requested = dirty(&[(0, 5), (1, 6)], &[]).into_iter();
         let draft = Draft::once(requested.map(|(place, requested)| (place, requested.unwrap())));
         assert_eq!((draft.session_id, draft.session_epoch), (0, -1));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_full_without_a_session() {
+    fn follower_sends_full_fetch_requests_while_it_has_no_session() {
         let mut session = Session::default();
         for _ in 0..2 {
             assert!(session.is_new());

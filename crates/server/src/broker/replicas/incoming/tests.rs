@@ -52,14 +52,14 @@ fn forged(bytes: &Bytes, change: impl FnOnce(&mut [u8])) -> Bytes {
 }
 
 #[test]
-fn valid_batch_is_unchanged() {
+fn produce_validation_leaves_a_valid_batch_unchanged() {
     let sent = plain(&[NOW, NOW + 5]);
     let taken = check(Some(sent.clone()), &topic(), 13, NOW).unwrap();
     assert_eq!(taken.bytes(), &sent);
 }
 
 #[test]
-fn exactly_one_complete_batch_is_required() {
+fn produce_requires_exactly_one_intact_batch_per_partition() {
     let one = plain(&[NOW]);
     let two = [&one[..], &one[..]].concat().into();
     let cut = one.slice(..one.len() - 1);
@@ -74,7 +74,7 @@ fn exactly_one_complete_batch_is_required() {
 }
 
 #[test]
-fn inconsistent_headers_are_rejected() {
+fn produced_batch_with_an_inconsistent_header_is_rejected() {
     let one = plain(&[NOW, NOW]);
     let set = |at: usize, bytes: &'static [u8]| {
         forged(&one, move |batch| {
@@ -100,7 +100,10 @@ fn inconsistent_headers_are_rejected() {
     ] {
         let (code, _) = refused(Some(records), &topic(), 13);
         let codes = [ErrorCode::INVALID_RECORD, ErrorCode::CORRUPT_MESSAGE];
-        assert!(codes.contains(&code), "{what}: {code}");
+        assert!(
+            codes.contains(&code),
+            "{what}: expected an invalid or corrupt batch error, got {code}"
+        );
     }
     let without_producer = BatchOptions {
         transactional: true,
@@ -114,7 +117,7 @@ fn inconsistent_headers_are_rejected() {
 }
 
 #[test]
-fn batch_limits_are_enforced() {
+fn produce_rejects_oversized_batches_and_zstd_before_v7() {
     let mut small = topic();
     small.max_batch_bytes = 80;
     assert_eq!(
@@ -132,7 +135,7 @@ fn batch_limits_are_enforced() {
 }
 
 #[test]
-fn invalid_records_are_reported_by_index() {
+fn produce_error_reports_the_batch_index_of_each_invalid_record() {
     let mut late = topic();
     late.timestamps.before_max_ms = 100;
     late.timestamps.after_max_ms = 10;
@@ -151,7 +154,7 @@ fn invalid_records_are_reported_by_index() {
 }
 
 #[test]
-fn topic_sets_timestamp_type_and_compression() {
+fn produced_batch_is_rewritten_to_the_topic_timestamp_type_and_compression() {
     let mut topic = topic();
     topic.append_time = true;
     let taken = check(Some(plain(&[5, 9])), &topic, 13, NOW).unwrap();
@@ -209,7 +212,7 @@ fn batch_size_is_checked_after_recompression() {
 }
 
 #[test]
-fn decompressed_size_limits_each_record_of_a_compressed_batch() {
+fn record_size_limit_applies_to_each_decompressed_record() {
     let mut topic = topic();
     // Five bytes of value and six one-byte fields.
     topic.max_record_bytes = 11;

@@ -28,7 +28,7 @@ async fn finish_backlog(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn election_does_not_wait_for_the_backlog() {
+async fn new_leader_does_not_wait_for_the_replica_creation_backlog() {
     let cluster = with_backlog().await;
     let replicas = cluster.replicas(1);
     // Partition 0 has its replica already, and partition 99 is last in the backlog.
@@ -47,7 +47,7 @@ async fn election_does_not_wait_for_the_backlog() {
 }
 
 #[tokio::test]
-async fn deleted_topic_leaves_no_logs() {
+async fn topic_deleted_during_replica_creation_leaves_no_logs() {
     let cluster = with_backlog().await;
     cluster.remove_topic();
     let shared = &cluster.replicas(1).0;
@@ -59,7 +59,7 @@ async fn deleted_topic_leaves_no_logs() {
 }
 
 #[tokio::test]
-async fn shutdown_abandons_the_backlog() {
+async fn shutdown_abandons_the_replica_creation_backlog() {
     let cluster = with_backlog().await;
     let created = cluster.replicas(1).0.all_hosted().len();
     cluster.replicas(1).clone().close().await;

@@ -71,7 +71,7 @@ pub(super) async fn produce(
 ) -> PartitionProduceResponse {
     let request = produce_request(index, acks, records);
     let Produced::Response(response) = replicas.produce(request, PRODUCE, "PLAINTEXT").await else {
-        panic!("no answer");
+        panic!("expected a Produce response");
     };
     response.responses[0].partition_responses[0].clone()
 }
@@ -107,7 +107,7 @@ pub(super) fn values(data: &PartitionData) -> Vec<String> {
     let mut found = Vec::new();
     for batch in Batches::new(data.records.clone().unwrap_or_default()) {
         let Batch::V2(batch) = batch.unwrap() else {
-            panic!("an old batch");
+            panic!("expected a v2 record batch, got a legacy one");
         };
         batch.verify_crc().unwrap();
         for record in &batch.records(DecompressLimit::DEFAULT).unwrap() {

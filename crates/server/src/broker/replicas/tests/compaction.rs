@@ -48,7 +48,7 @@ async fn await_checkpoint(cluster: &Cluster, id: i32, expected: &str) {
 }
 
 #[tokio::test]
-async fn follower_copies_a_compacted_log() {
+async fn follower_replicates_a_compacted_log() {
     let mut cluster = Cluster::start(2, EAGER).await;
     cluster.stop(2).await;
     cluster.create(&[&[1, 2]]);
@@ -92,14 +92,14 @@ async fn start_throttled_pass() -> Cluster {
 }
 
 #[tokio::test]
-async fn shutdown_cancels_a_throttled_pass() {
+async fn shutdown_cancels_a_throttled_log_compaction() {
     let mut cluster = start_throttled_pass().await;
     cluster.stop(1).await;
     assert!(!cluster.dir(1).join("cleaner-offset-checkpoint").exists());
 }
 
 #[test]
-fn killing_the_runtime_cancels_a_throttled_pass() {
+fn dropping_the_tokio_runtime_cancels_a_throttled_log_compaction() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = runtime.block_on(start_throttled_pass());
     // This waits for the blocking pool.

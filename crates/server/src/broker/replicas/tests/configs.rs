@@ -26,7 +26,7 @@ async fn replicated(properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn old_records_survive_unlimited_and_invalid_retention() {
+async fn old_records_are_kept_when_retention_is_unlimited_or_invalid() {
     for (file, key, value, log_start) in [
         ("", "log.retention.ms", None, 1),
         ("log.retention.hours=-1", "log.retention.ms", None, 0),
@@ -65,7 +65,7 @@ async fn old_records_survive_unlimited_and_invalid_retention() {
 }
 
 #[tokio::test]
-async fn flush_messages_syncs_every_replica_before_the_acknowledgement() {
+async fn flush_messages_fsyncs_every_replica_before_the_acknowledgement() {
     let cluster = replicated("log.flush.interval.messages=2").await;
     for flushed in [0, 2, 2, 4] {
         produce(cluster.replicas(1), 0, -1, batch(&["a"])).await;
@@ -77,7 +77,7 @@ async fn flush_messages_syncs_every_replica_before_the_acknowledgement() {
 }
 
 #[tokio::test]
-async fn flush_ms_syncs_idle_logs_and_follows_changes() {
+async fn dynamically_set_flush_ms_fsyncs_idle_logs() {
     let cluster = replicated("log.flush.interval.ms=9223372036854775806").await;
     let flushed_to = |end| {
         [1, 2]

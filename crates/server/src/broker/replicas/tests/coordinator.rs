@@ -66,7 +66,7 @@ impl Driver<KeyWriter> for GatedDriver {
 }
 
 #[tokio::test]
-async fn reload_in_the_same_epoch_waits_for_side_effects() {
+async fn coordinator_reload_in_the_same_epoch_waits_for_pending_side_effects() {
     let cluster = Cluster::start(1, "message.max.bytes=100").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
@@ -92,7 +92,7 @@ async fn reload_in_the_same_epoch_waits_for_side_effects() {
 }
 
 #[tokio::test]
-async fn requests_do_not_wait_below_min_isr() {
+async fn coordinator_writes_fail_immediately_below_min_isr() {
     let cluster = Cluster::start(1, "min.insync.replicas=2").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;

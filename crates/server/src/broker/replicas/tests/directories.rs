@@ -10,7 +10,7 @@ use super::clients::{batch, fetch, produce};
 use super::cluster::{Cluster, TOPIC, place};
 
 #[tokio::test]
-async fn a_failed_write_takes_the_directory_offline() {
+async fn failed_write_takes_the_log_directory_offline() {
     let cluster = Cluster::start(1, "").await;
     // Configure first, so that the replicas start with this size.
     cluster.configure("segment.bytes", "1048576");
@@ -47,7 +47,7 @@ async fn a_failed_write_takes_the_directory_offline() {
 }
 
 #[tokio::test]
-async fn directory_failure_fails_waiting_requests() {
+async fn log_directory_failure_fails_pending_produce_requests() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -74,7 +74,7 @@ async fn directory_failure_fails_waiting_requests() {
 
 /// A directory with unreadable logs stays offline. If it is the only one, startup fails.
 #[tokio::test]
-async fn corruption_is_reported_at_startup() {
+async fn corrupt_segment_in_the_only_log_directory_fails_startup() {
     let mut cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;

@@ -27,7 +27,7 @@ enum First {
 
 async fn soon<T>(what: &str, happens: impl Future<Output = T>) -> T {
     let happened = tokio::time::timeout(TIMEOUT, happens).await;
-    happened.unwrap_or_else(|_| panic!("not in time: {what}"))
+    happened.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 /// Partitions 0 and 1 are led by brokers 1 and 2. Each follows the other, so that fetches wait.
@@ -98,7 +98,7 @@ async fn followers_fetch_from_a_new_leader_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fetch_rate_decays_after_an_election() {
+async fn follower_fetch_rate_backs_off_after_an_election() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;
@@ -115,7 +115,7 @@ async fn fetch_rate_decays_after_an_election() {
 }
 
 #[tokio::test]
-async fn followers_fetch_from_a_new_apache_leader_immediately() {
+async fn followers_fetch_from_a_new_apache_kafka_leader_immediately() {
     let cluster = two_brokers(true).await;
     for first in [First::Leader, First::Follower, First::Any] {
         // The in-flight fetch keeps waiting and would block a second request.
@@ -127,7 +127,7 @@ async fn followers_fetch_from_a_new_apache_leader_immediately() {
 }
 
 #[tokio::test]
-async fn first_fetch_includes_all_partitions() {
+async fn first_follower_fetch_includes_all_partitions_of_a_new_topic() {
     let cluster = Cluster::start(2, LONG).await;
     cluster.create(&[&[1, 2][..]; 40]);
     let first = async || {
@@ -175,7 +175,7 @@ fn nothing_new() -> FetchRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_fetch_is_recalled() {
+async fn waiting_follower_fetch_completes_early_when_it_has_a_new_partition_to_follow() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1], &[1]]);
     for index in [0, 1, 2] {
@@ -222,7 +222,7 @@ async fn waiting_fetch_is_recalled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_with_newer_metadata_waits_for_the_leader() {
+async fn follower_fetch_with_a_newer_leader_epoch_waits_for_the_leader_metadata() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;
@@ -264,11 +264,17 @@ async fn follower_with_newer_metadata_waits_for_the_leader() {
     let (answer, ()) = tokio::join!(biased; waits, elects);
     let mut told = error(&answer);
     while !told.iter().any(|(index, _)| *index == 1) {
-        assert!(told.iter().all(|(_, code)| *code == 0), "{told:?}");
+        assert!(
+            told.iter().all(|(_, code)| *code == 0),
+            "no partition may have an error: {told:?}"
+        );
         epoch += 1;
         told = error(&follow(&cluster, within(nothing_new(), &session, epoch)).await);
     }
-    assert!(told.contains(&(1, 0)), "{told:?}");
+    assert!(
+        told.contains(&(1, 0)),
+        "partition 1 must be returned without an error: {told:?}"
+    );
     // The same outside of a session.
     let mut waiting = following(1, 2);
     waiting.max_wait_ms = 600_000;

@@ -84,7 +84,7 @@ async fn stopped_follower_leaves_and_rejoins_the_isr() {
 
 /// The checksum does not cover the base offset, and the corrupt offset also exists on the leader.
 #[tokio::test]
-async fn batch_with_a_corrupt_offset_is_refetched() {
+async fn follower_refetches_a_batch_with_a_corrupt_base_offset() {
     let mut cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -108,7 +108,7 @@ async fn batch_with_a_corrupt_offset_is_refetched() {
 }
 
 #[tokio::test]
-async fn lost_isr_proposal_is_resent() {
+async fn lost_alter_partition_request_is_resent() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.controller.set_deaf(true);
     cluster.create(&[&[1, 2]]);
@@ -125,7 +125,7 @@ async fn lost_isr_proposal_is_resent() {
 }
 
 #[tokio::test]
-async fn diverging_records_are_truncated() {
+async fn follower_truncates_diverging_records_after_an_unclean_election() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -164,7 +164,7 @@ async fn diverging_records_are_truncated() {
 }
 
 #[tokio::test]
-async fn leaders_change_and_nothing_is_lost() {
+async fn repeated_leader_changes_lose_no_acknowledged_records() {
     let cluster = Cluster::start(3, "").await;
     cluster.create(&[&[1, 2, 3]]);
     settled(&cluster, 0, &[1, 2, 3]).await;
@@ -193,7 +193,7 @@ async fn leaders_change_and_nothing_is_lost() {
 
 /// This holds even if the connection breaks during the ListOffsets request.
 #[tokio::test]
-async fn lagging_follower_restarts_at_the_leaders_log_start() {
+async fn follower_behind_the_leader_log_start_offset_resumes_from_that_offset() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -222,7 +222,7 @@ async fn lagging_follower_restarts_at_the_leaders_log_start() {
         }
     };
     let both = tokio::time::timeout(Duration::from_secs(60), both).await;
-    both.expect("both are committed");
+    both.expect("timed out waiting for the new leader to commit both records");
     let gone = fetch(cluster.replicas(2), 0, 2).await;
     assert_eq!(ErrorCode(gone.error_code), ErrorCode::OFFSET_OUT_OF_RANGE);
 }

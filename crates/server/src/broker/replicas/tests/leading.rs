@@ -57,7 +57,7 @@ async fn produced_records_are_fetched() {
 }
 
 #[tokio::test]
-async fn invalid_requests_are_rejected() {
+async fn invalid_produce_and_fetch_requests_are_rejected() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let missing = produce(broker, 7, 1, batch(&["a"])).await;
@@ -102,10 +102,14 @@ async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
             request.topic_data[0].name = sent_name.into();
             let Produced::Response(response) = broker.produce(request, version, "PLAINTEXT").await
             else {
-                panic!("no response");
+                panic!("expected a Produce response");
             };
             let error = response.responses[0].partition_responses[0].error_code;
-            assert_eq!(code(error), expected, "{name}, version {version}");
+            assert_eq!(
+                code(error),
+                expected,
+                "wrong error code for topic {name} in Produce v{version}"
+            );
         }
         let stored = values(&fetch(broker, 0, 0).await);
         assert_eq!(stored.is_empty(), expected != ErrorCode::NONE, "{name}");
@@ -113,7 +117,7 @@ async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
 }
 
 #[tokio::test]
-async fn an_idempotent_producers_batch_is_written_once() {
+async fn duplicate_batch_from_an_idempotent_producer_is_appended_once() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     for sequence in [0, 1, 2] {
@@ -151,7 +155,7 @@ async fn acks_all_is_rejected_below_min_isr() {
 
 /// A partition's append must not wait until another partition's batch is committed.
 #[tokio::test]
-async fn first_poll_appends_all_batches() {
+async fn produce_appends_to_all_partitions_before_waiting_for_replication() {
     let cluster = Cluster::start(1, "").await;
     // The follower is in the ISR but not running, so nothing is committed.
     cluster.create(&[&[1, 2], &[1, 2]]);
@@ -165,16 +169,23 @@ async fn first_poll_appends_all_batches() {
         request.topic_data[0].partition_data.push(more);
         let answer = std::pin::pin!(broker.produce(request, PRODUCE, "PLAINTEXT"));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(answer.poll(&mut context).is_pending(), "nobody has it yet");
+        assert!(
+            answer.poll(&mut context).is_pending(),
+            "acks=all produce must wait for replication"
+        );
         for index in [0, 1] {
             let written = Batches::new(cluster.log_bytes(1, index).into());
-            assert_eq!(written.count(), round, "partition {index}");
+            assert_eq!(
+                written.count(),
+                round,
+                "wrong batch count in partition {index}"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn uncommitted_produce_times_out() {
+async fn unreplicated_acks_all_produce_times_out_or_fails_on_a_leader_change() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -182,7 +193,7 @@ async fn uncommitted_produce_times_out() {
     let mut request = produce_request(0, -1, batch(&["a"]));
     request.timeout_ms = 50;
     let Produced::Response(late) = broker.produce(request, PRODUCE, "PLAINTEXT").await else {
-        panic!("no answer");
+        panic!("expected a Produce response");
     };
     let error = late.responses[0].partition_responses[0].error_code;
     assert_eq!(code(error), ErrorCode::REQUEST_TIMED_OUT);
@@ -207,7 +218,7 @@ async fn uncommitted_produce_times_out() {
 }
 
 #[tokio::test]
-async fn a_fetch_waits_for_records() {
+async fn long_poll_fetch_completes_when_a_record_is_produced() {
     let cluster = alone().await;
     let broker = cluster.replicas(1).clone();
     let mut request = fetch_request(0, 0);
@@ -223,13 +234,15 @@ async fn a_fetch_waits_for_records() {
     assert!(waiting.as_mut().poll(&mut context).is_pending());
     produce(&broker, 0, 1, batch(&["a"])).await;
     let answer = tokio::time::timeout(TIMEOUT, waiting).await;
-    let answer = answer.expect("the record completes the fetch").read();
+    let answer = answer
+        .expect("the produced record should complete the waiting fetch")
+        .read();
     assert_eq!(values(&answer.responses[0].partitions[0]), ["a"]);
     assert_eq!(answer.responses[0].topic_id, TOPIC_ID);
 }
 
 #[tokio::test]
-async fn incremental_fetch_returns_only_changes() {
+async fn incremental_fetch_returns_only_changed_partitions() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let mut request = fetch_request(0, 0);
@@ -299,7 +312,7 @@ async fn only_the_first_batch_may_exceed_fetch_limits() {
 }
 
 #[tokio::test]
-async fn producer_ids_are_unique() {
+async fn producer_ids_are_allocated_sequentially_until_the_block_is_exhausted() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     for id in 0..5 {

@@ -70,7 +70,7 @@ async fn assert_new_records_survive_a_crash(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn recreated_topic_inherits_no_checkpoint() {
+async fn recreated_topic_inherits_no_checkpointed_offsets() {
     let mut cluster = with_checkpoints().await;
     start(&mut cluster, 1).await;
     recreate_topic(&cluster).await;
@@ -88,7 +88,7 @@ async fn topic_recreated_while_the_broker_was_down_inherits_no_checkpoint() {
 }
 
 #[tokio::test]
-async fn new_log_does_not_adopt_an_existing_directory() {
+async fn new_topic_does_not_reuse_a_leftover_partition_directory() {
     let mut cluster = with_checkpoints().await;
     let (log, hidden) = (cluster.dir(1).join("orders-0"), cluster.dir(1).join("old"));
     cluster.remove_topic();
@@ -102,7 +102,7 @@ async fn new_log_does_not_adopt_an_existing_directory() {
 
 /// The log start offset can be checkpointed before the records below it are flushed.
 #[tokio::test]
-async fn recovery_lowers_checkpoints_beyond_the_log_end() {
+async fn log_recovery_lowers_checkpointed_offsets_beyond_the_log_end() {
     let mut cluster = with_checkpoints().await;
     start(&mut cluster, 1).await;
     cluster.kill(1).await;
@@ -149,7 +149,7 @@ async fn truncation_lowers_the_checkpointed_high_watermark() {
 }
 
 #[tokio::test]
-async fn emptied_log_recognizes_a_duplicate_after_a_crash() {
+async fn emptied_log_still_detects_a_duplicate_batch_after_a_crash() {
     for by_retention in [false, true] {
         let mut cluster = Cluster::start(2, "log.retention.bytes=0").await;
         cluster.create(&[&[1, 2]]);
@@ -172,7 +172,11 @@ async fn emptied_log_recognizes_a_duplicate_after_a_crash() {
             cluster.controller.elect(0, id, &[id]);
             start(&mut cluster, id).await;
             let retry = produce(cluster.replicas(id), 0, 1, records.clone()).await;
-            assert_eq!((retry.error_code, retry.base_offset), (0, 0), "broker {id}");
+            assert_eq!(
+                (retry.error_code, retry.base_offset),
+                (0, 0),
+                "broker {id} should deduplicate the retried batch"
+            );
             cluster.kill(id).await;
         }
     }

@@ -40,22 +40,30 @@ async fn at_once(mut fetch: Pin<&mut impl Future<Output = Vec<String>>>) -> Opti
 }
 
 #[tokio::test]
-async fn waits_for_min_bytes() {
+async fn fetch_waits_for_min_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let one = batch(&["a"]).len() as i32;
     let mut fetched = pin!(fetch(broker, 0, 3 * one, i32::MAX, LONG_MS));
     for value in ["a", "b"] {
-        assert_eq!(at_once(fetched.as_mut()).await, None, "before {value}");
+        assert_eq!(
+            at_once(fetched.as_mut()).await,
+            None,
+            "fetch must still be waiting before record {value}"
+        );
         produce(broker, 0, 1, batch(&[value])).await;
     }
-    assert_eq!(at_once(fetched.as_mut()).await, None, "one is missing");
+    assert_eq!(
+        at_once(fetched.as_mut()).await,
+        None,
+        "fetch must wait while it is one batch short of min_bytes"
+    );
     produce(broker, 0, 1, batch(&["c"])).await;
     assert_eq!(fetched.await, ["a", "b", "c"]);
 }
 
 #[tokio::test]
-async fn returns_available_records_on_timeout() {
+async fn fetch_below_min_bytes_returns_available_records_after_max_wait() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     produce(broker, 0, 1, batch(&["a"])).await;
@@ -66,7 +74,7 @@ async fn returns_available_records_on_timeout() {
 
 /// Apache Kafka takes the smaller of the two for the minimum.
 #[tokio::test]
-async fn min_bytes_is_capped_by_max_bytes() {
+async fn fetch_min_bytes_is_capped_by_max_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     for value in ["a", "b", "c"] {
@@ -75,14 +83,16 @@ async fn min_bytes_is_capped_by_max_bytes() {
     let one = batch(&["a"]).len() as i32;
     for (max, count) in [(1, 1), (one, 1), (2 * one, 2)] {
         let fetched = pin!(fetch(broker, 0, 1000, max, LONG_MS));
-        let fetched = at_once(fetched).await.expect("it does not wait");
+        let fetched = at_once(fetched)
+            .await
+            .expect("fetch should complete without waiting");
         assert_eq!(fetched, ["a", "b", "c"][..count], "{max}");
     }
 }
 
 /// A response reads from one segment only.
 #[tokio::test]
-async fn does_not_wait_in_an_older_segment() {
+async fn fetch_from_an_inactive_segment_does_not_wait_for_min_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let half = "x".repeat(600_000);

@@ -95,7 +95,7 @@ pub(super) fn at(timestamp: i64) -> bytes::Bytes {
 }
 
 #[tokio::test]
-async fn offsets_are_found() {
+async fn list_offsets_and_offset_for_leader_epoch_return_the_expected_offsets() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
@@ -148,7 +148,7 @@ async fn offsets_are_found() {
 }
 
 #[tokio::test]
-async fn uncommitted_records_are_listed_only_for_the_debugging_replica_id() {
+async fn list_offsets_sees_uncommitted_records_only_for_the_debugging_replica_id() {
     const OK: ErrorCode = ErrorCode::NONE;
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
@@ -184,7 +184,7 @@ async fn uncommitted_records_are_listed_only_for_the_debugging_replica_id() {
 }
 
 #[tokio::test]
-async fn invalid_lookups_fail_before_the_partition_is_looked_up() {
+async fn invalid_list_offsets_request_fails_before_the_partition_lookup() {
     let cluster = Cluster::start(1, "").await;
     let broker = cluster.replicas(1);
     for (timestamp, since) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11)] {
@@ -201,7 +201,7 @@ async fn invalid_lookups_fail_before_the_partition_is_looked_up() {
 }
 
 #[tokio::test]
-async fn cleanup_policy_restricts_delete_records_only_on_a_compacting_leader() {
+async fn delete_records_policy_violation_applies_only_to_leaders_of_compact_only_topics() {
     for (policy, leader, expected) in [
         ("", 1, Ok(0)),
         ("compact,delete", 1, Ok(0)),
@@ -238,7 +238,7 @@ async fn records_of_internal_topics_cannot_be_deleted() {
 }
 
 #[tokio::test]
-async fn records_are_deleted_everywhere() {
+async fn delete_records_advances_the_log_start_offset_on_all_replicas() {
     let cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;

@@ -181,7 +181,7 @@ async fn call(cluster: &Cluster, api: Api) -> ErrorCode {
             request.topic_data[0].name = TOPIC.into();
             let Produced::Response(response) = broker.produce(request, version, LISTENER).await
             else {
-                panic!("acks=1 has a response");
+                panic!("expected a Produce response with acks=1");
             };
             response.responses[0].partition_responses[0].error_code
         }
@@ -246,7 +246,7 @@ async fn alter(broker: &Replicas, path: &str) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn every_partition_api_returns_kafkas_error_in_every_state() {
+async fn partition_api_error_codes_match_apache_kafka_in_every_replica_state() {
     let mut differences = Vec::new();
     for (column, states) in COLUMNS.into_iter().enumerate() {
         for state in states {
@@ -259,11 +259,14 @@ async fn every_partition_api_returns_kafkas_error_in_every_state() {
             }
         }
     }
-    assert!(differences.is_empty(), "{differences:#?}");
+    assert!(
+        differences.is_empty(),
+        "error codes differ from Apache Kafka's: {differences:#?}"
+    );
 }
 
 #[tokio::test]
-async fn waiting_produce_fails_when_the_replica_stops_leading() {
+async fn pending_produce_fails_when_the_replica_loses_leadership() {
     for (state, expected) in [
         (State::Follower, NOT_LED),
         (State::Leaderless, NOT_LED),

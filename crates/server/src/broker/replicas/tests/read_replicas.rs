@@ -49,7 +49,7 @@ async fn consumer_is_directed_to_the_follower_in_its_rack() {
 }
 
 #[tokio::test]
-async fn leader_serves_the_consumer_unless_the_follower_is_eligible() {
+async fn leader_serves_the_consumer_when_no_follower_is_a_valid_read_replica() {
     let served = (-1, vec!["a".to_owned()]);
     let cluster = replicated("").await;
     assert_eq!(consume(cluster.replicas(1), "rack-2", 0).await, served);
@@ -70,7 +70,7 @@ async fn leader_serves_the_consumer_unless_the_follower_is_eligible() {
 }
 
 #[tokio::test]
-async fn new_high_watermark_completes_the_followers_fetch() {
+async fn high_watermark_advance_completes_a_waiting_follower_fetch() {
     let cluster = Cluster::start(1, RACK_AWARE).await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -85,7 +85,11 @@ async fn new_high_watermark_completes_the_followers_fetch() {
         (request.session_id, request.session_epoch) = (session_id, epoch);
         let start = Instant::now();
         let response = leader.fetch(request, FETCH, LISTENER).await.read();
-        assert_eq!(!start.elapsed().is_zero(), waits, "fetch {epoch}");
+        assert_eq!(
+            !start.elapsed().is_zero(),
+            waits,
+            "fetch at session epoch {epoch} must wait only if it has nothing new"
+        );
         if !waits {
             assert_eq!(response.responses[0].partitions[0].high_watermark, offset);
         }

@@ -88,7 +88,7 @@ fn delete_records_is_logged_by_leader_and_follower() {
 }
 
 #[test]
-fn retention_logs_the_exceeded_limit() {
+fn retention_log_message_includes_the_exceeded_limit() {
     let log = logged_removals(async {
         for properties in ["log.retention.ms=1000", "log.retention.bytes=0"] {
             let cluster = Cluster::start(1, properties).await;

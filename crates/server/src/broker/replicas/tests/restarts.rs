@@ -37,7 +37,7 @@ async fn holds_all(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn clean_shutdown_writes_a_marker() {
+async fn clean_shutdown_writes_its_marker_file_and_checkpoints() {
     let mut cluster = with_records().await;
     let epoch = cluster.replicas(1).0.broker_epoch();
     cluster.stop(1).await;
@@ -143,7 +143,7 @@ async fn recreated_topic_recovers_from_a_torn_write() {
 }
 
 #[tokio::test]
-async fn unknown_log_is_kept_as_stray() {
+async fn log_of_an_unknown_topic_is_renamed_as_stray() {
     let mut cluster = with_records().await;
     cluster.kill(1).await;
     cluster.remove_topic();

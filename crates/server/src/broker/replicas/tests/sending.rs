@@ -111,7 +111,10 @@ fn assert_is_all(response: &FetchResponse, files: &[Vec<u8>]) {
         let index = partition.partition_index;
         assert_eq!(partition.error_code, 0);
         let records = partition.records.as_ref().unwrap();
-        assert!(*records == files[index as usize], "partition {index}");
+        assert!(
+            *records == files[index as usize],
+            "fetched records of partition {index} differ from its segment file"
+        );
     }
 }
 
@@ -147,7 +150,7 @@ const LENS: [usize; 12] = [
 ];
 
 #[tokio::test]
-async fn a_slow_reader_gets_the_bytes_of_the_files() {
+async fn slow_fetch_client_gets_intact_records_despite_appends_and_topic_deletion() {
     let cluster = leader(&LENS).await;
     let partitions = LENS.len() as i32;
     let files = files(&cluster, partitions);
@@ -167,7 +170,7 @@ async fn a_slow_reader_gets_the_bytes_of_the_files() {
 }
 
 #[tokio::test]
-async fn incremental_response_includes_file_regions() {
+async fn incremental_fetch_response_uses_zero_copy() {
     let cluster = leader(&[0, 0]).await;
     let mut first = request(2);
     first.session_epoch = 0;
@@ -187,7 +190,7 @@ async fn incremental_response_includes_file_regions() {
 }
 
 #[tokio::test]
-async fn file_regions_are_limited() {
+async fn fetch_copies_records_once_the_file_region_limit_is_reached() {
     let lens = [100_000, 200_000, 300_000];
     let cluster = leader(&lens).await;
     let files = files(&cluster, 3);
@@ -203,7 +206,7 @@ async fn file_regions_are_limited() {
 
 /// The first region has been sent, and the second is blocked on the reader.
 #[tokio::test]
-async fn stalled_reader_holds_few_files_until_it_times_out() {
+async fn stalled_fetch_client_holds_bounded_file_regions_until_timeout() {
     let cluster = Cluster::start(1, "connections.max.idle.ms=6000\n").await;
     let most = cluster.replicas(1).0.regions.max_per_response();
     let mut lens = vec![2 * MIN_REGION_BYTES; most + 5];
@@ -219,7 +222,7 @@ async fn stalled_reader_holds_few_files_until_it_times_out() {
 }
 
 #[tokio::test]
-async fn truncated_file_closes_the_connection() {
+async fn segment_truncation_during_a_zero_copy_fetch_closes_the_connection() {
     const LEN: usize = 16 << 20;
     /// Well beyond the capacity of the socket buffers.
     const CUT: usize = LEN - 100_000;
@@ -232,7 +235,7 @@ async fn truncated_file_closes_the_connection() {
     eventually("the start of the response", begun).await;
     assert!(
         sent(&cluster, 1) - before < CUT as u64,
-        "it waits for its reader"
+        "the response must block until the client reads it"
     );
     let segment = cluster.dir(1).join("orders-0/00000000000000000000.log");
     let file = std::fs::File::options().write(true).open(segment).unwrap();
@@ -255,7 +258,7 @@ fn start_of_records(frame: &[u8], cluster: &Cluster) -> usize {
 
 /// Records from a later leader must not appear in a response that is already in flight.
 #[tokio::test]
-async fn rewritten_log_closes_the_connection() {
+async fn log_rewritten_during_a_zero_copy_fetch_closes_the_connection() {
     let cluster = leader(&[16 << 20]).await;
     let whole = frame_of(asked(&cluster, &request(1)).await).await;
     let before = sent(&cluster, 1);
@@ -289,12 +292,16 @@ async fn followers_replicate_by_zero_copy() {
     let wanted = cluster.log_bytes(1, 0);
     let same = async || (cluster.log_bytes(2, 0) == wanted).then_some(());
     eventually("the follower to catch up", same).await;
-    assert!(sent(&cluster, 1) >= 1 << 20, "{}", sent(&cluster, 1));
+    assert!(
+        sent(&cluster, 1) >= 1 << 20,
+        "the leader sent only {} bytes by zero-copy",
+        sent(&cluster, 1)
+    );
     assert_eq!(sent(&cluster, 2), 0);
 }
 
 #[tokio::test]
-async fn falls_back_to_copying() {
+async fn fetch_falls_back_to_copying_when_the_file_does_not_support_zero_copy() {
     let cluster = leader(&[0]).await;
     let shared = &cluster.replicas(1).0;
     let hosted = shared.hosted(place(0)).unwrap();

@@ -46,7 +46,7 @@ async fn follower_learns_the_high_watermark_that_its_own_fetch_advanced() {
 }
 
 #[tokio::test]
-async fn unauthorized_replica_id_cannot_displace_a_follower() {
+async fn unauthorized_client_cannot_evict_or_use_a_follower_fetch_session() {
     let cluster = Cluster::start(1, "max.incremental.fetch.session.cache.slots=1").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;

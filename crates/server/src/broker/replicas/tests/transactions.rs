@@ -43,7 +43,7 @@ async fn send(
         .produce_verified(request, verifications, version, LISTENER)
         .await
     else {
-        panic!("no response");
+        panic!("expected a Produce response");
     };
     ErrorCode(response.responses[0].partition_responses[0].error_code)
 }
@@ -119,7 +119,7 @@ async fn start(replicas: &[i32], properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn transactions_survive_failover_restarts_and_missing_indexes() {
+async fn transaction_state_survives_failover_restarts_and_missing_indexes() {
     let mut cluster = start(&[1, 2], "log.segment.bytes=1048576").await;
     begin(cluster.replicas(1), 7).await;
     begin(cluster.replicas(1), 8).await;
@@ -165,7 +165,7 @@ async fn transactions_survive_failover_restarts_and_missing_indexes() {
 }
 
 #[tokio::test]
-async fn truncating_a_marker_reopens_its_transaction() {
+async fn truncating_a_transaction_marker_reopens_its_transaction() {
     let mut cluster = start(&[1, 2], "").await;
     begin(cluster.replicas(1), 7).await;
     cluster.stop(2).await;
@@ -189,7 +189,7 @@ async fn truncating_a_marker_reopens_its_transaction() {
 }
 
 #[tokio::test]
-async fn unverified_batch_is_not_appended() {
+async fn transactional_batch_that_fails_verification_is_not_appended() {
     let cluster = start(&[1], "").await;
     for (version, verdict, expected) in [
         (
@@ -222,7 +222,7 @@ async fn unverified_batch_is_not_appended() {
 }
 
 #[tokio::test]
-async fn verification_can_be_disabled_only_for_transaction_version_1() {
+async fn partition_verification_can_be_disabled_only_for_transaction_version_1() {
     let cluster = start(&[1], "transaction.partition.verification.enable=false").await;
     let rejected = ErrorCode::INVALID_TXN_STATE;
     for (version, expected) in [(12, rejected), (11, ErrorCode::NONE)] {

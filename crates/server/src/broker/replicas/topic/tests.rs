@@ -32,7 +32,7 @@ fn settings(configs: &[(i8, &str, &str, &str)], file: &[(&str, &str)]) -> TopicS
 }
 
 #[test]
-fn defaults_are_kafkas() {
+fn topic_config_defaults_match_apache_kafka() {
     let found = settings(&[], &[]);
     assert_eq!(found.log, LogOptions::TOPIC);
     assert_eq!(found.retention.ms, Some(7 * 24 * 60 * 60 * 1000));
@@ -44,7 +44,7 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn topic_overrides_dynamic_overrides_file() {
+fn config_precedence_is_topic_then_dynamic_broker_then_static_broker() {
     let file = [
         ("min.insync.replicas", "4"),
         ("log.retention.hours", "1"),
@@ -86,7 +86,7 @@ fn negative_retention_is_unlimited_in_every_unit() {
 }
 
 #[test]
-fn invalid_value_yields_to_the_next_explicit_one_or_suspends_retention() {
+fn invalid_dynamic_retention_config_falls_back_or_suspends_retention() {
     let forever = ("log.retention.ms", "-1");
     for (key, value, next) in [
         ("log.retention.hours", "72h", forever),
@@ -106,13 +106,13 @@ fn invalid_value_yields_to_the_next_explicit_one_or_suspends_retention() {
             let stored = [(NODE, node, key, value)];
             assert!(
                 settings(&stored, &[]).retention_suspended_by.is_some(),
-                "{stored:?}"
+                "{stored:?} must suspend retention"
             );
             assert_eq!(settings(&stored, &[next]), expected, "{stored:?}");
             let resource = ConfigResource::new(ConfigResourceKind::BROKER, node);
             assert!(
                 ignored_reason(&resource, key, value).is_some(),
-                "{stored:?}"
+                "{stored:?} must be reported as ignored"
             );
         }
         let stored = [(NODE, "1", key, value), (NODE, "", next.0, next.1)];
@@ -121,7 +121,7 @@ fn invalid_value_yields_to_the_next_explicit_one_or_suspends_retention() {
 }
 
 #[test]
-fn skipping_a_stored_retention_never_shortens_retention() {
+fn ignoring_a_dynamic_retention_config_never_shortens_retention() {
     let week = [("log.retention.hours", "168")];
     for (key, value, is_suspended) in [
         ("log.retention.hours", "720", true),
@@ -153,7 +153,7 @@ fn file_for(key: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn every_dynamic_key_is_either_honoured_or_reported() {
+fn every_dynamic_config_is_either_applied_or_reported_as_ignored() {
     let topic = TOPIC_KEYS
         .iter()
         .map(|key| (TOPIC, "orders", key.name, key.kind, key.default));
@@ -167,10 +167,10 @@ fn every_dynamic_key_is_either_honoured_or_reported() {
         let reason = ignored_reason(&resource, key, value);
         if matches!(key, "log.retention.hours" | "log.retention.minutes") {
             // These are not dynamic: their only effect is to suspend retention.
-            assert!(reason.is_some(), "{key}");
+            assert!(reason.is_some(), "{key} must be reported as ignored");
         } else if key.starts_with("max.connection") {
             // The listeners apply these, and `settings::effects` tests which values they report.
-            assert!(!by_broker, "{key}");
+            assert!(!by_broker, "{key} must not change the topic settings");
         } else {
             assert_eq!(
                 by_broker || by_controller,
@@ -182,7 +182,7 @@ fn every_dynamic_key_is_either_honoured_or_reported() {
 }
 
 #[test]
-fn honoured_topic_keys_inherit_from_every_static_synonym() {
+fn topic_configs_inherit_from_every_static_broker_synonym() {
     for key in TOPIC_KEYS {
         let (value, file) = (
             other_value(key.name, key.kind, key.default),

@@ -83,7 +83,7 @@ impl TestClient {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_api_versions_is_served_before_a_login_completes() {
+async fn only_api_versions_is_served_before_sasl_authentication_completes() {
     for api in ApiKey::all() {
         assert_eq!(
             TestClient::connect().is_served(api, 20).await,
@@ -96,13 +96,16 @@ async fn only_api_versions_is_served_before_a_login_completes() {
                 client.log_in(ALICE).await;
             }
             client.handshake(1).await;
-            assert!(!client.is_served(api, 20).await, "{api}");
+            assert!(
+                !client.is_served(api, 20).await,
+                "{api} must not be served during SASL authentication"
+            );
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn size_and_time_are_limited_only_before_the_login() {
+async fn pre_authentication_size_and_time_limits_are_lifted_after_sasl_login() {
     assert!(
         !TestClient::connect()
             .is_served(ApiKey::API_VERSIONS, MAX_BYTES + 1)
@@ -118,7 +121,7 @@ async fn size_and_time_are_limited_only_before_the_login() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_session_allows_only_reauthentication() {
+async fn expired_sasl_session_allows_only_reauthentication() {
     let mut client = TestClient::connect();
     for _ in 0..2 {
         assert_eq!(client.log_in(ALICE).await.session_lifetime_ms, 60_000);
@@ -143,7 +146,7 @@ async fn wrong_password_or_changed_principal_closes_the_connection_after_a_delay
 }
 
 #[tokio::test(start_paused = true)]
-async fn handshake_version_0_is_followed_by_headerless_messages() {
+async fn sasl_handshake_v0_is_followed_by_raw_sasl_tokens() {
     let mut client = TestClient::connect();
     client.handshake(0).await;
     assert_eq!(client.exchange(ALICE.as_bytes()).await, "");
