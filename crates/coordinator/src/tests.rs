@@ -103,7 +103,7 @@ fn outputs(runtime: &mut Runtime<Journal>, high_watermark: i64) -> Vec<String> {
 }
 
 #[test]
-fn outputs_wait_for_loaded_and_written_records_to_commit() {
+fn coordinator_responses_and_effects_wait_for_the_high_watermark() {
     let mut runtime = run(&mut Log::default());
     assert!(outputs(&mut runtime, 9).is_empty());
     assert_eq!(outputs(&mut runtime, 10), ["effect"]);
@@ -112,7 +112,7 @@ fn outputs_wait_for_loaded_and_written_records_to_commit() {
 }
 
 #[test]
-fn responses_time_out_but_effects_do_not() {
+fn uncommitted_responses_time_out_but_side_effects_still_run_on_commit() {
     let mut log = Log::default();
     let mut runtime = run(&mut log);
     assert_eq!(runtime.deadline(), Some(TIMEOUT));
@@ -135,7 +135,7 @@ fn failing_uncommitted_responses_keeps_committed_ones_and_effects() {
 }
 
 #[test]
-fn only_a_failed_ordinary_write_causes_a_reload() {
+fn only_a_failed_non_transactional_write_reloads_the_coordinator() {
     let error = Some(ErrorCode::MESSAGE_TOO_LARGE);
     let mut runtime = run(&mut Log {
         error,
@@ -146,7 +146,7 @@ fn only_a_failed_ordinary_write_causes_a_reload() {
 }
 
 #[test]
-fn replay_rebuilds_the_live_state() {
+fn log_replay_rebuilds_the_coordinator_state() {
     let mut log = Log::default();
     let runtime = run(&mut log);
     let mut loaded = Journal::default();
@@ -158,7 +158,7 @@ fn replay_rebuilds_the_live_state() {
 }
 
 #[test]
-fn keys_map_to_partitions_by_javas_hash() {
+fn coordinator_keys_map_to_partitions_by_java_hash_code() {
     // The hashes are 97, 1772899 (a surrogate pair), -1220935248 and `i32::MIN`.
     for (key, partition) in [
         ("a", 47),

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_subscribed_partition_goes_to_exactly_one_subscriber() {
+    fn every_subscribed_partition_is_assigned_to_exactly_one_subscriber() {
         let mut rng = Rng::with_seed(1);
         let mut previous = Vec::new();
         for _ in 0..500 {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn uniform_moves_only_the_share_of_a_new_member() {
+    fn uniform_assignor_moves_only_the_partitions_that_a_new_member_needs() {
         let topics = topics([7, 1, 22, 10]);
         let mut previous = Vec::new();
         for size in 1..45 {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn range_co_partitions_topics() {
+    fn range_assignor_co_partitions_topics() {
         let topics = topics([5, 5]);
         let previous = vec![Partitions::new(); 3];
         let assigned = range(&subscribers(&previous, &topics, || true), &topics);

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_that_java_uses_is_tried_first() {
+    fn kerberos_service_host_name_that_java_uses_is_tried_first() {
         let of = |host| candidates(host, |_| Some("reverse.test".into()));
         assert_eq!(of("Alias.test."), [Exact("alias.test".into()), Canonical]);
         assert_eq!(of("192.0.2.1"), [Exact("reverse.test".into()), Canonical]);
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn host_cannot_select_another_principal() {
+    fn host_name_is_escaped_in_the_kerberos_service_principal() {
         assert_eq!(principal("kafka", r"a/b@C\", "R"), r"kafka/a\/b\@C\\@R");
     }
 }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas() {
+    fn segment_file_names_match_apache_kafka() {
         assert_eq!(Kind::Log.name(Offset(7)), "00000000000000000007.log");
         for kind in Kind::ALL {
             let name = kind.name(Offset(i64::MAX));

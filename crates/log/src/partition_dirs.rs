@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_kafkas() {
+    fn partition_directory_names_match_apache_kafka() {
         for known in [dir("a", 0), dir("a-b.c_d-7", 12)] {
             assert_eq!(PartitionDir::parse(&known.name()), Some(known));
         }
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_aside_is_no_partition_and_is_removed_if_it_was_to_be() {
+    fn listing_partitions_skips_stray_directories_and_removes_deleted_ones() {
         let root = tempfile::tempdir().unwrap();
         let dirs = PartitionDirs::of(root.path());
         let long = dir(&"t".repeat(249), 3);

@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas() {
+    fn snapshot_file_names_match_apache_kafka() {
         let id = SnapshotId {
             end: Offset(42),
             epoch: LeaderEpoch(3),

@@ -61,7 +61,7 @@ mod tests {
     use klamm_protocol::VersionRange;
 
     #[test]
-    fn each_version_preserves_its_supported_fields() {
+    fn election_state_round_trips_the_fields_of_each_quorum_state_version() {
         let directory = Uuid::from_bytes([7; 16]);
         let voter = |id| Voter {
             key: ReplicaKey::new(BrokerId(id), directory),
@@ -75,10 +75,10 @@ mod tests {
             voted: Some(ReplicaKey::new(BrokerId(2), directory)),
         };
         let data = state.to_data(KRaftVersion::DYNAMIC, &voters);
-        klamm_protocol::encode(&data, 1).expect("it fits version 1");
+        klamm_protocol::encode(&data, 1).expect("quorum state should encode as version 1");
         assert_eq!(ElectionState::from_data(&data), state);
         let data = state.to_data(KRaftVersion::STATIC, &voters);
-        klamm_protocol::encode(&data, 0).expect("it fits version 0");
+        klamm_protocol::encode(&data, 0).expect("quorum state should encode as version 0");
         let ids: Vec<i32> = data
             .current_voters
             .iter()

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn divergence_names_the_epoch_and_offset() {
+    fn log_divergence_message_includes_the_epoch_and_offset() {
         let incident = Incident::CommittedRecordsDiverge {
             leader: BrokerId(1),
             epoch: LeaderEpoch(7),
@@ -286,11 +286,14 @@ mod tests {
             high_watermark: Offset(371),
         };
         let expected = "high watermark 371 (the leader's epoch 6 ends at offset 361)";
-        assert!(incident.to_string().contains(expected), "{incident}");
+        assert!(
+            incident.to_string().contains(expected),
+            "unexpected message: {incident}"
+        );
     }
 
     #[test]
-    fn unexpected_error_names_the_peer_and_a_remedy() {
+    fn unexpected_error_message_includes_the_peer_and_a_suggested_fix() {
         let said = |node, error| {
             let api = ApiKey::FETCH;
             let node = BrokerId(node);
@@ -299,11 +302,11 @@ mod tests {
         let other = said(-3, ErrorCode::INCONSISTENT_CLUSTER_ID);
         assert!(
             other.starts_with("bootstrap server 2 responded to Fetch (1) with "),
-            "{other}"
+            "message must name the bootstrap server: {other}"
         );
         assert!(
             other.contains("check controller.quorum.bootstrap.servers"),
-            "{other}"
+            "message must name the config to check: {other}"
         );
         let unknown = said(100, ErrorCode::UNKNOWN_SERVER_ERROR);
         assert_eq!(

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn later_epoch_beats_longer_log() {
+    fn log_with_a_later_leader_epoch_is_preferred_over_a_longer_log() {
         assert_eq!(best(&[at(Some(0), 2100), at(Some(2), 1000)]), Some(1));
         assert_eq!(best(&[at(Some(2), 100), at(Some(2), 1000)]), Some(1));
         assert_eq!(best(&[at(Some(2), 100), at(Some(2), 100)]), Some(0));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn log_without_records_wins_only_by_end_offset() {
+    fn empty_log_is_preferred_only_if_its_end_offset_is_higher() {
         assert_eq!(best(&[at(None, 0), at(Some(0), 1)]), Some(1));
         assert_eq!(best(&[at(Some(3), 100), at(None, 1000)]), Some(1));
         assert_eq!(best(&[at(None, 1000), at(Some(3), 1000)]), Some(1));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn log_without_records_extends_only_another_without() {
+    fn empty_log_is_never_a_superset_of_a_log_with_records() {
         assert!(!at(None, 1000).extends(at(Some(2), 500), None));
         assert!(at(None, 1000).extends(at(None, 500), None));
         assert!(at(Some(2), 1000).extends(at(None, 500), None));
@@ -207,7 +207,7 @@ mod tests {
     proptest! {
         /// In each epoch one replica leads and appends, and the other may copy a prefix of its log.
         #[test]
-        fn comparison_matches_the_records(
+        fn log_comparison_by_leader_epochs_matches_a_record_by_record_comparison(
             epochs in prop::collection::vec((0..2usize, 0..4usize, prop::option::of(0..30usize)), 0..12)
         ) {
             let mut logs = [Vec::new(), Vec::new()];

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_become_spaces() {
+    fn json_comments_are_replaced_with_spaces() {
         for (text, without) in [
             ("{} // a \"b\n{}", "{}        \n{}"),
             ("{ /* a\n \" b */ }", "{     \n        }"),

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_keep_their_words() {
+    fn field_names_convert_to_snake_case_and_camel_case() {
         assert_eq!(snake_case("ThrottleTimeMs"), "throttle_time_ms");
         assert_eq!(snake_case("KRaftVersion"), "k_raft_version");
         assert_eq!(snake_case("ELR"), "elr");

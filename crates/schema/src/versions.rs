@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_comes_back() {
+    fn version_ranges_round_trip_through_text() {
         for text in ["none", "0", "3+", "0-2"] {
             assert_eq!(
                 text.parse::<Versions>().map(|v| v.to_string()),
@@ -114,12 +114,15 @@ mod tests {
             );
         }
         for text in ["", "+", "-1", "2-1", "a", "1-", "99999"] {
-            assert!(text.parse::<Versions>().is_err(), "{text}");
+            assert!(
+                text.parse::<Versions>().is_err(),
+                "invalid version range must be rejected: {text}"
+            );
         }
     }
 
     #[test]
-    fn ranges_intersect_and_cover() {
+    fn version_ranges_support_intersection_and_containment() {
         let versions = |text: &str| text.parse::<Versions>().unwrap();
         assert_eq!(versions("0-4").intersect(versions("2+")), versions("2-4"));
         assert!(versions("0-1").intersect(versions("2+")).is_empty());

@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_unescaped_as_in_java() {
+    fn jaas_values_are_unescaped_as_in_java() {
         for (written, value) in [
             (r#""a;b=c//d""#, "a;b=c//d"),
             (r#"'it"s'"#, "it\"s"),
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_do_not_quote_the_text() {
+    fn jaas_syntax_errors_do_not_echo_the_input() {
         for text in [
             "hunter2",
             "a.B hunter2;",
@@ -325,16 +325,16 @@ mod tests {
             let error = parse_inline(text).err().expect(text);
             assert!(
                 error.contains("column") && !error.contains("hunter2"),
-                "{error}"
+                "error must give the column and omit the input: {error}"
             );
         }
     }
 
     #[test]
-    fn file_yields_the_named_section_with_properties_expanded() {
+    fn jaas_file_section_is_selected_by_name_with_system_properties_expanded() {
         let text = "Other { a.A required x=\"${unset}\"; };\nKafkaClient {\n b.B required keyTab=\"${dir}/k\";\n};";
         let parse = |section| parse_file(text, section, |name| (name == "dir").then_some("/etc"));
-        let module = parse("KafkaClient").expect("valid");
+        let module = parse("KafkaClient").expect("KafkaClient section should parse");
         assert_eq!(
             (&*module.class, module.options.get("keyTab")),
             ("b.B", Some("/etc/k"))

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credential_is_fetched_again_only_when_due() {
+    fn cached_credential_is_reused_until_its_refresh_time() {
         let cache = Cache::new();
         let fetch = |value: u8, seconds| cache.fresh(|| Ok((value, Duration::from_secs(seconds))));
         assert_eq!(
@@ -287,7 +287,8 @@ mod tests {
         // The claims are {"exp":100}.
         let body = br#"{"access_token":"e30.eyJleHAiOjEwMH0.","expires_in":60}"#;
         for (now, seconds) in [(0, 60), (90, 10), (200, 0)] {
-            let (_, lifetime) = oauth::parse_token_response(200, body, now).expect("a token");
+            let (_, lifetime) =
+                oauth::parse_token_response(200, body, now).expect("token response should parse");
             assert_eq!(lifetime.as_secs(), seconds);
         }
     }

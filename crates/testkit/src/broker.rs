@@ -122,7 +122,10 @@ impl ScriptedBroker {
     /// Connects, registers, and waits until the broker is unfenced.
     pub async fn start(controller: &ServerAddress, incarnation: Incarnation) -> Self {
         let mut broker = Self::connect(controller, incarnation).await;
-        broker.register().await.expect("the broker registers");
+        broker
+            .register()
+            .await
+            .expect("broker registration should succeed");
         broker.unfence().await;
         broker
     }
@@ -193,8 +196,11 @@ impl BackgroundBroker {
         respond: impl Fn(&Bytes) -> Option<Bytes> + Clone + Send + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
-        let listener = listener.expect("a loopback port is free");
-        incarnation.port = listener.local_addr().expect("the listener is bound").port();
+        let listener = listener.expect("failed to bind a loopback port");
+        incarnation.port = listener
+            .local_addr()
+            .expect("listener should have a local address")
+            .port();
         let tasks = vec![tokio::spawn(serve(listener, respond))];
         let mut this = Self { tasks };
         let mut broker = ScriptedBroker::connect(controller, incarnation).await;
@@ -202,7 +208,10 @@ impl BackgroundBroker {
         if let Some(log_end) = log_end {
             broker.follower.skip_to(log_end);
         }
-        broker.register().await.expect("the broker registers");
+        broker
+            .register()
+            .await
+            .expect("broker registration should succeed");
         broker.unfence().await;
 
         let ScriptedBroker {
@@ -243,8 +252,12 @@ impl Drop for BackgroundBroker {
 /// A loopback port that accepts every connection and closes it at once.
 pub fn closing_port() -> u16 {
     static PORT: LazyLock<u16> = LazyLock::new(|| {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
-        let port = listener.local_addr().expect("the listener is bound").port();
+        let listener =
+            std::net::TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
+        let port = listener
+            .local_addr()
+            .expect("listener should have a local address")
+            .port();
         std::thread::spawn(move || listener.incoming().for_each(drop));
         port
     });

@@ -88,10 +88,10 @@ impl MetadataFollower {
             .image()
             .topics()
             .by_name(topic)
-            .expect("the topic exists");
+            .expect("topic should exist");
         topic
             .partition(PartitionIndex(index))
-            .expect("the partition exists")
+            .expect("partition should exist")
     }
 
     /// The offset of the last record that is known to be committed.
@@ -126,12 +126,15 @@ impl MetadataFollower {
                 &follower.snapshot_request(end, snapshot.epoch, 0),
             ),
         };
-        let request = request.expect("a valid request");
+        let request = request.expect("failed to encode the fetch request");
         let stream = TcpStream::connect((controller.host(), controller.port())).await;
-        let mut stream = stream.expect("a connection");
+        let mut stream = stream.expect("failed to connect to the controller");
         let sent = stream.write_all(&request.into_bytes()).await;
-        sent.expect("the request is sent");
-        let size = stream.read_u32().await.expect("a response");
+        sent.expect("failed to send the fetch request");
+        let size = stream
+            .read_u32()
+            .await
+            .expect("failed to read the response size");
         (stream, size)
     }
 
@@ -176,7 +179,7 @@ impl MetadataFollower {
         }
         assert_eq!(
             partition.diverging_epoch.end_offset, -1,
-            "the log has diverged"
+            "follower's metadata log has diverged from the leader's"
         );
         if partition.error_code != 0 {
             // The next fetch uses the leader epoch from this response.
@@ -304,12 +307,12 @@ impl MetadataFollower {
     /// Whether a registered broker is fenced in the image.
     pub fn is_fenced(&self, id: i32) -> bool {
         let broker = self.image().cluster().broker(BrokerId(id));
-        broker.expect("the broker is registered").fenced
+        broker.expect("broker should be registered").fenced
     }
 }
 
 fn batches(bytes: bytes::Bytes) -> Vec<RecordBatch> {
-    let batches = Batches::new(bytes).map(|batch| match batch.expect("a valid batch") {
+    let batches = Batches::new(bytes).map(|batch| match batch.expect("failed to parse a batch") {
         Batch::V2(batch) => batch,
         Batch::Legacy(batch) => panic!("unexpected legacy batch: {batch:?}"),
     });
@@ -320,10 +323,17 @@ fn apply(loader: &mut Loader, batch: &RecordBatch) {
     if batch.header().attributes.is_control() {
         return;
     }
-    let records = batch.records(DecompressLimit::DEFAULT).expect("records");
+    let records = batch
+        .records(DecompressLimit::DEFAULT)
+        .expect("failed to read the batch's records");
     for record in &records {
-        let value = record.expect("a record").value_bytes().expect("a value");
-        let record = Record::decode(&value).expect("a metadata record");
-        loader.apply(record).expect("the record applies");
+        let value = record
+            .expect("failed to parse a record")
+            .value_bytes()
+            .expect("metadata record should have a value");
+        let record = Record::decode(&value).expect("failed to decode a metadata record");
+        loader
+            .apply(record)
+            .expect("failed to apply a metadata record");
     }
 }

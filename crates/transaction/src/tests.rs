@@ -210,7 +210,7 @@ fn transaction_completes_once_every_marker_is_acknowledged() {
 }
 
 #[test]
-fn markers_wait_for_a_leader_but_not_for_a_deleted_topic() {
+fn transaction_markers_wait_for_a_leaderless_partition_but_not_a_deleted_topic() {
     let mut fixture = Fixture::new(2, 0);
     fixture.add(producer(1, 0), LEADERLESS).unwrap();
     fixture.end(producer(1, 0), true).unwrap();
@@ -226,7 +226,7 @@ fn markers_wait_for_a_leader_but_not_for_a_deleted_topic() {
 }
 
 #[test]
-fn new_producer_aborts_and_fences_its_predecessor() {
+fn init_producer_id_aborts_the_open_transaction_and_fences_the_old_producer() {
     for level in 0..=2 {
         let mut fixture = Fixture::new(level, 0);
         fixture.add(producer(1, 0), 0).unwrap();
@@ -243,7 +243,7 @@ fn new_producer_aborts_and_fences_its_predecessor() {
 }
 
 #[test]
-fn epoch_bump_is_idempotent_even_when_it_overflows() {
+fn producer_epoch_bump_is_idempotent_even_when_it_overflows() {
     for (epoch, expected) in [(3, granted(1, 4)), (i16::MAX - 1, granted(2, 0))] {
         let mut fixture = Fixture::new(2, epoch);
         assert_eq!(fixture.init(Some(producer(1, epoch))), expected);
@@ -252,7 +252,7 @@ fn epoch_bump_is_idempotent_even_when_it_overflows() {
 }
 
 #[test]
-fn commit_in_the_last_epoch_rotates_the_producer_id_across_failovers() {
+fn commit_at_the_max_producer_epoch_rotates_the_producer_id_across_failovers() {
     let last = producer(1, i16::MAX - 1);
     let mut fixture = Fixture::new(2, last.epoch);
     fixture.add(last, 0).unwrap();
@@ -283,7 +283,7 @@ fn timed_out_transaction_is_aborted_and_its_producer_can_recover() {
 }
 
 #[test]
-fn only_version_2_can_abort_without_a_transaction() {
+fn abort_without_an_open_transaction_requires_transaction_version_2() {
     for (level, expected) in [(1, INVALID_STATE), (2, granted(1, 1))] {
         let mut fixture = Fixture::new(level, 0);
         assert_eq!(fixture.end(producer(1, 0), true), INVALID_STATE);
@@ -292,7 +292,7 @@ fn only_version_2_can_abort_without_a_transaction() {
 }
 
 #[test]
-fn idle_id_expires() {
+fn idle_transactional_id_expires() {
     let mut fixture = Fixture::new(2, 0);
     fixture.advance(6 * 86_400);
     assert_eq!(fixture.describe(), "Empty []");
@@ -307,7 +307,7 @@ fn idle_id_expires() {
 }
 
 #[test]
-fn invalid_requests_write_nothing() {
+fn invalid_transaction_requests_write_no_records() {
     let mut fixture = Fixture::new(2, 0);
     for (id, timeout_ms, error) in [
         ("", 1, ErrorCode::INVALID_REQUEST),
@@ -329,7 +329,7 @@ fn invalid_requests_write_nothing() {
 }
 
 #[test]
-fn size_limit_rejects_growth_but_not_an_abort() {
+fn transaction_log_batch_limit_rejects_new_ids_and_partitions_but_not_aborts() {
     let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
     for level in 0..=2 {
         let mut fixture = Fixture::new(level, 0);
@@ -350,7 +350,7 @@ fn size_limit_rejects_growth_but_not_an_abort() {
 }
 
 #[test]
-fn listing_applies_every_filter() {
+fn list_transactions_filters_by_state_producer_id_and_duration() {
     let mut fixture = Fixture::new(2, 0);
     fixture.add(producer(1, 0), 0).unwrap();
     fixture.advance(1);

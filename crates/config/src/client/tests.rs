@@ -3,26 +3,26 @@ use expect_test::{Expect, expect};
 use super::*;
 
 fn read(text: &str) -> Result<(ClientSettings, Values), ConfigError> {
-    let properties = Properties::parse("client.properties", text).expect("readable");
+    let properties = Properties::parse("client.properties", text).expect("properties should parse");
     ClientSettings::read(&properties)
 }
 
 #[track_caller]
 fn error(text: &str, expected: &Expect) {
-    let error = read(text).expect_err("refused");
+    let error = read(text).expect_err("client config should be rejected");
     expected.assert_eq(&error.to_string());
 }
 
 #[track_caller]
 fn warnings(text: &str, expected: &Expect) {
-    let (_, values) = read(text).expect("accepted");
+    let (_, values) = read(text).expect("client config should be valid");
     let lines: Vec<_> = values.warnings().iter().map(ToString::to_string).collect();
     expected.assert_eq(&lines.join("\n"));
 }
 
 #[test]
-fn defaults_are_kafkas() {
-    let (settings, values) = read("").expect("accepted");
+fn client_config_defaults_match_apache_kafka() {
+    let (settings, values) = read("").expect("client config should be valid");
     assert!(values.warnings().is_empty());
     expect![[r#"
         ClientSettings {
@@ -46,11 +46,11 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn given_values_win() {
+fn explicit_client_configs_override_the_defaults() {
     let text = "bootstrap.servers = a:1 , b:2\nclient.id=ops\nrequest.timeout.ms=1000\n\
         default.api.timeout.ms=2000 \nretries=3\nretry.backoff.ms=1\nretry.backoff.max.ms=2\n\
         reconnect.backoff.ms=3\nreconnect.backoff.max.ms=4\nsecurity.protocol=plaintext";
-    let (settings, values) = read(text).expect("accepted");
+    let (settings, values) = read(text).expect("client config should be valid");
     assert!(values.warnings().is_empty());
     assert!(settings.api_timeout_is_given && settings.request_timeout_is_given);
     assert_eq!(settings.bootstrap_servers.len(), 2);
@@ -62,19 +62,20 @@ fn given_values_win() {
 }
 
 #[test]
-fn a_long_request_timeout_lengthens_the_default_of_a_call() {
-    let (settings, _) = read("request.timeout.ms=90000").expect("accepted");
+fn long_request_timeout_raises_the_default_api_timeout() {
+    let (settings, _) = read("request.timeout.ms=90000").expect("client config should be valid");
     assert_eq!(settings.default_api_timeout, Duration::from_secs(90));
 }
 
 #[test]
-fn a_short_time_for_calls_is_not_measured_by_the_default_of_requests() {
-    let (settings, _) = read("default.api.timeout.ms=20000").expect("accepted");
+fn api_timeout_below_the_default_request_timeout_is_accepted() {
+    let (settings, _) =
+        read("default.api.timeout.ms=20000").expect("client config should be valid");
     assert_eq!(settings.default_api_timeout, Duration::from_secs(20));
 }
 
 #[test]
-fn wrong_values_are_all_named_with_file_and_line() {
+fn every_invalid_value_is_reported_with_its_file_and_line() {
     error(
         "request.timeout.ms=30s\n\nretries=-1\nretry.backoff.ms=2147483648",
         &expect![[r#"
@@ -108,7 +109,7 @@ fn maximum_backoff_below_the_initial_one_is_a_warning() {
 }
 
 #[test]
-fn protocols_of_a_later_release() {
+fn client_settings_reject_unsupported_and_unknown_security_protocols() {
     error(
         "client.id=x\nsecurity.protocol=SASL_SSL",
         &expect![
@@ -145,8 +146,11 @@ fn security_keys_are_ignored_with_a_warning_and_never_shown() {
         client.properties:2: sasl.jaas.config is ignored: connections are PLAINTEXT
         client.properties:3: sasl.mechanism is ignored: connections are PLAINTEXT"#]],
     );
-    let debug = format!("{:?}", read(text).expect("accepted"));
-    assert!(!debug.contains("hunter2"), "{debug}");
+    let debug = format!("{:?}", read(text).expect("client config should be valid"));
+    assert!(
+        !debug.contains("hunter2"),
+        "Debug output leaks a secret: {debug}"
+    );
 }
 
 #[test]

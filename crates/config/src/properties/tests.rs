@@ -1,7 +1,7 @@
 use super::*;
 
 fn entries(text: &str) -> Vec<(String, String, u32)> {
-    let properties = Properties::parse("f", text).expect("readable");
+    let properties = Properties::parse("f", text).expect("properties should parse");
     properties
         .iter()
         .map(|p| (p.key.clone(), p.value.clone(), p.line))
@@ -18,7 +18,7 @@ fn one(text: &str, key: &str, value: &str) {
 }
 
 #[test]
-fn separators_are_equals_colon_and_blanks() {
+fn property_key_is_separated_by_equals_colon_or_whitespace() {
     for text in [
         "a=b",
         "a:b",
@@ -43,7 +43,7 @@ fn separators_are_equals_colon_and_blanks() {
 }
 
 #[test]
-fn escapes() {
+fn backslash_escapes_in_properties_are_decoded() {
     one(r"a\=b=c", "a=b", "c");
     one(r"a\:b\ c:d", "a:b c", "d");
     one(r"a\\=b", r"a\", "b");
@@ -54,10 +54,10 @@ fn escapes() {
 }
 
 #[test]
-fn broken_escapes_name_the_line() {
+fn invalid_escape_error_includes_the_line_number() {
     let error = |text| {
         Properties::parse("c.properties", text)
-            .expect_err("broken")
+            .expect_err("invalid escape should be rejected")
             .to_string()
     };
     let digits =
@@ -72,7 +72,7 @@ fn broken_escapes_name_the_line() {
 }
 
 #[test]
-fn comments_and_blank_lines_are_skipped_and_lines_counted() {
+fn comments_and_blank_lines_are_skipped_but_count_in_line_numbers() {
     let text = "# c\n! d\n\n  \t\n  # e \\\na=1\r\nb=2\rc=3";
     let expected = [("a", "1", 6), ("b", "2", 7), ("c", "3", 8)];
     assert_eq!(
@@ -100,8 +100,8 @@ fn continuation_lines_join_without_their_indent() {
 }
 
 #[test]
-fn the_last_of_a_repeated_key_counts() {
-    let properties = Properties::parse("f", "a=1\na=2").expect("readable");
+fn last_value_of_a_duplicate_key_takes_precedence() {
+    let properties = Properties::parse("f", "a=1\na=2").expect("properties should parse");
     assert_eq!(
         properties.get("a").map(|p| (p.value.as_str(), p.line)),
         Some(("2", 2))
@@ -110,11 +110,12 @@ fn the_last_of_a_repeated_key_counts() {
 }
 
 #[test]
-fn debug_hides_secrets() {
-    let properties = Properties::parse("f", "ssl.key.password=hunter2\na=1").expect("readable");
+fn properties_debug_output_hides_secrets() {
+    let properties =
+        Properties::parse("f", "ssl.key.password=hunter2\na=1").expect("properties should parse");
     let debug = format!("{properties:?}");
     assert!(
         !debug.contains("hunter2") && debug.contains("[hidden]"),
-        "{debug}"
+        "Debug output must hide the password: {debug}"
     );
 }

@@ -41,7 +41,7 @@ fn resolve(entries: &str) -> Properties {
 }
 
 #[test]
-fn references_are_substituted_once() {
+fn config_provider_references_are_substituted_without_recursion() {
     for (template, expected) in [
         ("${e:ZONE}", "north"),
         ("${e::ZONE}", "north"),
@@ -60,7 +60,7 @@ fn references_are_substituted_once() {
 }
 
 #[test]
-fn failed_reference_is_an_error_only_for_a_key_in_use() {
+fn unresolved_config_provider_reference_is_an_error_only_for_a_used_key() {
     for (template, cause) in [
         ("${e:UNSET}", "UNSET is not set"),
         ("${e:ZONE2}", "does not match"),
@@ -77,13 +77,13 @@ fn failed_reference_is_an_error_only_for_a_key_in_use() {
     ] {
         let read = |key| client_keys().read(&resolve(&format!("{key}={template}")));
         let error = read("client.id").unwrap_err().to_string();
-        assert!(error.contains(cause), "{error}");
+        assert!(error.contains(cause), "unexpected error: {error}");
         assert!(read("unused").unwrap().warnings()[0].what.contains(cause));
     }
 }
 
 #[test]
-fn resolved_values_do_not_appear_in_messages() {
+fn config_provider_values_do_not_appear_in_errors_or_warnings() {
     let properties = resolve("retries=${d:/s:pass}\nclient.id=x${d:/s:pass}");
     let entry = properties.get("client.id").unwrap();
     let quoting = format!("bad {:?}, at SWORDFISH", entry.value);
@@ -93,9 +93,12 @@ fn resolved_values_do_not_appear_in_messages() {
     let warning = reading.values().warnings()[0].to_string();
     let error = reading.finish().unwrap_err();
     let text = format!("{error} {warning} {properties:?}").to_lowercase();
-    assert!(text.starts_with("f:1: retries=${d:/s:pass}: "), "{text}");
+    assert!(
+        text.starts_with("f:1: retries=${d:/s:pass}: "),
+        "error must show the unresolved reference: {text}"
+    );
     assert!(
         !text.contains("hunter2") && !text.contains("swordfish"),
-        "{text}"
+        "message leaks a resolved value: {text}"
     );
 }

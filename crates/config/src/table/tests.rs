@@ -5,7 +5,7 @@ fn parse(kind: Kind, text: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn numbers_keep_their_bounds() {
+fn numeric_config_values_are_checked_against_their_range() {
     let int = Kind::Int { min: -1, max: 9 };
     assert_eq!(parse(int, " 9 "), Ok(Value::Int(9)));
     for text in ["10", "-2", "", "1.0", "0x1", "99999999999"] {
@@ -35,7 +35,7 @@ fn numbers_keep_their_bounds() {
 }
 
 #[test]
-fn words_lists_and_switches() {
+fn string_list_boolean_and_enum_config_values_are_parsed() {
     assert_eq!(
         parse(Kind::String, " a b "),
         Ok(Value::String("a b".to_owned()))
@@ -53,22 +53,22 @@ fn words_lists_and_switches() {
 }
 
 #[test]
-fn secrets_are_known_by_name() {
+fn secret_config_keys_are_recognized_by_name() {
     for key in [
         "ssl.key.password",
         "sasl.jaas.config",
         "ssl.keystore.key",
         "my.api.TOKEN",
     ] {
-        assert!(is_secret(key), "{key}");
+        assert!(is_secret(key), "{key} must be treated as a secret");
     }
     for key in ["ssl.keystore.location", "client.id"] {
-        assert!(!is_secret(key), "{key}");
+        assert!(!is_secret(key), "{key} must not be treated as a secret");
     }
 }
 
 #[test]
-fn a_wrong_secret_is_not_shown() {
+fn error_for_an_invalid_secret_omits_its_value() {
     static TABLE: KeyTable = KeyTable {
         keys: &[Key {
             name: "my.secret",
@@ -79,8 +79,11 @@ fn a_wrong_secret_is_not_shown() {
         unused: &[],
         silent: &[],
     };
-    let properties = Properties::parse("f", "my.secret=hunter2").expect("readable");
-    let error = TABLE.read(&properties).expect_err("refused").to_string();
+    let properties = Properties::parse("f", "my.secret=hunter2").expect("properties should parse");
+    let error = TABLE
+        .read(&properties)
+        .expect_err("invalid config should be rejected")
+        .to_string();
     assert_eq!(
         error,
         "f:1: my.secret: the value must be a whole number from 0 to 1"
@@ -108,7 +111,7 @@ fn cross_key_and_value_errors_are_reported_together() {
         silent: &["other", "others."],
     };
     let text = "my.secret=hunter2\nother=1\nothers.x=2\nidle.x=3\nothre=4\na.number=1\na.number=7";
-    let properties = Properties::parse("f", text).expect("readable");
+    let properties = Properties::parse("f", text).expect("properties should parse");
     let mut reading = TABLE.begin(&properties);
     assert!(reading.has("a.number") && !reading.values().is_given("a.number"));
     assert_eq!(reading.values().int("a.number"), Some(0));
@@ -120,7 +123,10 @@ fn cross_key_and_value_errors_are_reported_together() {
         .iter()
         .map(|w| w.to_string())
         .collect();
-    let error = reading.finish().expect_err("refused").to_string();
+    let error = reading
+        .finish()
+        .expect_err("invalid config should be rejected")
+        .to_string();
     expect_test::expect![[r#"
         f:7: a.number=7: the value must be a whole number from 0 to 1
         f:1: my.secret: is short
@@ -133,11 +139,14 @@ fn cross_key_and_value_errors_are_reported_together() {
 }
 
 #[test]
-fn quotes_and_trailing_comments_get_a_hint() {
+fn error_for_a_value_with_quotes_or_a_trailing_comment_includes_a_hint() {
     for (text, hint) in [("retries='3'", "quotes"), ("retries=3 # few", "comment")] {
         let properties = Properties::parse("f", text).unwrap();
         let error = crate::client_keys().read(&properties).unwrap_err();
-        assert!(error.to_string().contains(hint), "{error}");
+        assert!(
+            error.to_string().contains(hint),
+            "error lacks the hint: {error}"
+        );
     }
 }
 
@@ -148,16 +157,16 @@ const RETENTION: KeyTable = KeyTable {
 };
 
 #[test]
-fn suggestion_names_a_different_unit() {
+fn suggestion_for_an_unknown_key_states_the_unit_if_it_differs() {
     let warning = RETENTION.no_such_key("log.retention.days");
     assert!(
         warning.contains("log.retention.ms, in milliseconds"),
-        "{warning}"
+        "warning must state the unit: {warning}"
     );
 }
 
 #[test]
-fn error_hides_a_secret_that_was_joined_to_the_value() {
+fn error_hides_a_password_property_embedded_in_another_value() {
     for joint in [" ", "\\\n", " a=b "] {
         let text = format!("log.retention.ms=5{joint}ssl.key.password=hunter2");
         let properties = Properties::parse("file", &text).unwrap();
@@ -167,13 +176,13 @@ fn error_hides_a_secret_that_was_joined_to_the_value() {
         let error = reading.finish().unwrap_err().to_string();
         assert!(
             error.contains("password=[hidden]") && !error.contains("hunter2"),
-            "{error}"
+            "error must hide the password: {error}"
         );
     }
 }
 
 #[test]
-fn error_names_an_unresolved_reference_as_its_cause() {
+fn invalid_value_error_reports_the_unresolved_config_provider_reference() {
     let mut properties = Properties::parse("file", "log.retention.ms=${env:X}").unwrap();
     let failed = Resolution::Failed("X is not set".into());
     properties
@@ -182,5 +191,8 @@ fn error_names_an_unresolved_reference_as_its_cause() {
     let mut reading = RETENTION.begin(&properties);
     reading.wrong("log.retention.ms", "not a number");
     let error = reading.finish().unwrap_err().to_string();
-    assert!(error.contains("X is not set"), "{error}");
+    assert!(
+        error.contains("X is not set"),
+        "error must name the unset variable: {error}"
+    );
 }

@@ -22,7 +22,7 @@ fn batches(partition: i32) -> impl Iterator<Item = Batch> {
 }
 
 #[test]
-fn groups_and_transactional_offsets_are_loaded() {
+fn groups_and_transactional_offsets_written_by_apache_kafka_are_loaded() {
     let mut h = Harness::new();
     h.apply(RemoveTopicRecord {
         topic_id: ORDERS,
@@ -36,7 +36,7 @@ fn groups_and_transactional_offsets_are_loaded() {
     }
     assert!(
         states.contains("classic Stable") && states.contains("consumer Stable"),
-        "{states:?}"
+        "both group types must reach Stable: {states:?}"
     );
     h.run(GroupCoordinator::activate);
     assert_eq!(h.groups(), ["classic Empty", "consumer Empty"]);
@@ -52,7 +52,7 @@ fn groups_and_transactional_offsets_are_loaded() {
 }
 
 #[test]
-fn share_group_keeps_its_id_and_records() {
+fn loaded_share_group_cannot_be_joined_as_a_classic_group_or_deleted() {
     let mut h = Harness::new();
     for batch in batches(2) {
         klamm_coordinator::replay(&mut h.coordinator, &batch).unwrap();
@@ -70,7 +70,7 @@ fn share_group_keeps_its_id_and_records() {
 }
 
 #[test]
-fn streams_group_keeps_its_offsets() {
+fn offsets_of_a_loaded_streams_group_are_not_expired_or_overwritten() {
     let mut h = Harness::new();
     h.commit(commit("", -1, 0, 5), 9);
     let key = StreamsGroupMetadataKey {

@@ -122,7 +122,7 @@ impl Harness {
 }
 
 #[test]
-fn follower_receives_the_leaders_assignment_and_keeps_it_after_a_reload() {
+fn sync_group_returns_the_leaders_assignment_even_after_a_coordinator_reload() {
     let mut h = Harness::new();
     let [leader, follower] = h.joined_pair();
     assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
@@ -136,7 +136,7 @@ fn follower_receives_the_leaders_assignment_and_keeps_it_after_a_reload() {
 }
 
 #[test]
-fn leader_that_never_syncs_is_removed_after_the_rebalance_timeout() {
+fn group_leader_that_never_syncs_is_removed_after_the_rebalance_timeout() {
     let mut h = Harness::new();
     let [leader, follower] = h.joined_pair();
     let waiting = h.sync(&follower, b"");
@@ -178,7 +178,7 @@ fn unused_member_id_delays_a_rebalance_until_it_expires() {
 }
 
 #[test]
-fn initial_delay_is_extended_for_new_members_who_then_vote_on_the_protocol() {
+fn new_members_extend_the_initial_rebalance_delay_and_vote_on_the_protocol() {
     let mut h = Harness::with(|it| it.initial_rebalance_delay = Duration::from_secs(3));
     let preferences = [&["a", "b"][..], &["c", "b", "a"], &["b", "a"]];
     let [first, ..] = preferences.map(|it| h.send(Request::JoinGroup(join("", it)), 3));
@@ -228,7 +228,7 @@ fn static_member_is_removed_by_instance_id() {
 }
 
 #[test]
-fn longest_instance_id_can_be_stored() {
+fn group_instance_id_of_maximum_length_survives_a_coordinator_reload() {
     let mut h = Harness::new();
     let member = h.call(static_join("", &"x".repeat(32_767)), 9);
     h.sync(&member, b"");

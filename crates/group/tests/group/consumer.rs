@@ -77,11 +77,15 @@ fn partition_moves_only_after_its_owner_revokes_it() {
     assert_eq!(h.groups(), ["consumer Stable"]);
     let records = h.log.len();
     h.beat(heartbeat("b", 3, &[2, 3])).unwrap();
-    assert_eq!(h.log.len(), records, "a steady heartbeat writes nothing");
+    assert_eq!(
+        h.log.len(),
+        records,
+        "a heartbeat without changes must write no records"
+    );
 }
 
 #[test]
-fn previous_epoch_is_valid_only_for_partitions_that_the_member_kept() {
+fn previous_member_epoch_is_valid_only_for_partitions_that_are_still_assigned() {
     let mut h = Harness::revoking();
     h.beat(heartbeat("a", 2, &[0, 1])).unwrap();
     h.reload();
@@ -129,7 +133,7 @@ fn group_config_overrides_the_session_timeout_within_the_brokers_bounds() {
 }
 
 #[test]
-fn members_that_expire_together_are_deleted_in_several_batches() {
+fn members_whose_sessions_expire_together_are_deleted_in_several_batches() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
     for id in 0..50 {
         h.beat(heartbeat(&id.to_string(), 0, &[])).unwrap();
@@ -140,7 +144,7 @@ fn members_that_expire_together_are_deleted_in_several_batches() {
 }
 
 #[test]
-fn regex_follows_the_visible_topics_whose_whole_name_matches() {
+fn regex_subscription_tracks_authorized_topics_that_fully_match() {
     let mut h = Harness::new();
     let by_regex = |epoch| Heartbeat {
         subscribed_topic_names: None,
@@ -187,7 +191,7 @@ fn static_member_is_replaced_only_after_it_leaves() {
 }
 
 #[test]
-fn rejected_heartbeats_write_nothing() {
+fn rejected_consumer_group_heartbeats_write_no_records() {
     let mut h = Harness::with(|it| it.consumer_max_size = 1);
     h.beat(heartbeat("a", 0, &[])).unwrap();
     let mut check = |error, edit: fn(&mut Heartbeat)| {
@@ -215,7 +219,7 @@ fn rejected_heartbeats_write_nothing() {
 }
 
 #[test]
-fn group_is_upgraded_and_downgraded_with_its_members() {
+fn group_migrates_online_between_the_classic_and_consumer_protocols() {
     for (allows_downgrade, state) in [
         (true, "classic PreparingRebalance"),
         (false, "consumer Assigning"),
@@ -237,7 +241,7 @@ fn group_is_upgraded_and_downgraded_with_its_members() {
 }
 
 #[test]
-fn refused_upgrade_leaves_the_classic_group_stable() {
+fn rejected_upgrade_to_the_consumer_protocol_leaves_the_classic_group_stable() {
     let with_user_data = b"\0\0\0\0\0\0\0\0\0\x01x";
     for (allows_upgrade, assignment) in [(false, ASSIGNMENT), (true, b"?"), (true, with_user_data)]
     {
@@ -252,7 +256,7 @@ fn refused_upgrade_leaves_the_classic_group_stable() {
 }
 
 #[test]
-fn full_group_is_upgraded_only_by_a_restarted_static_member() {
+fn classic_group_at_max_size_is_upgraded_only_by_a_restarted_static_member() {
     let mut h = Harness::with(|it| it.consumer_max_size = 1);
     h.send(static_join("", "pod"), 9);
     assert_eq!(
@@ -265,7 +269,7 @@ fn full_group_is_upgraded_only_by_a_restarted_static_member() {
 }
 
 #[test]
-fn deferred_downgrade_completes_with_a_protocol_that_all_members_support() {
+fn deferred_downgrade_to_classic_selects_a_protocol_that_all_members_support() {
     let mut h = Harness::new();
     let dynamic_join = || Request::JoinGroup(join("b", &["sticky", "range"]));
     h.beat(static_heartbeat("a", 0)).unwrap();

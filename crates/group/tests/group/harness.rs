@@ -147,7 +147,8 @@ impl Harness {
         Option<T>: From<Response>,
     {
         let id = self.send(request, version);
-        self.response(id).expect("an immediate response")
+        self.response(id)
+            .expect("coordinator should respond immediately")
     }
 
     /// The type and state of every group.
@@ -178,7 +179,10 @@ impl Harness {
                 .iter()
                 .flat_map(|it| it.value.iter().chain([&it.key]));
             let bytes: usize = fields.map(|it| it.len()).sum();
-            assert!(bytes <= self.settings.max_batch_bytes, "oversized batch");
+            assert!(
+                bytes <= self.settings.max_batch_bytes,
+                "batch exceeds max_batch_bytes"
+            );
             let transaction = producer.map(|it| it.id);
             for record in records {
                 if transaction.is_some() {
@@ -190,7 +194,11 @@ impl Harness {
             }
         }
         for (id, response) in out.responses {
-            assert_eq!(self.responses.insert(id, response), None, "responded twice");
+            assert_eq!(
+                self.responses.insert(id, response),
+                None,
+                "coordinator responded twice to one request"
+            );
         }
     }
 }

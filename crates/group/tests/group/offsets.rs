@@ -117,7 +117,7 @@ impl Harness {
 }
 
 #[test]
-fn rejected_commits_store_nothing() {
+fn rejected_offset_commits_write_no_records() {
     let check = |version, error, edit: fn(&mut OffsetCommitRequest)| {
         let (mut h, mut request) = (Harness::new(), commit("", -1, 0, 5));
         edit(&mut request);
@@ -149,7 +149,7 @@ fn rejected_commits_store_nothing() {
 }
 
 #[test]
-fn active_group_protects_its_offsets() {
+fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
     let mut h = Harness::new();
     let id = h.stable_member(b"").member_id;
     assert_eq!(h.commit(commit(&id, 1, 0, 5), 9), ErrorCode::NONE);
@@ -185,7 +185,7 @@ fn transactional_offset_is_unstable_and_unexpired_until_its_marker() {
 }
 
 #[test]
-fn marker_does_not_undo_a_later_commit_or_deletion() {
+fn transaction_marker_does_not_undo_a_later_offset_commit_or_deletion() {
     let mut h = Harness::new();
     h.commit_in_transaction(9);
     h.commit(commit("", -1, 0, 5), 9);
@@ -198,7 +198,7 @@ fn marker_does_not_undo_a_later_commit_or_deletion() {
 }
 
 #[test]
-fn retention_of_subscribed_topics_starts_when_a_classic_group_becomes_empty() {
+fn offset_retention_of_subscribed_topics_starts_when_a_classic_group_is_empty() {
     let mut h = Harness::new();
     h.create_topic("unsubscribed", Uuid::from_bytes([2; 16]), 1);
     let member = h.stable_member(b"");
@@ -218,7 +218,7 @@ fn retention_of_subscribed_topics_starts_when_a_classic_group_becomes_empty() {
 }
 
 #[test]
-fn retention_in_an_old_request_overrides_the_brokers() {
+fn retention_time_in_offset_commit_v2_overrides_the_broker_config() {
     let mut h = Harness::new();
     h.commit(
         OffsetCommitRequest {
@@ -294,7 +294,7 @@ fn loading_an_offset_of_a_deleted_topic_keeps_the_offset_of_the_recreated_topic(
 }
 
 #[test]
-fn most_specific_dynamic_config_limits_the_size_of_a_commit() {
+fn most_specific_max_message_bytes_config_limits_the_offset_commit_size() {
     let mut h = Harness::with(|it| it.broker = BrokerId(1));
     let (ok, too_large) = (ErrorCode::NONE, ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
     let (broker_key, topic_key) = ("message.max.bytes", "max.message.bytes");

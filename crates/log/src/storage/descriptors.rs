@@ -51,7 +51,7 @@ mod tests {
     use crate::storage::OsDir;
 
     #[test]
-    fn files_that_are_open_for_later_make_room() {
+    fn emfile_closes_cached_files_and_retries() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = OsDir::open(temporary.path()).unwrap();
         let log = LogFiles::new(dir, OpenFiles::new(9));
@@ -62,7 +62,9 @@ mod tests {
             let has_failed = Cell::new(false);
             let done = with_descriptor(|| match open().count() {
                 0 => Ok(()),
-                _ if error == Errno::IO && has_failed.replace(true) => panic!("it is tried again"),
+                _ if error == Errno::IO && has_failed.replace(true) => {
+                    panic!("EIO must not be retried")
+                }
                 _ => Err(error.into()),
             });
             assert_eq!((done.is_ok(), open().count()), (left == 0, left));
@@ -70,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_is_waited_for() {
+    fn enfile_is_retried_until_a_file_descriptor_is_available() {
         let tries = Cell::new(0);
         let done = with_descriptor(|| {
             tries.set(tries.get() + 1);

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn fsync_is_skipped_only_through_the_handle_that_disables_it() {
+    fn disabling_fsync_affects_only_that_directory_handle() {
         let temporary = tempfile::tempdir().unwrap();
         let root = temporary.path().join("data");
         assert_eq!(calls_fsync(&root, Fsync::Disabled), [false; 2]);
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     #[allow(deprecated, reason = "the item is released")]
-    fn no_fsync_applies_only_below_its_root_and_while_it_exists() {
+    fn no_fsync_guard_applies_only_under_its_directory_and_until_dropped() {
         let temporary = tempfile::tempdir().unwrap();
         let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
         let disabled = compat::NoFsync::below(&root);

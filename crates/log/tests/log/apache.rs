@@ -12,7 +12,7 @@ fn segment_name(base: i64) -> String {
 }
 
 #[test]
-fn gaps_of_any_width_are_appended_recovered_and_truncated() {
+fn log_with_offset_gaps_of_any_size_supports_append_recovery_and_truncation() {
     let max = i64::from(i32::MAX);
     for gap in (max - 2..=max + 3).chain([1 << 32, 1 << 50]) {
         for first in [0, gap] {
@@ -80,7 +80,10 @@ fn recovery_refuses_old_message_formats_instead_of_truncating_them() {
                 dir.put(&segment_name(1), &[]);
             }
             let error = open(&dir, TOPIC, Recover::All).unwrap_err().to_string();
-            assert!(error.contains(&format!("has format v{magic}")), "{error}");
+            assert!(
+                error.contains(&format!("has format v{magic}")),
+                "error must name the message format: {error}"
+            );
             assert_eq!(dir.bytes(&segment_name(0)), Some(message));
         }
     }

@@ -255,7 +255,7 @@ impl Fixture {
 }
 
 #[test]
-fn only_the_latest_committed_value_of_each_key_remains() {
+fn compaction_keeps_only_the_latest_committed_value_of_each_key() {
     for seed in 0..10 {
         let (mut compacted, mut original) = (Fixture::new(), Fixture::new());
         compacted.map_bytes = [0, 1 << 20][seed as usize % 2];
@@ -276,7 +276,7 @@ fn only_the_latest_committed_value_of_each_key_remains() {
 }
 
 #[test]
-fn failure_and_crash_at_any_step_lose_nothing() {
+fn io_error_and_crash_at_any_compaction_step_lose_no_data() {
     let mut rng = fastrand::Rng::with_seed(0);
     let mut template = Fixture::new();
     template.write_random(1, 16);
@@ -324,7 +324,10 @@ fn failure_and_crash_at_any_step_lose_nothing() {
             fixture.dir.crash(Crash::Random, |n| rng.usize(..n));
 
             fixture.reopen();
-            assert!(!fixture.has_temporary_files(), "{fault:?}");
+            assert!(
+                !fixture.has_temporary_files(),
+                "temporary files remain after recovery from {fault:?}"
+            );
             assert_eq!(fixture.table(), expected, "{fault:?}");
             if is_last {
                 break;
@@ -347,7 +350,7 @@ fn compacted_log() -> Fixture {
 }
 
 #[test]
-fn recovery_point_in_a_compaction_gap_loses_nothing() {
+fn recovery_point_in_a_compaction_gap_loses_no_records() {
     let Fixture { dir, log, .. } = compacted_log();
     let expected = all(&log);
     for point in (0..=log.end().0).map(Offset) {
@@ -417,13 +420,13 @@ fn tombstones_and_markers_remain_until_their_delete_horizon() {
         assert_eq!(
             fixture.layout().split_last().unwrap().1,
             expected,
-            "at {now_ms}"
+            "wrong batches after compaction at {now_ms} ms"
         );
     }
 }
 
 #[test]
-fn codecs_and_the_last_batch_of_a_producer_are_preserved() {
+fn compaction_preserves_the_compression_codec_and_a_producers_last_batch() {
     for compression in Compression::ALL {
         let mut fixture = Fixture::new();
         fixture.write(Some(7), compression, &[(1, Some(1))]);
@@ -444,7 +447,7 @@ fn codecs_and_the_last_batch_of_a_producer_are_preserved() {
 }
 
 #[test]
-fn dirty_ratio_and_lags_decide_when_to_compact() {
+fn dirty_ratio_and_compaction_lags_decide_when_to_compact() {
     let mut fixture = Fixture::new();
     for key in 0..4 {
         fixture.write(None, Compression::None, &[(key, Some(0))]);
@@ -471,7 +474,7 @@ fn dirty_ratio_and_lags_decide_when_to_compact() {
 }
 
 #[test]
-fn truncation_and_deletion_invalidate_a_pass() {
+fn truncation_or_segment_deletion_aborts_a_compaction_in_progress() {
     let changes: [fn(&mut Log); 3] = [
         |log| _ = log.truncate_to(Offset(log.end().0 - 1)).unwrap(),
         |log| {

@@ -47,7 +47,7 @@ fn reopened(bytes: &[u8], options: LogOptions) -> Result<(Log, Recovery), LogErr
 }
 
 #[test]
-fn a_log_cut_at_any_byte_keeps_its_whole_batches() {
+fn recovery_of_a_segment_torn_at_any_byte_keeps_all_complete_batches() {
     let log = written(8);
     let (bytes, ends) = (log.bytes(), log.starts.iter().skip(1));
     let ends: Vec<usize> = ends.copied().chain([bytes.len()]).collect();
@@ -55,16 +55,20 @@ fn a_log_cut_at_any_byte_keeps_its_whole_batches() {
         for len in 0..=bytes.len() {
             let (opened, recovery) = reopened(&bytes[..len], options).unwrap();
             let whole = ends.iter().take_while(|&&end| end <= len).count();
-            assert_eq!(all(&opened), log.batches[..whole], "cut at {len}");
+            assert_eq!(
+                all(&opened),
+                log.batches[..whole],
+                "segment truncated to {len} bytes"
+            );
             let kept = whole.checked_sub(1).map_or(0, |last| ends[last]);
             let cut = recovery.cut.map_or(0, |cut| cut.bytes as usize);
-            assert_eq!(cut, len - kept, "cut at {len}");
+            assert_eq!(cut, len - kept, "segment truncated to {len} bytes");
         }
     }
 }
 
 #[test]
-fn zeros_after_the_end_are_cut_off() {
+fn recovery_truncates_trailing_zeros() {
     let log = written(4);
     let bytes = log.bytes();
     for options in BOTH {
@@ -155,7 +159,7 @@ impl Written {
 /// last batch that was not flushed, it looks like a torn end. Not covered by the CRC are a batch's
 /// base offset and leader epoch: `Written::may_be` says when they are believed.
 #[test]
-fn a_flipped_bit_is_found_where_anything_tells() {
+fn recovery_reports_or_truncates_every_detectable_bit_flip() {
     for count in [7, 8] {
         let log = written(count);
         for options in BOTH {
@@ -192,29 +196,32 @@ fn flip_all(log: &Written, known: Known, options: LogOptions) {
                 Err(LogError::Corrupt { position, .. }) => {
                     assert!(
                         !may_be && position <= last_start as u64,
-                        "{case}: {position}"
+                        "{case}: unexpected corruption error at position {position}"
                     );
                 }
                 Ok((opened, Recovery { cut: Some(_), .. })) => {
-                    assert!(!may_be && is_last && known < Known::Flushed, "{case}");
+                    assert!(
+                        !may_be && is_last && known < Known::Flushed,
+                        "{case}: only a corrupt, unflushed last batch may be truncated"
+                    );
                     assert_eq!(all(&opened), good, "{case}");
                 }
                 Ok((opened, Recovery { unsure_from, .. })) => {
-                    assert!(may_be, "{case}");
+                    assert!(may_be, "{case}: recovery missed a detectable bit flip");
                     assert_eq!(*all(&opened)[place].header(), header, "{case}");
                     // Who may have it from a leader is told.
                     let was = log.batches[place].header().base_offset;
                     let has_moved = header.base_offset != was;
                     assert_eq!(unsure_from, has_moved.then_some(was), "{case}");
                 }
-                Err(e) => panic!("{case}: {e}"),
+                Err(e) => panic!("{case}: expected a corruption error, got {e}"),
             }
         }
     }
 }
 
 #[test]
-fn offsets_end_somewhere() {
+fn batch_whose_last_offset_overflows_is_reported_as_corrupt() {
     let mut bytes = batch(0, 0, 2, 10, 0).into_bytes().to_vec();
     bytes[..8].copy_from_slice(&i64::MAX.to_be_bytes());
     let opened = reopened(&bytes, TOPIC);
@@ -222,7 +229,7 @@ fn offsets_end_somewhere() {
 }
 
 #[test]
-fn what_was_flushed_is_never_cut() {
+fn recovery_never_truncates_below_the_recovery_point() {
     let log = written(8);
     let bytes = log.bytes();
     let dir = MemDir::default();
@@ -230,12 +237,12 @@ fn what_was_flushed_is_never_cut() {
     dir.put(EPOCHS, &log.files.bytes(EPOCHS).unwrap());
     match open(&dir, SMALL, Recover::From(Offset(8))) {
         Err(LogError::Corrupt { offset, .. }) => assert_eq!(offset, Offset(7)),
-        other => panic!("{other:?}"),
+        other => panic!("expected a corruption error, got {other:?}"),
     }
     assert_eq!(
         dir.bytes(FILE).unwrap().len(),
         bytes.len() - 1,
-        "nothing is changed"
+        "failed recovery must not truncate the segment"
     );
     let (log, _) = open(&dir, SMALL, Recover::From(Offset(7))).unwrap();
     assert_eq!(log.end(), Offset(7));
@@ -243,7 +250,7 @@ fn what_was_flushed_is_never_cut() {
 
 /// Sectors that were not written read as zeros; later ones were.
 #[test]
-fn a_hole_in_what_was_not_flushed_is_cut_off() {
+fn recovery_truncates_partially_written_data_and_keeps_flushed_records() {
     for flushed in 0..12 {
         for seed in 0..200 {
             let options = BOTH[seed as usize % 2];
@@ -262,16 +269,19 @@ fn a_hole_in_what_was_not_flushed_is_cut_off() {
             drop(log);
             dir.crash(Crash::Random, |below| rng.usize(0..below));
             let (log, _) = open(&dir, options, Recover::All)
-                .unwrap_or_else(|e| panic!("flushed {flushed}, seed {seed}: {e}"));
+                .unwrap_or_else(|e| panic!("flushed {flushed}, seed {seed}: recovery failed: {e}"));
             let end = log.end().0;
-            assert!(end >= flushed, "flushed {flushed}, seed {seed}");
+            assert!(
+                end >= flushed,
+                "seed {seed}: recovery lost records below flushed offset {flushed}"
+            );
             assert_eq!(all(&log), batches[..end as usize]);
         }
     }
 }
 
 #[test]
-fn damage_in_an_earlier_segment_stops_the_start() {
+fn corruption_in_an_inactive_segment_fails_recovery() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     for base in 0..20 {
@@ -290,7 +300,7 @@ fn damage_in_an_earlier_segment_stops_the_start() {
         copy.put(FILE, &bytes[..len]);
         match open(&copy, SMALL, Recover::All) {
             Err(LogError::Corrupt { file, .. }) => assert!(file.ends_with(FILE)),
-            other => panic!("{len}: {other:?}"),
+            other => panic!("segment of {len} bytes: expected a corruption error, got {other:?}"),
         }
         // Unless it is known to be good, or not looked at.
         if len > 0 {

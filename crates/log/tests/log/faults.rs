@@ -19,7 +19,7 @@ const OPERATIONS: [Operation; 6] = [
 
 /// Appends, flushes, rolls and truncates while one operation fails, crashes, and looks.
 #[test]
-fn whatever_fails_what_was_flushed_stays() {
+fn flushed_records_survive_any_io_error_followed_by_a_crash() {
     let mut failed = [0; OPERATIONS.len()];
     for (operation, count) in OPERATIONS.into_iter().zip(&mut failed) {
         for after in 0..40 {
@@ -30,7 +30,10 @@ fn whatever_fails_what_was_flushed_stays() {
         }
     }
     for (operation, count) in OPERATIONS.into_iter().zip(failed) {
-        assert!(count > 1, "{operation:?} failed {count} times only");
+        assert!(
+            count > 1,
+            "too few faults were injected into {operation:?}: {count}"
+        );
     }
 }
 
@@ -75,16 +78,17 @@ fn fails(operation: Operation, after: usize, error: io::ErrorKind, case: &str) -
     match log.append(batch(end.0, 9, 1, 10, 0).into_bytes(), 0) {
         Ok(_) => batches.truncate(end.0 as usize),
         Err(LogError::Failed { .. }) => {}
-        Err(e) if happened => panic!("{case}: {e}"),
+        Err(e) if happened => panic!("{case}: unexpected append error: {e}"),
         Err(_) => {}
     }
     drop(log);
     let mut rng = fastrand::Rng::with_seed(after as u64);
     dir.crash(Crash::Random, |below| rng.usize(0..below));
-    let (log, _) = open(&dir, SMALL, Recover::All).unwrap_or_else(|e| panic!("{case}: {e}"));
+    let (log, _) =
+        open(&dir, SMALL, Recover::All).unwrap_or_else(|e| panic!("{case}: recovery failed: {e}"));
     assert!(
         log.end().0 >= flushed.min(truncated_to),
-        "{case}: {}",
+        "{case}: flushed records were lost, log end offset is {}",
         log.end()
     );
     let there = all(&log);
@@ -94,7 +98,7 @@ fn fails(operation: Operation, after: usize, error: io::ErrorKind, case: &str) -
 }
 
 #[test]
-fn a_flush_that_failed_is_not_tried_again() {
+fn log_rejects_flushes_and_appends_after_a_failed_fsync() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     log.append(batch(0, 0, 1, 10, 0).into_bytes(), 0).unwrap();
@@ -113,7 +117,7 @@ fn a_flush_that_failed_is_not_tried_again() {
 }
 
 #[test]
-fn a_full_disk_costs_what_did_not_fit_and_no_more() {
+fn full_disk_fails_only_the_current_append() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     let first = batch(0, 0, 1, 10, 0);
@@ -138,7 +142,7 @@ fn a_full_disk_costs_what_did_not_fit_and_no_more() {
 
 /// A broker that comes back has thousands of logs that nobody wrote to: each flush of one counts.
 #[test]
-fn a_log_of_which_everything_was_flushed_is_opened_without_a_flush() {
+fn opening_a_fully_flushed_log_does_not_fsync() {
     for (count, operation) in
         (0..12).flat_map(|count| [Operation::Sync, Operation::SyncDir].map(|op| (count, op)))
     {
@@ -160,6 +164,9 @@ fn a_log_of_which_everything_was_flushed_is_opened_without_a_flush() {
         if count == 0 {
             log.close().unwrap();
         }
-        assert!(dir.fault_is_pending(), "{operation:?}, {count} batches");
+        assert!(
+            dir.fault_is_pending(),
+            "unexpected {operation:?} on a flushed log of {count} batches"
+        );
     }
 }

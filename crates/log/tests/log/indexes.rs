@@ -52,22 +52,25 @@ fn index_files(dir: &MemDir) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn good_indexes_are_used() {
+fn valid_indexes_are_reused_after_a_clean_shutdown() {
     let (dir, batches) = written();
     let before = index_files(&dir);
     assert!(
         before.iter().all(|(_, bytes)| bytes.len() > 16),
-        "{before:?}"
+        "every index must exceed 16 bytes: {before:?}"
     );
     let (log, recovery) = open(&dir, SMALL, Recover::Closed(None)).unwrap();
-    assert!(recovery.verified_bytes < 500, "{recovery:?}");
+    assert!(
+        recovery.verified_bytes < 500,
+        "recovery scanned too many bytes: {recovery:?}"
+    );
     check(&log, &batches);
     log.close().unwrap();
     assert_eq!(index_files(&dir), before);
 }
 
 #[test]
-fn indexes_are_the_same_when_they_are_made_again() {
+fn rebuilt_indexes_are_identical_to_the_originals() {
     let (dir, batches) = written();
     let before = index_files(&dir);
     for (name, _) in &before {
@@ -80,27 +83,27 @@ fn indexes_are_the_same_when_they_are_made_again() {
 }
 
 #[test]
-fn missing_indexes() {
+fn log_is_readable_with_missing_index_files() {
     changed(|dir, name, _| dir.remove(name).unwrap());
 }
 
 #[test]
-fn empty_indexes() {
+fn log_is_readable_with_empty_index_files() {
     changed(|dir, name, _| dir.put(name, b""));
 }
 
 #[test]
-fn indexes_with_room_for_more() {
+fn log_is_readable_with_preallocated_index_files() {
     changed(|dir, name, bytes| dir.put(name, &[bytes, &[0; 2400]].concat()));
 }
 
 #[test]
-fn torn_indexes() {
+fn log_is_readable_with_truncated_index_files() {
     changed(|dir, name, bytes| dir.put(name, &bytes[..bytes.len() - 3]));
 }
 
 #[test]
-fn indexes_with_wrong_numbers() {
+fn log_is_readable_with_randomly_corrupted_index_files() {
     for seed in 0..200 {
         changed(|dir, name, bytes| {
             let mut rng = fastrand::Rng::with_seed(seed);
@@ -115,7 +118,7 @@ fn indexes_with_wrong_numbers() {
 }
 
 #[test]
-fn indexes_of_another_log() {
+fn log_is_readable_when_every_index_entry_is_wrong() {
     changed(|dir, name, bytes| {
         let other: Vec<u8> = bytes.iter().map(|byte| byte.wrapping_add(1)).collect();
         dir.put(name, &other);

@@ -33,7 +33,7 @@ struct History {
 }
 
 #[test]
-fn random_histories() {
+fn log_matches_the_model_under_random_operations_and_crashes() {
     for seed in 0..150 {
         History::new(seed).run();
     }
@@ -68,7 +68,11 @@ impl History {
                 self.check();
             }
         }));
-        assert!(outcome.is_ok(), "it came so:\n{}", self.trace.join("\n"));
+        assert!(
+            outcome.is_ok(),
+            "log model check failed after these operations:\n{}",
+            self.trace.join("\n")
+        );
     }
 
     fn step(&mut self) {
@@ -88,7 +92,7 @@ impl History {
     }
 
     fn log(&mut self) -> &mut Log {
-        self.log.as_mut().expect("it is open between two steps")
+        self.log.as_mut().expect("log should be open between steps")
     }
 
     fn new_batch(&mut self) -> RecordBatch {
@@ -193,7 +197,10 @@ impl History {
         let last = last.map(|last| last.header().partition_leader_epoch.0);
         model.epoch = last.unwrap_or(model.deleted_epoch);
         let epochs = self.log().epochs().entries();
-        assert!(epochs.iter().all(|entry| entry.start < end), "{epochs:?}");
+        assert!(
+            epochs.iter().all(|entry| entry.start < end),
+            "leader epochs must start below the truncated log end offset: {epochs:?}"
+        );
     }
 
     fn delete_before(&mut self) {
@@ -259,7 +266,10 @@ impl History {
         let end = self.log().end().0;
         self.trace.push(format!("reopened, ends at {end}"));
         let range = self.model.flushed..=self.model.end;
-        assert!(range.contains(&end), "{end} of {range:?}");
+        assert!(
+            range.contains(&end),
+            "recovered log end offset {end} is outside {range:?}"
+        );
         if crash == Crash::Process {
             assert_eq!(end, self.model.end);
         }

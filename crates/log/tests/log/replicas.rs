@@ -10,7 +10,7 @@ use klamm_protocol::{LeaderEpoch, Offset};
 use crate::support::{SMALL, batch, open};
 
 #[test]
-fn an_epoch_begins_before_its_first_batch() {
+fn new_leader_epoch_is_checkpointed_before_its_first_batch() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     log.append(batch(0, 2, 3, 10, 0).into_bytes(), 0).unwrap();
@@ -34,7 +34,7 @@ fn an_epoch_begins_before_its_first_batch() {
 }
 
 #[test]
-fn lazy_epoch_is_checkpointed_with_its_first_batch() {
+fn lazily_started_leader_epoch_is_checkpointed_with_its_first_batch() {
     let dir = MemDir::default();
     let checkpoint = || String::from_utf8(dir.bytes("leader-epoch-checkpoint").unwrap()).unwrap();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
@@ -47,7 +47,7 @@ fn lazy_epoch_is_checkpointed_with_its_first_batch() {
 }
 
 #[test]
-fn an_epoch_that_cannot_be_written_puts_the_log_out_of_use() {
+fn log_rejects_appends_after_a_failed_leader_epoch_checkpoint_write() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     dir.fail(Fault {
@@ -56,11 +56,14 @@ fn an_epoch_that_cannot_be_written_puts_the_log_out_of_use() {
         error: io::ErrorKind::StorageFull,
     });
     let failed = log.begin_epoch(LeaderEpoch(1));
-    assert!(matches!(failed, Err(LogError::Io { .. })), "{failed:?}");
+    assert!(
+        matches!(failed, Err(LogError::Io { .. })),
+        "expected an I/O error, got {failed:?}"
+    );
     let refused = log.append(batch(0, 1, 1, 10, 0).into_bytes(), 0);
     assert!(
         matches!(refused, Err(LogError::Failed { .. })),
-        "{refused:?}"
+        "a failed log must reject appends, got {refused:?}"
     );
 }
 
@@ -81,11 +84,11 @@ fn log_of_epochs(dir: &MemDir) {
 }
 
 #[test]
-fn a_log_that_lost_all_its_batches_is_refused() {
+fn voter_log_that_lost_all_its_batches_fails_to_open() {
     let is_segment = |name: &String| name.ends_with(".log");
     let told = |dir: &MemDir, recover| match open(dir, VOTER, recover).map(|_| ()) {
         Err(refused @ LogError::Emptied { .. }) => refused.to_string(),
-        other => panic!("{other:?}"),
+        other => panic!("expected LogError::Emptied, got {other:?}"),
     };
     for is_removed in [true, false] {
         let dir = MemDir::default();
@@ -101,7 +104,7 @@ fn a_log_that_lost_all_its_batches_is_refused() {
         // Also the second time: the first has not changed what tells of it.
         for _ in 0..2 {
             let refused = told(&dir, Recover::All);
-            assert!(refused.contains(text), "{refused}");
+            assert!(refused.contains(text), "unexpected error: {refused}");
         }
         // Records may have followed the snapshot, in its own epoch too.
         for snapshot_end in 1..=3 {
@@ -125,7 +128,7 @@ fn a_log_that_lost_all_its_batches_is_refused() {
 }
 
 #[test]
-fn a_log_that_was_never_written_or_was_emptied_on_purpose_is_not_refused() {
+fn new_or_fully_truncated_voter_log_opens_successfully() {
     let dir = MemDir::default();
     for _ in 0..2 {
         let (log, _) = open(&dir, VOTER, Recover::All).unwrap();
@@ -152,7 +155,7 @@ fn write_and_cut(dir: &MemDir) -> Result<(), LogError> {
 }
 
 #[test]
-fn no_crash_leaves_a_log_that_seems_to_have_lost_something() {
+fn crash_during_append_or_truncation_is_not_reported_as_an_emptied_log() {
     let mut rng = fastrand::Rng::with_seed(1);
     let operations = [
         Operation::Write,
@@ -174,7 +177,7 @@ fn no_crash_leaves_a_log_that_seems_to_have_lost_something() {
             assert_eq!(acted.is_ok(), dir.fault_is_pending(), "{acted:?}");
             dir.crash(crash, |below| rng.usize(0..below));
             if let Err(error @ LogError::Emptied { .. }) = open(&dir, VOTER, Recover::All) {
-                panic!("{operation:?} {after}, {crash:?}: {error}");
+                panic!("{operation:?} {after}, {crash:?}: false report of data loss: {error}");
             }
         }
     }
@@ -195,7 +198,7 @@ fn offsets(log: &klamm_log::Log) -> Vec<i64> {
 }
 
 #[test]
-fn snapshots_of_producers_go_with_the_records_that_they_are_of() {
+fn producer_snapshots_are_deleted_with_their_records() {
     let dir = MemDir::default();
     let mut log = log_of_ten(&dir);
     for offset in [2, 4, 6, 8, 10] {
@@ -214,7 +217,7 @@ fn snapshots_of_producers_go_with_the_records_that_they_are_of() {
     log.delete_before(Offset(5)).unwrap();
     assert!(
         offsets(&log).iter().all(|offset| *offset >= 5),
-        "{:?}",
+        "producer snapshots remain below the log start offset: {:?}",
         offsets(&log)
     );
     log.retain_producer_snapshots(|offset| offset == Offset(8))
@@ -226,7 +229,7 @@ fn snapshots_of_producers_go_with_the_records_that_they_are_of() {
 
 /// After a crash the log may end before a snapshot of it: what is written next is other records.
 #[test]
-fn a_snapshot_of_lost_records_does_not_come_back() {
+fn recovery_deletes_producer_snapshots_beyond_the_log_end_offset() {
     let dir = MemDir::default();
     let mut log = log_of_ten(&dir);
     log.flush().unwrap();
@@ -244,7 +247,7 @@ fn a_snapshot_of_lost_records_does_not_come_back() {
 }
 
 #[test]
-fn a_log_goes_by_new_options_from_the_next_batch_on() {
+fn changed_segment_bytes_applies_to_the_next_append() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     log.append(batch(0, 0, 1, 400, 0).into_bytes(), 0).unwrap();

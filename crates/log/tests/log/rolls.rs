@@ -20,7 +20,7 @@ fn append(log: &mut Log, timestamp: i64) {
 }
 
 #[test]
-fn roll_and_its_snapshot_do_not_fsync() {
+fn deferred_segment_roll_and_its_producer_snapshot_do_not_fsync() {
     for operation in [Operation::Sync, Operation::SyncDir] {
         let dir = MemDir::default();
         let mut log = deferring(&dir, Recover::All);
@@ -40,7 +40,7 @@ fn roll_and_its_snapshot_do_not_fsync() {
 }
 
 #[test]
-fn crash_during_rolls_leaves_a_prefix_with_every_flushed_record() {
+fn crash_during_segment_rolls_leaves_a_log_prefix_with_every_flushed_record() {
     for seed in 0..100 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();
@@ -69,16 +69,16 @@ fn crash_during_rolls_leaves_a_prefix_with_every_flushed_record() {
             let recovered = all(&log);
             assert!(
                 written.starts_with(&recovered) && log.end() >= flushed,
-                "seed {seed}"
+                "seed {seed}: recovered log must be a prefix with every flushed record"
             );
             assert_eq!(log.end().0, recovered.len() as i64, "seed {seed}");
             assert!(
                 crash != Crash::Process || recovered == written,
-                "seed {seed}"
+                "seed {seed}: a process crash must lose no records"
             );
             assert!(
                 !dir.names().unwrap().concat().contains("pending"),
-                "seed {seed}"
+                "seed {seed}: recovery must leave no pending files"
             );
         }
     }

@@ -40,7 +40,7 @@ fn sent(slice: &Slice) -> (Vec<u8>, bool) {
 }
 
 #[test]
-fn what_the_system_cannot_send_is_read() {
+fn in_memory_log_slice_is_readable_but_does_not_support_sendfile() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     log.append(batch(0, 0, 1, 100, 0).into_bytes(), 0).unwrap();
@@ -58,7 +58,7 @@ fn what_the_system_cannot_send_is_read() {
 }
 
 #[test]
-fn a_socket_gets_the_bytes_of_the_file() {
+fn sendfile_sends_a_log_slice_even_after_its_segment_is_deleted() {
     let root = tempfile::tempdir().unwrap();
     let mut log = on_disk(root.path());
     let slice = log.read(Offset(2), Offset(7), 10_000).unwrap();
@@ -76,7 +76,7 @@ fn a_socket_gets_the_bytes_of_the_file() {
 }
 
 #[test]
-fn a_file_that_is_too_short_is_not_made_longer() {
+fn sendfile_stops_at_the_end_of_an_externally_truncated_segment() {
     let root = tempfile::tempdir().unwrap();
     let log = on_disk(root.path());
     let slice = log.read(Offset(2), log.end(), 10_000).unwrap();
@@ -90,7 +90,7 @@ fn a_file_that_is_too_short_is_not_made_longer() {
 }
 
 #[test]
-fn what_a_cut_log_has_anew_is_not_given_for_what_was_there() {
+fn stale_log_slice_never_returns_records_appended_after_a_truncation() {
     for (to, is_reset) in [(2, false), (0, false), (4, true)] {
         let root = tempfile::tempdir().unwrap();
         let mut log = on_disk(root.path());
@@ -114,7 +114,7 @@ fn what_a_cut_log_has_anew_is_not_given_for_what_was_there() {
 /// A leader that has become a follower cuts what nobody had but itself, while a slow reader is still
 /// given what all have.
 #[test]
-fn what_is_before_a_cut_is_given_on() {
+fn log_slice_below_the_truncation_offset_stays_readable() {
     let root = tempfile::tempdir().unwrap();
     let mut log = on_disk(root.path());
     let slice = log.read(Offset(0), log.end(), 10_000).unwrap();
@@ -128,8 +128,8 @@ fn what_is_before_a_cut_is_given_on() {
         let more = batch(log.end().0, 0, 1, 500, 10);
         log.append(more.into_bytes(), 0).unwrap();
         log.truncate_to(Offset(cut)).unwrap();
-        assert_eq!(sent(&first), (wanted.to_vec(), true), "{cut}");
-        assert_eq!(sent(&slice).1, cut == 10, "{cut}");
+        assert_eq!(sent(&first), (wanted.to_vec(), true), "truncation to {cut}");
+        assert_eq!(sent(&slice).1, cut == 10, "truncation to {cut}");
     }
     log.truncate_to(Offset(2)).unwrap();
     assert!(!sent(&first).1 && first.bytes().is_err());

@@ -21,7 +21,7 @@ fn id(number: u128) -> Uuid {
 }
 
 #[test]
-fn quorum_state_is_kafkas() {
+fn quorum_state_file_format_matches_apache_kafka() {
     let dir = MemDir::default();
     assert_eq!(QuorumState::read(&dir).unwrap(), None);
     let voted = QuorumState {
@@ -54,7 +54,7 @@ fn quorum_state_is_kafkas() {
 }
 
 #[test]
-fn other_files_are_kafkas() {
+fn metadata_checkpoint_and_clean_shutdown_file_formats_match_apache_kafka() {
     let dir = MemDir::default();
     let properties = MetaProperties {
         cluster_id: "a b\\c".into(),
@@ -107,7 +107,7 @@ fn other_files_are_kafkas() {
 
 /// What is damaged is an error that names the file, whatever was done to it; never a panic.
 #[test]
-fn damaged_files_are_errors() {
+fn corrupt_state_file_error_includes_the_file_name() {
     for (name, good) in [
         (
             "quorum-state",
@@ -143,11 +143,17 @@ fn damaged_files_are_errors() {
             }] {
                 if let Err(e) = read(&bytes) {
                     errors += 1;
-                    assert!(e.to_string().contains(name), "{e}");
+                    assert!(
+                        e.to_string().contains(name),
+                        "error must name the file: {e}"
+                    );
                 }
             }
         }
-        assert!(errors > good.len() / 2, "{name}: {errors}");
+        assert!(
+            errors > good.len() / 2,
+            "{name}: only {errors} corruptions were detected"
+        );
         for bad in [
             "",
             "1\n0\n",
@@ -165,7 +171,7 @@ fn damaged_files_are_errors() {
 
 /// At any time a crash leaves the old file or the new one, whole.
 #[test]
-fn a_file_is_replaced_as_a_whole() {
+fn quorum_state_file_is_replaced_atomically() {
     let state = |epoch| QuorumState {
         leader_id: None,
         leader_epoch: LeaderEpoch(epoch),
@@ -203,7 +209,10 @@ fn lock_excludes_this_process_by_any_path_and_other_processes() {
     const DIR_VARIABLE: &str = "KLAMM_TEST_LOCKED_DIR";
     let assert_held = |dir: &std::path::Path| {
         let error = DirLock::acquire(dir).unwrap_err();
-        assert!(matches!(error, LockError::Held(_)), "{error}");
+        assert!(
+            matches!(error, LockError::Held(_)),
+            "expected LockError::Held, got {error}"
+        );
     };
     if let Some(dir) = std::env::var_os(DIR_VARIABLE) {
         return assert_held(dir.as_ref());
@@ -221,7 +230,10 @@ fn lock_excludes_this_process_by_any_path_and_other_processes() {
     let lock = DirLock::acquire(dir.path()).unwrap();
     assert_held(dir.path());
     assert_held(&alias);
-    assert!(is_held_for_child(), "a failed attempt released the lock");
+    assert!(
+        is_held_for_child(),
+        "a failed acquire must not release the directory lock"
+    );
     drop(lock);
     assert!(!is_held_for_child());
     DirLock::acquire(&alias).unwrap();
@@ -235,7 +247,7 @@ fn snapshot_id(end: i64) -> SnapshotId {
 }
 
 #[test]
-fn a_snapshot_is_there_when_it_is_finished() {
+fn snapshot_becomes_visible_only_after_its_writer_finishes() {
     let dir = MemDir::default();
     let snapshots = Snapshots::open(Arc::new(dir.clone())).unwrap();
     let bytes = [batch(0, 1, 3, 50, 0), batch(3, 1, 2, 90, 0)].map(|batch| batch.into_bytes());
@@ -262,7 +274,7 @@ fn a_snapshot_is_there_when_it_is_finished() {
 }
 
 #[test]
-fn only_the_owner_can_read_a_snapshot() {
+fn snapshot_file_is_readable_only_by_its_owner() {
     use std::os::unix::fs::PermissionsExt;
 
     let dir = tempfile::tempdir().unwrap();
@@ -275,7 +287,7 @@ fn only_the_owner_can_read_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_that_is_damaged_is_none() {
+fn corrupt_snapshot_is_rejected_and_leaves_no_files() {
     let dir = MemDir::default();
     let snapshots = Snapshots::open(Arc::new(dir.clone())).unwrap();
     let bytes = batch(0, 1, 3, 50, 0).into_bytes();
@@ -287,12 +299,16 @@ fn a_snapshot_that_is_damaged_is_none() {
         writer.append(damaged).unwrap();
         assert!(matches!(writer.finish(), Err(LogError::Corrupt { .. })));
         assert_eq!(snapshots.list().unwrap(), []);
-        assert_eq!(dir.names().unwrap(), [""; 0], "nothing is left");
+        assert_eq!(
+            dir.names().unwrap(),
+            [""; 0],
+            "a rejected snapshot must leave no files"
+        );
     }
 }
 
 #[test]
-fn leftovers_of_snapshots_are_removed() {
+fn partial_and_deleted_snapshot_files_are_removed_on_open() {
     let dir = MemDir::default();
     let name = snapshot_id(3).file_name();
     dir.put(&name, b"");

@@ -88,9 +88,14 @@ pub(crate) fn whole(bytes: Bytes) -> Vec<RecordBatch> {
             batch.verify_crc().unwrap();
             batch
         }
-        klamm_protocol::records::Batch::Legacy(_) => unreachable!("none was written"),
+        klamm_protocol::records::Batch::Legacy(_) => {
+            unreachable!("the test writes no legacy batches")
+        }
     });
     let batches: Vec<RecordBatch> = batches.collect();
-    assert!(!batches.is_empty(), "the first batch is always whole");
+    assert!(
+        !batches.is_empty(),
+        "a read must return at least one complete batch"
+    );
     batches
 }

@@ -26,7 +26,7 @@ fn written(dir: &MemDir, options: LogOptions) -> (Log, Vec<i64>) {
 }
 
 #[test]
-fn the_first_record_that_is_not_earlier() {
+fn timestamp_lookup_finds_the_first_record_at_or_after_the_timestamp() {
     let dir = MemDir::default();
     let (log, timestamps) = written(&dir, SMALL);
     let check = |log: &Log| {
@@ -48,7 +48,7 @@ fn the_first_record_that_is_not_earlier() {
 }
 
 #[test]
-fn a_segment_ends_when_its_time_is_over() {
+fn segment_rolls_after_segment_ms() {
     let dir = MemDir::default();
     let options = LogOptions {
         segment_ms: Some(100),
@@ -71,7 +71,7 @@ fn a_segment_ends_when_its_time_is_over() {
 }
 
 #[test]
-fn old_segments_go() {
+fn retention_ms_deletes_expired_segments_below_the_high_watermark() {
     let dir = MemDir::default();
     let (mut log, _) = written(&dir, SMALL);
     let segments: Vec<Offset> = log.segments().collect();
@@ -95,7 +95,7 @@ fn old_segments_go() {
 }
 
 #[test]
-fn what_is_too_much_goes() {
+fn retention_bytes_deletes_segments_down_to_the_size_limit() {
     let dir = MemDir::default();
     let (mut log, _) = written(&dir, SMALL);
     let all = log.len();
@@ -110,13 +110,13 @@ fn what_is_too_much_goes() {
     let max = all / 2 + u64::from(SMALL.segment_bytes);
     assert!(
         (all / 2..max).contains(&log.len()),
-        "{} of {all}",
+        "retention must keep about half of the log, but kept {} of {all} bytes",
         log.len()
     );
 }
 
 #[test]
-fn the_latest_timestamp_is_that_of_its_first_record() {
+fn max_timestamp_lookup_returns_the_first_record_with_that_timestamp() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     assert_eq!(log.find_latest_timestamp().unwrap(), None);
@@ -131,7 +131,7 @@ fn the_latest_timestamp_is_that_of_its_first_record() {
 }
 
 #[test]
-fn lookup_in_a_corrupt_batch_names_the_file() {
+fn timestamp_lookup_error_for_a_corrupt_batch_includes_the_file_name() {
     const SEGMENT: &str = "00000000000000000000.log";
     let dir = MemDir::default();
     written(&dir, SMALL).0.close().unwrap();
@@ -142,6 +142,6 @@ fn lookup_in_a_corrupt_batch_names_the_file() {
     let error = log.find_timestamp(0).unwrap_err().to_string();
     assert!(
         error.contains(&format!("{SEGMENT}: invalid batch at offset 0")),
-        "{error}"
+        "error must name the segment and offset: {error}"
     );
 }

@@ -44,7 +44,7 @@ fn assert_complete(log: &Log) {
 }
 
 #[test]
-fn index_follows_truncation_deletion_and_crashes() {
+fn transaction_index_stays_correct_after_truncation_deletion_and_crashes() {
     for seed in 0..40 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();
@@ -76,7 +76,7 @@ fn index_follows_truncation_deletion_and_crashes() {
 }
 
 #[test]
-fn corrupt_index_fails_lookups() {
+fn corrupt_transaction_index_fails_aborted_transaction_lookups() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();
     append_up_to(&mut log, 5);

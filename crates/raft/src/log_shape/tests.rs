@@ -17,7 +17,7 @@ fn log(epochs: &[i32]) -> LogShape {
 }
 
 #[test]
-fn an_epoch_ends_where_the_next_one_begins() {
+fn epoch_end_offset_is_the_start_offset_of_the_next_epoch() {
     let log = log(&[1, 1, 3, 3, 3, 6]);
     for (epoch, end) in [
         (0, at(0, 0)),
@@ -33,7 +33,7 @@ fn an_epoch_ends_where_the_next_one_begins() {
 }
 
 #[test]
-fn an_empty_log_that_continues_a_snapshot_has_its_epoch() {
+fn empty_log_after_a_snapshot_uses_the_snapshot_epoch() {
     let mut log = LogShape::new(Offset(10));
     log.add_snapshot(at(4, 10), 7);
     assert_eq!(log.tip(), at(4, 10));
@@ -68,7 +68,10 @@ fn repeated_truncation_finds_the_divergence_point() {
             let mut rounds = 0;
             while let Position::Diverging(point) = leader.locate(cut.tip()) {
                 let to = cut.truncation_offset(point);
-                assert!(to < cut.end(), "{leader:?} {cut:?} {point}");
+                assert!(
+                    to < cut.end(),
+                    "truncation must shorten the log: {leader:?} {cut:?} {point}"
+                );
                 cut.truncate(to);
                 rounds += 1;
                 assert!(rounds <= follower.len());
@@ -101,11 +104,14 @@ fn truncation_lowers_the_flushed_offset() {
 }
 
 #[test]
-fn trimming_preserves_lookups_after_the_snapshot() {
+fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
     let whole = log(&[1, 1, 3, 3, 3, 6]);
     for (epoch, offset) in [(1, 1), (1, 2), (3, 4), (3, 5), (6, 6)] {
         let id = at(epoch, offset);
-        assert!(whole.is_valid_snapshot_id(id), "{id}");
+        assert!(
+            whole.is_valid_snapshot_id(id),
+            "{id} must be a valid snapshot ID"
+        );
         let mut trimmed = whole.clone();
         trimmed.add_snapshot(id, 7);
         trimmed.trim(id);
@@ -116,7 +122,11 @@ fn trimming_preserves_lookups_after_the_snapshot() {
                 true => Position::Snapshot(id),
                 false => Position::Valid,
             };
-            assert_eq!(trimmed.locate(place), expected, "{place} after {id}");
+            assert_eq!(
+                trimmed.locate(place),
+                expected,
+                "fetch position {place} with snapshot {id}"
+            );
         }
     }
     assert!(!whole.is_valid_snapshot_id(at(3, 2)));
@@ -124,7 +134,7 @@ fn trimming_preserves_lookups_after_the_snapshot() {
 }
 
 #[test]
-fn snapshot_replaces_the_log() {
+fn installing_a_snapshot_resets_the_log_and_ignores_earlier_flushes() {
     let mut log = log(&[1, 1, 2]);
     log.append(LeaderEpoch(2), Offset(9));
     let before = log.register_append();

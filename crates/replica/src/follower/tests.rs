@@ -63,11 +63,11 @@ fn give(replica: &mut Replica, answer: FetchAnswer) -> Result<Fetched, FetchedEr
 }
 
 #[test]
-fn records_of_the_epoch_asked_in_are_appended() {
+fn follower_appends_fetched_batches_only_up_to_the_current_leader_epoch() {
     let mut replica = follower();
     let fetched = give(&mut replica, answer(&[(10, 4), (11, 7), (12, 8)]));
     let Ok(Fetched::Append(replication)) = fetched else {
-        panic!("{fetched:?}");
+        panic!("expected the fetched records to be appended, got {fetched:?}");
     };
     replica.replicated(replication).unwrap();
     let (high, start) = (
@@ -81,7 +81,7 @@ fn records_of_the_epoch_asked_in_are_appended() {
 }
 
 #[test]
-fn what_does_not_continue_the_log_is_refused() {
+fn follower_rejects_out_of_order_or_corrupt_batches() {
     for batches in [
         &[(9, 4)][..],
         &[(10, 3)],
@@ -89,7 +89,10 @@ fn what_does_not_continue_the_log_is_refused() {
         &[(10, 4), (10, 4)],
     ] {
         let mut replica = follower();
-        assert!(give(&mut replica, answer(batches)).is_err(), "{batches:?}");
+        assert!(
+            give(&mut replica, answer(batches)).is_err(),
+            "out-of-order batches must be rejected: {batches:?}"
+        );
         assert_eq!(outputs(&mut replica), []);
     }
     let mut damaged = answer(&[(10, 4)]);
@@ -100,7 +103,7 @@ fn what_does_not_continue_the_log_is_refused() {
 }
 
 #[test]
-fn a_log_that_parts_is_cut() {
+fn follower_truncates_a_diverging_log() {
     for (epoch, end, cut) in [(4, 8, 8), (4, 12, 10), (3, 7, 5), (2, 3, 3), (1, 2, 0)] {
         let mut replica = follower();
         let mut diverging = answer(&[]);
@@ -115,14 +118,14 @@ fn a_log_that_parts_is_cut() {
             Fetched::Cut {
                 below_high_watermark: below,
             } => assert_eq!(below, cut < 6),
-            other => panic!("{other:?}"),
+            other => panic!("expected a truncation or a retry, got {other:?}"),
         }
         assert_eq!(outputs(&mut replica)[0], Output::Truncate(Offset(cut)));
     }
 }
 
 #[test]
-fn out_of_range_asks_the_leader_where_its_log_is() {
+fn follower_requests_the_leaders_offsets_after_offset_out_of_range() {
     let cases = [
         (0, 8, 8, Some(Output::Truncate(Offset(8)))),
         (20, 30, 20, Some(Output::Restart(Offset(20)))),
@@ -145,7 +148,7 @@ fn out_of_range_asks_the_leader_where_its_log_is() {
 
 /// A leader does not know it, and says that the offset is out of range.
 #[test]
-fn what_is_of_an_epoch_that_never_was_is_fetched_again() {
+fn follower_truncates_and_refetches_records_with_a_corrupt_leader_epoch() {
     let mut replica = follower();
     replica
         .log
@@ -163,7 +166,7 @@ fn what_is_of_an_epoch_that_never_was_is_fetched_again() {
 }
 
 #[test]
-fn a_fenced_follower_waits_for_the_metadata() {
+fn follower_waits_for_new_metadata_after_fenced_leader_epoch() {
     let mut replica = follower();
     let mut fenced = answer(&[]);
     fenced.error = ErrorCode::FENCED_LEADER_EPOCH;
@@ -176,7 +179,7 @@ fn a_fenced_follower_waits_for_the_metadata() {
 
 /// The cut is within a batch, which goes as a whole.
 #[test]
-fn a_log_may_end_before_the_cut() {
+fn follower_fetches_from_the_batch_start_after_truncating_inside_a_batch() {
     let mut replica = follower();
     let diverging = FetchAnswer {
         diverging: Some(EpochEnd {
@@ -220,7 +223,7 @@ fn out_of_range(replica: &mut Replica, start: i64, end: i64) {
 }
 
 #[test]
-fn divergence_below_the_log_start_offset_restarts_the_log() {
+fn divergence_below_the_log_start_offset_fully_truncates_the_log() {
     let mut replica = follower();
     replica.log_start_moved(Offset(6));
     let mut diverging = answer(&[]);
@@ -236,7 +239,7 @@ fn divergence_below_the_log_start_offset_restarts_the_log() {
 }
 
 #[test]
-fn leader_that_ends_below_the_log_start_offset_is_fetched_from_its_start() {
+fn follower_refetches_everything_if_the_leader_log_ends_below_its_start_offset() {
     let mut replica = follower();
     replica.log_start_moved(Offset(6));
     out_of_range(&mut replica, 1, 3);
@@ -261,7 +264,7 @@ fn empty_log_outside_the_isr_restarts_at_the_leaders_log_start_offset() {
 }
 
 #[test]
-fn empty_log_of_an_electable_replica_keeps_its_offset() {
+fn empty_follower_in_the_isr_or_elr_fetches_from_its_own_log_end_offset() {
     for (isr, elr) in [(&[0, 1][..], &[][..]), (&[1], &[0])] {
         let replica = follower_with(empty_log(100), isr, elr);
         assert_eq!(replica.next_fetch().unwrap().offset, Offset(100));
@@ -269,7 +272,7 @@ fn empty_log_of_an_electable_replica_keeps_its_offset() {
 }
 
 #[test]
-fn invalid_leader_offsets_are_ignored() {
+fn follower_ignores_invalid_log_start_and_end_offsets_from_the_leader() {
     for (start, end) in [(-1, -1), (0, -1), (-1, 5), (20, 15)] {
         let mut replica = follower();
         out_of_range(&mut replica, start, end);

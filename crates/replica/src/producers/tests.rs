@@ -54,7 +54,7 @@ fn check(producers: &Producers, epoch: i16, sequence: i32) -> Result<Verdict, Pr
 }
 
 #[test]
-fn sequences_follow_each_other() {
+fn producer_sequence_numbers_must_be_consecutive() {
     let known = producers(&[batch(0, 1, 0, 2, false)]);
     assert_eq!(check(&known, 1, 2), Ok(Verdict::Append));
     assert_eq!(check(&known, 2, 0), Ok(Verdict::Append));
@@ -62,7 +62,7 @@ fn sequences_follow_each_other() {
         let refused = check(&known, epoch, sequence);
         assert!(
             matches!(refused, Err(ProduceError::OutOfOrderSequence { .. })),
-            "{epoch} {sequence}: {refused:?}"
+            "epoch {epoch}, sequence {sequence}: expected OutOfOrderSequence, got {refused:?}"
         );
     }
     let fenced = ProduceError::InvalidProducerEpoch {
@@ -76,7 +76,7 @@ fn sequences_follow_each_other() {
 }
 
 #[test]
-fn sequences_go_on_at_zero() {
+fn producer_sequence_numbers_wrap_around_to_zero() {
     let known = producers(&[batch(0, 0, i32::MAX - 1, 2, false)]);
     assert_eq!(check(&known, 0, 0), Ok(Verdict::Append));
     let across = producers(&[batch(0, 0, i32::MAX, 2, false)]);
@@ -88,14 +88,14 @@ fn sequences_go_on_at_zero() {
 }
 
 #[test]
-fn the_last_five_batches_are_known_again() {
+fn retries_of_the_last_five_batches_are_detected_as_duplicates() {
     let batches: Vec<_> = (0..6)
         .map(|n| batch(n * 2, 3, (n * 2) as i32, 2, false))
         .collect();
     let known = producers(&batches);
     for repeated in &batches[1..] {
         let Ok(Verdict::Duplicate(found)) = known.check(repeated.header()) else {
-            panic!("{repeated:?} is not known");
+            panic!("{repeated:?} must be detected as a duplicate");
         };
         assert_eq!(found.first_offset(), repeated.header().base_offset);
     }
@@ -107,7 +107,7 @@ fn the_last_five_batches_are_known_again() {
 }
 
 #[test]
-fn a_transaction_holds_readers_back_until_its_end_is_committed() {
+fn transaction_holds_back_the_last_stable_offset_until_its_marker_is_replicated() {
     let mut known = producers(&[batch(0, 0, 0, 1, false), batch(1, 0, 1, 2, true)]);
     assert_eq!(known.first_unstable(), Some(Offset(1)));
     assert_eq!(
@@ -124,7 +124,7 @@ fn a_transaction_holds_readers_back_until_its_end_is_committed() {
 }
 
 #[test]
-fn idle_producers_are_forgotten_but_for_open_transactions() {
+fn idle_producers_expire_unless_they_have_an_open_transaction() {
     let mut idle = producers(&[batch(0, 0, 0, 1, false)]);
     idle.expire(1099, 100);
     assert!(idle.producer(ID).is_some());
@@ -136,7 +136,7 @@ fn idle_producers_are_forgotten_but_for_open_transactions() {
 }
 
 #[test]
-fn a_snapshot_has_the_last_batch_of_each_producer() {
+fn producer_snapshot_stores_the_last_batch_of_each_producer() {
     let open = producers(&[batch(0, 2, 0, 1, false), batch(1, 2, 1, 3, true)]);
     let file = open.to_snapshot().unwrap();
     // Version 1, the checksum, one entry of 46 bytes.
@@ -157,7 +157,7 @@ fn a_snapshot_has_the_last_batch_of_each_producer() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn corrupt_producer_snapshot_is_rejected() {
     let file = producers(&[batch(0, 2, 0, 1, false)])
         .to_snapshot()
         .unwrap();
@@ -169,7 +169,7 @@ fn a_damaged_snapshot_is_refused() {
         damaged[at] ^= 1;
         assert!(
             Producers::from_snapshot(&Bytes::from(damaged), Offset(1)).is_err(),
-            "byte {at}"
+            "snapshot with corrupt byte {at} must be rejected"
         );
     }
 }

@@ -57,7 +57,7 @@ fn header() -> BatchHeader {
 
 fn append(replica: &mut Replica) -> Offset {
     let Ok(Admission::Append(prepared)) = replica.admit(&header(), Acks::Leader) else {
-        panic!("not admitted");
+        panic!("the leader must accept the batch for append");
     };
     let end = prepared.end();
     replica.appended(prepared, NOW, &AllUp);
@@ -102,7 +102,7 @@ fn proposed(outputs: &[Output]) -> Vec<(ProposalId, Vec<i32>)> {
 }
 
 #[test]
-fn what_all_in_sync_have_is_committed_and_answered() {
+fn produce_is_acknowledged_once_the_whole_isr_has_replicated_it() {
     let mut replica = leader(&[0, 1]);
     let end = append(&mut replica);
     let waiter = replica.await_commit(end).unwrap().unwrap();
@@ -116,7 +116,7 @@ fn what_all_in_sync_have_is_committed_and_answered() {
 }
 
 #[test]
-fn below_min_isr_nothing_is_committed() {
+fn high_watermark_does_not_advance_below_min_isr() {
     let mut replica = leader(&[0]);
     let refused = replica.admit(&header(), Acks::All);
     let error = ProduceError::NotEnoughReplicas {
@@ -130,7 +130,7 @@ fn below_min_isr_nothing_is_committed() {
 }
 
 #[test]
-fn one_that_joins_counts_before_it_is_committed() {
+fn pending_isr_member_holds_back_the_high_watermark() {
     let mut replica = leader(&[0, 1]);
     append(&mut replica);
     fetch(&mut replica, 2, 1).unwrap();
@@ -149,7 +149,7 @@ fn one_that_joins_counts_before_it_is_committed() {
 }
 
 #[test]
-fn late_rejection_does_not_withdraw_a_proposal_of_a_later_epoch() {
+fn stale_alter_partition_error_does_not_cancel_a_newer_isr_expansion() {
     let mut replica = leader(&[0, 1]);
     append(&mut replica);
     fetch(&mut replica, 2, 1).unwrap();
@@ -167,14 +167,14 @@ fn late_rejection_does_not_withdraw_a_proposal_of_a_later_epoch() {
 }
 
 #[test]
-fn broker_in_controlled_shutdown_does_not_join() {
+fn broker_in_controlled_shutdown_does_not_join_the_isr() {
     let mut replica = leader(&[0, 1]);
     fetch(&mut replica, 3, 0).unwrap();
     assert_eq!(outputs(&mut replica), []);
 }
 
 #[test]
-fn a_broker_epoch_that_has_ended_is_refused_and_none_is_let_pass() {
+fn replica_fetch_rejects_a_stale_broker_epoch_but_accepts_a_missing_one() {
     let mut replica = leader(&[0, 1]);
     let stale = fetch_as(&mut replica, 2, 0, Some(BrokerEpoch(11)));
     assert_eq!(stale, Err(ReplicaError::StaleBrokerEpoch));
@@ -183,7 +183,7 @@ fn a_broker_epoch_that_has_ended_is_refused_and_none_is_let_pass() {
 }
 
 #[test]
-fn who_lags_leaves_once_the_controller_agrees() {
+fn lagging_follower_leaves_the_isr_once_alter_partition_succeeds() {
     let mut replica = leader(&[0, 1, 2]);
     append(&mut replica);
     fetch(&mut replica, 1, 1).unwrap();
@@ -211,7 +211,7 @@ fn who_lags_leaves_once_the_controller_agrees() {
 }
 
 #[test]
-fn who_has_asked_again_does_not_lag_when_a_batch_comes_after_a_long_time() {
+fn follower_that_keeps_fetching_an_idle_partition_stays_in_the_isr_after_an_append() {
     let mut replica = leader(&[0, 1, 2]);
     append(&mut replica);
     fetch(&mut replica, 1, 1).unwrap();
@@ -219,7 +219,11 @@ fn who_has_asked_again_does_not_lag_when_a_batch_comes_after_a_long_time() {
     outputs(&mut replica);
     let late = NOW + Duration::from_secs(60);
     replica.tick(late, &AllUp);
-    assert_eq!(outputs(&mut replica), [], "both have everything");
+    assert_eq!(
+        outputs(&mut replica),
+        [],
+        "caught-up followers must stay in the ISR"
+    );
     replica.asked_again(BrokerId(1), late - Duration::from_secs(1));
     // It does not follow, or asked before its last fetch: neither changes anything.
     replica.asked_again(BrokerId(7), late);
@@ -233,7 +237,7 @@ fn who_has_asked_again_does_not_lag_when_a_batch_comes_after_a_long_time() {
 /// The directory of a follower fails while its broker lives on: who waits for a record is answered when
 /// the controller has taken it out of the ISR.
 #[test]
-fn one_that_has_left_is_waited_for_when_it_fetches_again() {
+fn follower_removed_from_the_isr_holds_back_the_high_watermark_only_on_rejoining() {
     let mut replica = leader(&[0, 1, 2]);
     append(&mut replica);
     for id in [1, 2] {
@@ -257,7 +261,7 @@ fn one_that_has_left_is_waited_for_when_it_fetches_again() {
 
 /// Who waits for a record is answered also where nothing comes any more but the time.
 #[test]
-fn one_that_was_to_join_and_fetches_no_more_holds_back_nobody_for_good() {
+fn idle_follower_outside_the_isr_stops_holding_back_the_high_watermark() {
     let mut replica = leader(&[0, 1]);
     fetch(&mut replica, 2, 0).unwrap();
     let refused = Err(ErrorCode::INELIGIBLE_REPLICA);
@@ -267,17 +271,27 @@ fn one_that_was_to_join_and_fetches_no_more_holds_back_nobody_for_good() {
     fetch(&mut replica, 1, 1).unwrap();
     outputs(&mut replica);
     replica.tick(NOW, &AllUp);
-    assert_eq!(outputs(&mut replica), [], "it may join with its next fetch");
+    assert_eq!(
+        outputs(&mut replica),
+        [],
+        "a caught-up follower outside the ISR must hold back the high watermark"
+    );
     replica.tick(NOW + Duration::from_secs(31), &AllUp);
     let result = Ok(());
     let acked = Output::Acked(crate::Acked { waiter, result });
     let outputs = outputs(&mut replica);
-    assert!(outputs.contains(&Output::HighWatermark(end)), "{outputs:?}");
-    assert!(outputs.contains(&acked), "{outputs:?}");
+    assert!(
+        outputs.contains(&Output::HighWatermark(end)),
+        "the high watermark must advance: {outputs:?}"
+    );
+    assert!(
+        outputs.contains(&acked),
+        "the produce must be acknowledged: {outputs:?}"
+    );
 }
 
 #[test]
-fn fewer_that_have_to_be_in_sync_count_with_the_next_tick() {
+fn lowering_min_isr_advances_the_high_watermark_on_the_next_tick() {
     let mut replica = leader(&[0]);
     let end = append(&mut replica);
     replica.set_settings(Settings::default());
@@ -286,7 +300,7 @@ fn fewer_that_have_to_be_in_sync_count_with_the_next_tick() {
 }
 
 #[test]
-fn epochs_are_checked() {
+fn fetch_validates_the_leader_epoch_and_replica_state() {
     let mut replica = leader(&[0, 1]);
     let consumer = |isolation| Reader::Consumer {
         isolation,
@@ -316,7 +330,7 @@ fn epochs_are_checked() {
 }
 
 #[test]
-fn readers_are_told_where_logs_part_and_what_is_out_of_range() {
+fn fetch_reports_the_diverging_epoch_or_offset_out_of_range() {
     let mut epochs = LeaderEpochs::default();
     epochs.assign(LeaderEpoch(1), Offset(0));
     epochs.assign(LeaderEpoch(3), Offset(10));

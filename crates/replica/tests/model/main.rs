@@ -50,7 +50,7 @@ proptest! {
     })]
 
     #[test]
-    fn acknowledged_records_stay(steps in steps()) {
+    fn acknowledged_records_survive_random_crashes_and_elections(steps in steps()) {
         let mut world = World::new();
         for step in steps {
             world.step(step);
@@ -62,7 +62,7 @@ proptest! {
 /// The answer of the controller was here before the metadata log told the same: what was asked for
 /// after it may still be carried out, so it counts.
 #[test]
-fn a_proposal_outlives_metadata_that_is_known() {
+fn pending_isr_change_survives_a_redundant_metadata_update() {
     let mut world = World::new();
     for step in [
         Step::Fetch(1),
@@ -85,7 +85,7 @@ fn a_proposal_outlives_metadata_that_is_known() {
 
 /// Broker 0 never sees the epoch in which broker 2 led and broker 1 truncated the record.
 #[test]
-fn leader_that_skips_an_epoch_forgets_its_followers_offsets() {
+fn leader_that_skips_an_epoch_resets_its_follower_offsets() {
     let mut world = World::new();
     for step in [
         Step::Produce(0, true),

@@ -236,7 +236,10 @@ impl World {
                     }
                 }
                 Output::HighWatermark(to) => {
-                    assert!(to > node.high_watermark, "the high watermark goes back");
+                    assert!(
+                        to > node.high_watermark,
+                        "a high watermark update must increase it"
+                    );
                     node.high_watermark = to;
                 }
                 Output::BeginEpoch { .. }
@@ -272,7 +275,7 @@ impl World {
                 assert_eq!(
                     batches.get(at),
                     Some(batch),
-                    "{id} has lost an acknowledged record"
+                    "ISR member {id} has lost an acknowledged record"
                 );
             }
         }

@@ -12,7 +12,7 @@ fn error(fields: &str) -> String {
 }
 
 #[test]
-fn comments_are_allowed_outside_of_texts() {
+fn schema_comments_are_stripped_only_outside_strings() {
     let schema = Schema::parse(
         "// licence\n{\"type\": \"data\", \"name\": \"A\", // the name\n \"validVersions\": \"0\",\
          \"fields\": [{\"name\": \"Url\", \"type\": \"string\", \"versions\": \"0+\",\
@@ -23,7 +23,7 @@ fn comments_are_allowed_outside_of_texts() {
 }
 
 #[test]
-fn defaults_are_read_in_every_form_that_occurs() {
+fn field_defaults_are_parsed_from_strings_numbers_booleans_and_null() {
     let schema = parse(
         r#"{"name": "A", "type": "int32", "versions": "0+", "default": "-1"},
            {"name": "B", "type": "int32", "versions": "0+", "default": 7},
@@ -60,7 +60,7 @@ fn defaults_are_read_in_every_form_that_occurs() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_its_place() {
+fn invalid_schema_error_includes_the_field_path() {
     assert_eq!(
         error(r#"{"name": "A", "type": "int31", "versions": "0+"}"#),
         r#"TestRequest.A: type "int31" is not known"#
@@ -103,7 +103,7 @@ fn what_cannot_be_is_refused_with_its_place() {
 }
 
 #[test]
-fn a_struct_that_contains_itself_is_refused() {
+fn recursive_struct_is_rejected() {
     assert_eq!(
         error(
             r#"{"name": "A", "type": "Loop", "versions": "0+", "fields": [

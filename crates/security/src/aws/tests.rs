@@ -49,16 +49,20 @@ fn resolve(
     variables: &[(&str, &str)],
     steps: &'static [(&str, &str)],
 ) -> String {
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    std::fs::write(&file, PROFILES).expect("writable");
-    let (url, path) = (mock(steps), file.path().to_str().expect("Unicode"));
+    let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+    std::fs::write(&file, PROFILES).expect("failed to write the AWS config file");
+    let (url, path) = (
+        mock(steps),
+        file.path().to_str().expect("path should be UTF-8"),
+    );
     let mocks = [
         ("AWS_CONFIG_FILE", path),
         ("AWS_ENDPOINT_URL", &url),
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url),
     ];
     let env = Environment::for_test(&[&mocks, variables].concat());
-    let provider = Provider::new(&jaas.iter().copied().collect(), &env).expect("valid");
+    let provider = Provider::new(&jaas.iter().copied().collect(), &env)
+        .expect("AWS provider config should be valid");
     provider
         .credentials("eu-west-1")
         .map_or_else(|error| error.to_string(), |key| key.key_id)
@@ -67,7 +71,7 @@ fn resolve(
 const KEY: &[(&str, &str)] = &[("AWS_ACCESS_KEY_ID", "ENV"), ("AWS_SECRET_ACCESS_KEY", "s")];
 
 #[test]
-fn each_source_supplies_credentials() {
+fn aws_credentials_are_resolved_from_every_supported_source() {
     assert_eq!(resolve(&[], KEY, &[]), "ENV");
     assert_eq!(resolve(&[("awsProfileName", "static")], KEY, &[]), "STATIC");
     assert_eq!(resolve(&[], &[("AWS_PROFILE", "process")], &[]), "PROCESS");
@@ -88,9 +92,9 @@ fn each_source_supplies_credentials() {
         "ROLE"
     );
 
-    let token = tempfile::NamedTempFile::new().expect("a temporary file");
-    std::fs::write(&token, "jwt\n").expect("writable");
-    let token = token.path().to_str().expect("Unicode");
+    let token = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+    std::fs::write(&token, "jwt\n").expect("failed to write the token file");
+    let token = token.path().to_str().expect("path should be UTF-8");
     let web_identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", token),
         ("AWS_ROLE_ARN", "arn:x"),
@@ -119,7 +123,7 @@ fn each_source_supplies_credentials() {
 }
 
 #[test]
-fn failed_source_does_not_fall_back_to_another_identity() {
+fn failed_aws_credential_source_does_not_fall_back_to_another_identity() {
     for (profile, expected) in [
         ("missing", "has no credentials"),
         ("cycle", "forms a cycle"),
@@ -133,17 +137,18 @@ fn failed_source_does_not_fall_back_to_another_identity() {
             KEY,
             &[("never matches", "")],
         );
-        assert!(error.contains(expected), "{error}");
+        assert!(error.contains(expected), "unexpected error: {error}");
     }
     assert!(resolve(&[], &[], &[]).contains("instance metadata: disabled"));
 }
 
 /// A home directory with the given files.
 fn home(files: &[(&str, &str)]) -> tempfile::TempDir {
-    let home = tempfile::tempdir().expect("a temporary directory");
-    std::fs::create_dir(home.path().join(".aws")).expect("writable");
+    let home = tempfile::tempdir().expect("failed to create a temporary directory");
+    std::fs::create_dir(home.path().join(".aws")).expect("failed to create the .aws directory");
     for (name, text) in files {
-        std::fs::write(home.path().join(name), text).expect("writable");
+        std::fs::write(home.path().join(name), text)
+            .expect("failed to write a file in the home directory");
     }
     home
 }
@@ -153,7 +158,7 @@ fn section(header: &str, key_id: &str) -> String {
 }
 
 #[test]
-fn profile_files_are_found_and_parsed_as_in_java() {
+fn aws_profile_files_are_found_and_parsed_as_in_java() {
     let credentials = section("reader", "READER") + &section("profile reader", "PREFIXED");
     let config = section("profile default", "DEFAULT")
         + "s3 =\n  aws_access_key_id = NESTED\n"
@@ -165,7 +170,7 @@ fn profile_files_are_found_and_parsed_as_in_java() {
         ("other", &section("default", "OTHER")),
     ]);
     let base = [
-        ("HOME", home.path().to_str().expect("Unicode")),
+        ("HOME", home.path().to_str().expect("path should be UTF-8")),
         ("AWS_CONFIG_FILE", ""),
     ];
     for (variable, expected) in [
@@ -187,7 +192,7 @@ fn profile_files_are_found_and_parsed_as_in_java() {
 }
 
 #[test]
-fn system_properties_select_the_same_identity_as_in_java() {
+fn system_properties_select_the_same_aws_identity_as_in_java() {
     let home = home(&[("token", "jwt")]);
     let options = format!(
         "-Daws.roleArn=arn:pod -Daws.webIdentityTokenFile={}/token",
@@ -224,7 +229,7 @@ fn system_properties_select_the_same_identity_as_in_java() {
 }
 
 #[test]
-fn profile_role_applies_only_with_a_source() {
+fn aws_profile_role_is_assumed_only_with_a_credential_source() {
     let profile = |name| [("awsProfileName", name)];
     assert_eq!(resolve(&profile("mfa"), &[], &[]), "MFA");
     assert_eq!(
@@ -244,9 +249,10 @@ fn profile_role_applies_only_with_a_source() {
 }
 
 #[test]
-fn region_comes_from_the_host_name_first() {
+fn aws_region_in_the_broker_host_name_takes_precedence() {
     let env = Environment::for_test(&[("AWS_REGION", "us-east-1")]);
-    let provider = Provider::new(&Default::default(), &env).expect("valid");
+    let provider =
+        Provider::new(&Default::default(), &env).expect("AWS provider config should be valid");
     for (host, is_bearer, region) in [
         (
             "b-1.x.c2.kafka.cn-north-1.amazonaws.com.cn",
@@ -272,12 +278,12 @@ fn region_comes_from_the_host_name_first() {
 }
 
 #[test]
-fn region_sources_that_java_ignores_come_last() {
+fn aws_region_sources_that_java_ignores_have_the_lowest_precedence() {
     let home = home(&[(
         ".aws/config",
         "[default]\nregion=a\n[profile jaas]\nregion=b",
     )]);
-    let home = ("HOME", home.path().to_str().expect("Unicode"));
+    let home = ("HOME", home.path().to_str().expect("path should be UTF-8"));
     let (other, fallback) = (("AWS_PROFILE", "other"), ("AWS_DEFAULT_REGION", "c"));
     for (variables, expected) in [([home, fallback], "a"), ([home, other], "b")] {
         let region = region::configured(Some("jaas"), &Environment::for_test(&variables));
@@ -286,7 +292,7 @@ fn region_sources_that_java_ignores_come_last() {
 }
 
 #[test]
-fn timestamps_follow_the_gregorian_calendar() {
+fn sigv4_timestamps_handle_leap_years() {
     assert_eq!(signer::timestamp(0), "19700101T000000Z");
     assert_eq!(signer::timestamp(1_709_251_199), "20240229T235959Z");
     assert_eq!(signer::timestamp(4_107_542_400), "21000301T000000Z");
@@ -294,6 +300,11 @@ fn timestamps_follow_the_gregorian_calendar() {
 
 #[test]
 fn endless_credential_process_output_is_an_error() {
-    let error = super::provider::run_process("yes").err().expect("an error");
-    assert!(error.contains("larger than 8 MiB"), "{error}");
+    let error = super::provider::run_process("yes")
+        .err()
+        .expect("endless output should be rejected");
+    assert!(
+        error.contains("larger than 8 MiB"),
+        "expected a size limit error, got {error}"
+    );
 }

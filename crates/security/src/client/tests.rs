@@ -5,24 +5,27 @@ const PLAIN: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
     username=alice password=hunter2;\n";
 
 pub(crate) fn load(text: &str) -> Result<(ClientSecurity, Vec<Warning>), String> {
-    let properties = Properties::parse("f", text).expect("valid syntax");
+    let properties = Properties::parse("f", text).expect("properties should parse");
     ClientSecurity::load(&properties, &Environment::for_test(&[]))
         .map_err(|error| error.to_string())
 }
 
 #[test]
 fn debug_output_contains_no_secret() {
-    let loaded = format!("{:?}", load(PLAIN).expect("valid"));
+    let loaded = format!(
+        "{:?}",
+        load(PLAIN).expect("security config should be valid")
+    );
     assert!(
         loaded.contains("PLAIN") && !loaded.contains("hunter2"),
-        "{loaded}"
+        "Debug output must show the mechanism but not the password: {loaded}"
     );
 }
 
 #[test]
 fn every_unused_setting_gets_a_warning() {
     let text = PLAIN.replace(';', " debug=true;") + "ssl.key.password=hunter2\nsasl.mechanisms=x";
-    let (_, warnings) = load(&text).expect("valid");
+    let (_, warnings) = load(&text).expect("security config should be valid");
     assert_eq!(
         Vec::from_iter(warnings.iter().map(ToString::to_string)),
         [
@@ -34,7 +37,7 @@ fn every_unused_setting_gets_a_warning() {
 }
 
 #[test]
-fn invalid_settings_are_rejected_by_name() {
+fn invalid_client_security_setting_error_includes_the_key() {
     for line in [
         "security.protocol=",
         "security.protocol=SASL",
@@ -45,32 +48,38 @@ fn invalid_settings_are_rejected_by_name() {
         "sasl.client.callback.handler.class=com.example.Handler",
     ] {
         let error = load(&format!("{PLAIN}{line}")).expect_err(line);
-        assert!(error.starts_with(&format!("f:4: {line}: ")), "{error}");
+        assert!(
+            error.starts_with(&format!("f:4: {line}: ")),
+            "error must start with the file, line and setting: {error}"
+        );
     }
 }
 
 /// The first SASL message to an MSK broker, for PLAIN overridden by `text`.
 fn first_message(text: &str) -> String {
-    let properties = Properties::parse("f", &format!("{PLAIN}{text}")).expect("valid syntax");
+    let properties =
+        Properties::parse("f", &format!("{PLAIN}{text}")).expect("properties should parse");
     let env =
         Environment::for_test(&[("AWS_ACCESS_KEY_ID", "KEY"), ("AWS_SECRET_ACCESS_KEY", "s")]);
-    let (security, warnings) = ClientSecurity::load(&properties, &env).expect("valid");
-    assert!(warnings.is_empty(), "{warnings:?}");
+    let (security, warnings) =
+        ClientSecurity::load(&properties, &env).expect("security config should be valid");
+    assert!(warnings.is_empty(), "unexpected warnings: {warnings:?}");
     let exchange = security
         .sasl()
-        .expect("SASL")
+        .expect("SASL should be configured")
         .start("b-1.kafka.eu-west-1.amazonaws.com");
     let message = exchange
         .and_then(|mut exchange| exchange.step(b""))
-        .expect("a login");
-    String::from_utf8(message.expect("a message")).expect("UTF-8")
+        .expect("first SASL step should succeed");
+    String::from_utf8(message.expect("client should send a SASL message"))
+        .expect("SASL message should be UTF-8")
 }
 
 const OAUTH: &str = "sasl.mechanism=OAUTHBEARER\n\
     sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 
 #[test]
-fn both_msk_configurations_send_a_signed_request() {
+fn msk_iam_sends_a_signed_request_with_aws_msk_iam_and_oauthbearer() {
     let payload = first_message(
         "sasl.mechanism=AWS_MSK_IAM\n\
          sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;\n\
@@ -78,7 +87,7 @@ fn both_msk_configurations_send_a_signed_request() {
     );
     assert!(
         payload.contains(r#""x-amz-credential":"KEY/"#) && payload.contains("/eu-west-1/"),
-        "{payload}"
+        "payload must contain the access key ID and region: {payload}"
     );
 
     let handler =
@@ -89,12 +98,12 @@ fn both_msk_configurations_send_a_signed_request() {
     // The base64 form of "https://kafka.eu-west-1."
     assert!(
         message.contains("auth=Bearer aHR0cHM6Ly9rYWZrYS5ldS13ZXN0LTEu"),
-        "{message}"
+        "bearer token must encode the regional URL: {message}"
     );
 }
 
 #[test]
-fn oauth_extensions_follow_the_token() {
+fn oauthbearer_message_includes_sasl_extensions_after_the_token() {
     let message = first_message(&format!(
         "{OAUTH} oauth.access.token=t oauth.sasl.extension.pool=p-1;\n\
          sasl.login.callback.handler.class=io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler"
@@ -103,7 +112,7 @@ fn oauth_extensions_follow_the_token() {
 }
 
 #[test]
-fn oauth_scope_is_encoded_only_on_request() {
+fn oauth_scope_is_fully_url_encoded_only_if_urlencode_is_enabled() {
     let (url, requests) =
         crate::http::tests::serve(|_| "200 OK\r\n\r\n{\"access_token\":\"t\"}".to_owned());
     for (scope, urlencode, sent) in [
@@ -118,15 +127,18 @@ fn oauth_scope_is_encoded_only_on_request() {
              sasl.login.callback.handler.class=\
              org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler"
         ));
-        let request = requests.try_recv().expect("a token request");
-        assert!(request.ends_with(&format!("&scope={sent}")), "{request}");
+        let request = requests.try_recv().expect("client should request a token");
+        assert!(
+            request.ends_with(&format!("&scope={sent}")),
+            "wrong scope in the token request: {request}"
+        );
     }
 }
 
 #[test]
 fn jaas_file_may_have_several_login_modules() {
     let kerberos = "com.sun.security.auth.module.Krb5LoginModule";
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
     let text = format!(
         "KafkaClient {{
             {kerberos} sufficient useTicketCache=true useKeyTab=true serviceName=kafka;
@@ -135,7 +147,7 @@ fn jaas_file_may_have_several_login_modules() {
         }};",
         crate::sasl::PLAIN_MODULE
     );
-    std::fs::write(&file, text).expect("writable");
+    std::fs::write(&file, text).expect("failed to write the JAAS file");
     let option = format!("-D{}={}", jaas::FILE_PROPERTY, file.path().display());
     let env = Environment::for_test(&[("JAVA_TOOL_OPTIONS", &option)]);
     for (mechanism, ignored) in [
@@ -143,10 +155,14 @@ fn jaas_file_may_have_several_login_modules() {
         ("PLAIN", "useTicketCache"),
     ] {
         let text = format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}");
-        let properties = Properties::parse("f", &text).expect("valid syntax");
-        let (security, warnings) = ClientSecurity::load(&properties, &env).expect("valid");
+        let properties = Properties::parse("f", &text).expect("properties should parse");
+        let (security, warnings) =
+            ClientSecurity::load(&properties, &env).expect("security config should be valid");
         assert_eq!(security.sasl().map(SaslClient::mechanism), Some(mechanism));
-        assert!(warnings[0].what.ends_with(ignored), "{warnings:?}");
+        assert!(
+            warnings[0].what.ends_with(ignored),
+            "warning must list the ignored JAAS options: {warnings:?}"
+        );
     }
 }
 

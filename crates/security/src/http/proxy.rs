@@ -123,7 +123,7 @@ mod tests {
 
     /// The selected proxy's address, "direct", or the error. Opens no connection.
     fn route(url: &str, variables: &[(&str, &str)]) -> String {
-        let url = Url::parse(url).expect("a URL");
+        let url = Url::parse(url).expect("URL should parse");
         match select(&url, &Environment::for_test(variables)) {
             Ok(Some(proxy)) => format!("{}:{}", proxy.host(), proxy.port()),
             Ok(None) => "direct".to_owned(),
@@ -134,7 +134,7 @@ mod tests {
     const VARIABLE: (&str, &str) = ("HTTPS_PROXY", "http://env.test:3128");
 
     #[test]
-    fn java_properties_take_precedence_over_variables() {
+    fn java_proxy_properties_take_precedence_over_environment_variables() {
         for (url, options, expected) in [
             ("https://idp.test", "", "env.test:3128"),
             ("https://idp.test", "-Dhttps.proxyHost=p.test", "p.test:443"),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn excluded_and_local_hosts_are_reached_directly() {
+    fn excluded_and_local_hosts_bypass_the_proxy() {
         let variables = [
             VARIABLE,
             ("no_proxy", "a.test, .b.test,c.test:8443,192.0.2.0/25,"),
@@ -192,16 +192,19 @@ mod tests {
     }
 
     #[test]
-    fn user_is_never_taken_for_the_proxy() {
+    fn user_name_in_a_malformed_proxy_url_is_never_parsed_as_the_host() {
         for password in ["123#x", "123/x", "123?x", "x@y#z"] {
             let proxy = format!("http://user:{password}@p.test");
             let error = route("https://idp.test", &[("HTTPS_PROXY", &proxy)]);
-            assert!(error.starts_with("HTTPS_PROXY must"), "{error}");
+            assert!(
+                error.starts_with("HTTPS_PROXY must"),
+                "malformed proxy URL must be rejected: {error}"
+            );
         }
     }
 
     #[test]
-    fn invalid_proxy_is_an_error_without_its_password() {
+    fn invalid_proxy_error_omits_the_password() {
         for (name, value, expected) in [
             (
                 "HTTPS_PROXY",
@@ -227,7 +230,7 @@ mod tests {
             let error = route("https://idp.test", &[(name, value)]);
             assert!(
                 error.contains(expected) && !error.contains("hunter2"),
-                "{error}"
+                "error must name the setting and omit the password: {error}"
             );
         }
     }

@@ -8,8 +8,11 @@ use super::*;
 
 /// Passes each connection to `handle`, until that fails. Returns the server's address.
 fn listen(mut handle: impl FnMut(TcpStream) -> io::Result<()> + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("failed to bind a loopback port");
+    let address = listener
+        .local_addr()
+        .expect("listener should have a local address")
+        .to_string();
     std::thread::spawn(move || listener.incoming().try_for_each(|stream| handle(stream?)));
     address
 }
@@ -43,10 +46,11 @@ pub(crate) fn serve(
 
 /// Posts credentials, and returns the response's body or the error.
 fn post(url: &str, tls: &Options, variables: &[(&str, &str)]) -> Result<String, SecurityError> {
-    let mut endpoint = Endpoint::new(url, tls, &Environment::for_test(variables)).expect("valid");
+    let mut endpoint = Endpoint::new(url, tls, &Environment::for_test(variables))
+        .expect("HTTP endpoint config should be valid");
     (endpoint.connect_timeout, endpoint.read_timeout) = (PATIENCE, PATIENCE);
     let response = endpoint.send("POST", "", &[("Authorization", "hunter2")], "a=b")?;
-    Ok(String::from_utf8(response.body).expect("UTF-8"))
+    Ok(String::from_utf8(response.body).expect("response body should be UTF-8"))
 }
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -59,18 +63,25 @@ fn redirect_to_the_same_origin_repeats_the_request() {
                 return "200 OK\r\n\r\nhello".to_owned();
             }
             let host = request.lines().find_map(|line| line.strip_prefix("host: "));
-            let location = location.replace("HOST", host.expect("a host"));
+            let location =
+                location.replace("HOST", host.expect("request should have a Host header"));
             format!("307 X\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n")
         });
         let body = post(&format!("{url}/a/old?b=/"), &Options::default(), &[]);
         assert_eq!(body.as_deref(), Ok("hello"), "{location}");
-        let last = requests.try_iter().last().expect("a request");
-        assert!(last.contains("hunter2") && last.ends_with("a=b"), "{last}");
+        let last = requests
+            .try_iter()
+            .last()
+            .expect("server should receive a request");
+        assert!(
+            last.contains("hunter2") && last.ends_with("a=b"),
+            "redirected request must keep its credentials and body: {last}"
+        );
     }
 }
 
 #[test]
-fn other_redirects_are_not_followed() {
+fn cross_origin_302_and_looping_redirects_are_rejected() {
     let (other, leaked) = serve(|_| "200 OK\r\n\r\n".to_owned());
     for (status, location, expected_requests) in [
         (307, other.clone(), 1),
@@ -79,10 +90,10 @@ fn other_redirects_are_not_followed() {
         (307, "/".to_owned(), MAX_REDIRECTS + 1),
     ] {
         let (url, requests) = serve(move |_| format!("{status} X\r\nLocation: {location}\r\n\r\n"));
-        let error = post(&url, &Options::default(), &[]).expect_err("not followed");
+        let error = post(&url, &Options::default(), &[]).expect_err("redirect should be rejected");
         assert!(
             !error.is_retriable() && error.to_string().contains("redirect"),
-            "{error}"
+            "expected a non-retriable redirect error, got {error}"
         );
         assert_eq!(requests.try_iter().count(), expected_requests);
     }
@@ -90,7 +101,7 @@ fn other_redirects_are_not_followed() {
 }
 
 #[test]
-fn bad_responses_are_retriable_errors() {
+fn http_503_and_truncated_or_oversized_responses_are_retriable_errors() {
     let oversized = format!("200 OK\r\n\r\n{}", "x".repeat(files::MAX_BYTES + 1));
     for (response, expected) in [
         ("503 X\r\n\r\n".to_owned(), "HTTP 503"),
@@ -104,13 +115,13 @@ fn bad_responses_are_retriable_errors() {
         let error = post(&url, &Options::default(), &[]).expect_err(expected);
         assert!(
             error.is_retriable() && error.to_string().contains(expected),
-            "{error}"
+            "expected a retriable error with the cause, got {error}"
         );
     }
 }
 
 #[test]
-fn endless_response_times_out() {
+fn endless_http_response_times_out() {
     let address = listen(|mut stream| {
         read_request(&stream)?;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
@@ -120,10 +131,17 @@ fn endless_response_times_out() {
         }
     });
     let (url, env) = (format!("http://{address}"), Environment::for_test(&[]));
-    let mut endpoint = Endpoint::new(&url, &Options::default(), &env).expect("valid");
+    let mut endpoint = Endpoint::new(&url, &Options::default(), &env)
+        .expect("HTTP endpoint config should be valid");
     endpoint.read_timeout = Duration::from_millis(50);
-    let error = endpoint.send("GET", "", &[], "").err().expect("a timeout");
-    assert!(error.to_string().ends_with("timed out"), "{error}");
+    let error = endpoint
+        .send("GET", "", &[], "")
+        .err()
+        .expect("request should time out");
+    assert!(
+        error.to_string().ends_with("timed out"),
+        "expected a timeout, got {error}"
+    );
 }
 
 #[test]
@@ -136,7 +154,10 @@ fn malformed_urls_are_rejected() {
         "http://a:x",
         "http://a/b c",
     ] {
-        assert!(Url::parse(url).is_none(), "{url}");
+        assert!(
+            Url::parse(url).is_none(),
+            "malformed URL must be rejected: {url}"
+        );
     }
 }
 
@@ -163,23 +184,29 @@ fn https_is_tunnelled_through_the_proxy_and_verified() {
         Ok("hello")
     );
     let tunnel = tunnels.try_recv().unwrap();
-    assert!(tunnel.starts_with("CONNECT idp.test:443 "), "{tunnel}");
+    assert!(
+        tunnel.starts_with("CONNECT idp.test:443 "),
+        "expected a CONNECT request, got {tunnel}"
+    );
     assert!(
         tunnel.contains("Basic dTpw") && !tunnel.contains("hunter2"),
-        "{tunnel}"
+        "CONNECT must carry only the proxy's credentials: {tunnel}"
     );
 
     let error = post("https://other.test/token", &tls, &variables).unwrap_err();
     assert!(
         !error.is_retriable() && error.to_string().contains("not valid for"),
-        "{error}"
+        "expected a non-retriable hostname verification error, got {error}"
     );
-    assert!(error.to_string().contains(&proxy), "{error}");
+    assert!(
+        error.to_string().contains(&proxy),
+        "error must name the proxy: {error}"
+    );
 }
 
 #[cfg(feature = "tls")]
 #[test]
-fn proxy_errors_name_the_proxy_and_a_next_step() {
+fn proxy_errors_include_the_proxy_address_and_a_suggested_fix() {
     for (response, next_step) in [
         ("HTTP/1.1 407 X\r\n\r\n", "check the user and password"),
         ("HTTP/1.1 403 X\r\n\r\n", "allows CONNECT to port 443"),
@@ -192,14 +219,23 @@ fn proxy_errors_name_the_proxy_and_a_next_step() {
         let variables = [("HTTPS_PROXY", &*format!("http://u:s3cret@{proxy}"))];
         let error = post("https://idp.test/token", &Options::default(), &variables).unwrap_err();
         let error = error.to_string();
-        assert!(error.contains(&format!("the proxy {proxy}: ")), "{error}");
-        assert!(error.contains(next_step), "{error}");
-        assert!(!error.contains("s3cret"), "{error}");
+        assert!(
+            error.contains(&format!("the proxy {proxy}: ")),
+            "error must name the proxy: {error}"
+        );
+        assert!(
+            error.contains(next_step),
+            "error must suggest a fix: {error}"
+        );
+        assert!(
+            !error.contains("s3cret"),
+            "error leaks the proxy password: {error}"
+        );
     }
 }
 
 #[test]
-fn response_is_returned_only_when_complete() {
+fn http_response_is_parsed_only_when_complete() {
     for rest in [
         "Content-Length: 5\r\n\r\nhello",
         "transfer-encoding: chunked\r\n\r\n2\r\nhe\r\n3;x\r\nllo\r\n0\r\n",
@@ -218,7 +254,7 @@ fn response_is_returned_only_when_complete() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn only_the_option_of_strimzi_sends_the_client_secret_to_another_host() {
+fn only_the_strimzi_option_disables_token_endpoint_hostname_verification() {
     const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
     const STRIMZI: &str = "io.strimzi.kafka.oauth.client.JaasClientOauth";
     let (acceptor, trusted) = tls_acceptor();
@@ -253,7 +289,10 @@ fn only_the_option_of_strimzi_sends_the_client_secret_to_another_host() {
         let (security, warnings) = crate::ClientSecurity::load(&properties, &env).unwrap();
         let error = security.sasl().unwrap().start("broker").err().unwrap();
         assert_eq!(requests.try_recv().is_ok(), is_sent, "{handler} {prefix}");
-        assert!(!error.to_string().contains("skip"), "{error}");
+        assert!(
+            !error.to_string().contains("skip"),
+            "error must not suggest skipping verification: {error}"
+        );
         let is_ignored = |it: &klamm_config::Warning| it.what.contains("identification");
         assert_eq!(warnings.iter().any(is_ignored), !is_sent, "{warnings:?}");
     }

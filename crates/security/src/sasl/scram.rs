@@ -272,7 +272,8 @@ mod tests {
 
     fn started() -> Exchange {
         let jaas = Options::from_iter([("username", "user"), ("password", "pencil")]);
-        let scram = Scram::new(ScramHash::Sha256, &jaas).expect("valid");
+        let scram =
+            Scram::new(ScramHash::Sha256, &jaas).expect("SCRAM credentials should be valid");
         let mut exchange = scram.exchange("rOprNGfwEbeRWgbNEkqO".into());
         assert_eq!(
             exchange.step(b""),
@@ -282,12 +283,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_correct_server_signature_completes_the_exchange() {
+    fn only_the_correct_server_signature_completes_the_scram_exchange() {
         let mut exchange = started();
         let client_final = exchange
             .step(SERVER_FIRST.as_bytes())
-            .expect("valid")
-            .expect("a proof");
+            .expect("SCRAM server-first message should be accepted")
+            .expect("client should send a SCRAM proof");
         assert!(client_final.ends_with(b",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
         for wrong in [
             "",
@@ -296,13 +297,16 @@ mod tests {
             "e=invalid-proof",
             &SERVER_FINAL.replace('6', "7"),
         ] {
-            assert!(exchange.step(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(
+                exchange.step(wrong.as_bytes()).is_err(),
+                "invalid server-final message must be rejected: {wrong}"
+            );
         }
         assert_eq!(exchange.step(SERVER_FINAL.as_bytes()), Ok(None));
     }
 
     #[test]
-    fn no_proof_is_sent_for_an_invalid_challenge() {
+    fn scram_client_sends_no_proof_for_an_invalid_server_first_message() {
         for (from, to) in [
             ("r=r", "r=x"),
             ("r=", "m=x,r="),
@@ -314,7 +318,7 @@ mod tests {
                 started()
                     .step(SERVER_FIRST.replace(from, to).as_bytes())
                     .is_err(),
-                "{to}"
+                "server-first message with {to} must be rejected"
             );
         }
     }

@@ -7,7 +7,7 @@ use crate::sasl::{PLAIN_MODULE, SCRAM_MODULE};
 use crate::{SaslClient, jaas};
 
 #[test]
-fn plain_accepts_only_a_listed_user_with_its_own_password() {
+fn sasl_plain_accepts_only_a_configured_user_with_the_correct_password() {
     let users = PlainUsers::new([("alice", "a"), ("bob", "b"), ("blank", "")]);
     for (message, expected) in [
         ("\0alice\0a", Ok("alice")),
@@ -24,7 +24,7 @@ fn plain_accepts_only_a_listed_user_with_its_own_password() {
 }
 
 #[test]
-fn plain_accepts_non_ascii_credentials_as_java_reads_them() {
+fn sasl_plain_accepts_non_ascii_credentials_as_java_decodes_them() {
     let users = PlainUsers::new([("ops", "a§"), ("é", "b"), ("ö", "c"), ("Ã¶", "d")]);
     for (message, is_accepted) in [
         ("\0ops\0a§", true),
@@ -42,7 +42,7 @@ fn plain_accepts_non_ascii_credentials_as_java_reads_them() {
 }
 
 #[test]
-fn scram_client_can_use_a_credential_in_either_encoding() {
+fn scram_client_tries_a_non_ascii_password_as_utf8_and_as_latin1() {
     let module = jaas::parse_inline("M required username=ops password='a§';").unwrap();
     let client = SaslClient::with_password("SCRAM-SHA-256", &module).unwrap();
     for (password, expected) in [("a§", [true, false]), ("aÂ§", [false, true])] {
@@ -62,7 +62,7 @@ fn scram_client_can_use_a_credential_in_either_encoding() {
 }
 
 #[test]
-fn scram_accepts_only_the_unchanged_proof_for_its_own_challenge() {
+fn scram_server_rejects_replayed_modified_and_truncated_proofs() {
     let module = jaas::parse_inline("M required username='a,=2C' password=p;").unwrap();
     let hash = ScramHash::Sha256;
     let client = SaslClient::with_password("SCRAM-SHA-256", &module).unwrap();
@@ -84,8 +84,14 @@ fn scram_accepts_only_the_unchanged_proof_for_its_own_challenge() {
         for index in 0..proof.len() {
             let mut changed = proof.clone();
             changed[index] ^= 1;
-            assert!(challenge(b"1").verify(&changed).is_err(), "{index}");
-            assert!(challenge(b"1").verify(&proof[..index]).is_err(), "{index}");
+            assert!(
+                challenge(b"1").verify(&changed).is_err(),
+                "proof modified at byte {index} must be rejected"
+            );
+            assert!(
+                challenge(b"1").verify(&proof[..index]).is_err(),
+                "proof truncated to {index} bytes must be rejected"
+            );
         }
         let signature = challenge(b"1").verify(&proof).unwrap();
         assert_eq!(exchange.step(signature.as_bytes()), Ok(None));
@@ -93,7 +99,7 @@ fn scram_accepts_only_the_unchanged_proof_for_its_own_challenge() {
 }
 
 #[test]
-fn invalid_client_first_messages_are_rejected() {
+fn invalid_scram_client_first_messages_are_rejected() {
     for message in [
         "",
         "p=tls-unique,,n=a,r=b",
@@ -102,13 +108,16 @@ fn invalid_client_first_messages_are_rejected() {
         "n,,n=a,r=",
         "n,a=c,n=a,r=b",
     ] {
-        assert!(ClientFirst::parse(message.as_bytes()).is_err(), "{message}");
+        assert!(
+            ClientFirst::parse(message.as_bytes()).is_err(),
+            "invalid client-first message must be rejected: {message}"
+        );
     }
 }
 
 /// The expected names come from Kafka's `SslPrincipalMapper`.
 #[test]
-fn mapping_rules_match_apache_kafka() {
+fn ssl_principal_mapping_rules_match_apache_kafka() {
     const SUBJECT: &str = "CN=Al/ice,OU=Ops,O=Example";
     for (rules, expected) in [
         ("DEFAULT", Some(SUBJECT)),
@@ -139,13 +148,16 @@ fn mapping_rules_match_apache_kafka() {
         "RULE:a/b/l",
         "RULE:(?=a)/b/",
     ] {
-        assert!(PrincipalRules::parse(rules).is_err(), "{rules}");
+        assert!(
+            PrincipalRules::parse(rules).is_err(),
+            "invalid mapping rules must be rejected: {rules}"
+        );
     }
 }
 
 /// The encoding and the expected name come from Java's `X500Principal`.
 #[test]
-fn subject_is_formatted_as_in_java() {
+fn certificate_subject_is_formatted_as_in_java() {
     let der = BASE64_STANDARD.decode("MEsxETAPBgoJkiaJk/IsZAEZFgF4MSIwDwYDVQQDDAggw6ksTz0jIDAPBgoJkiaJk/IsZAEBEwF1MRIwEAYJKoZIhvcNAQkBFgNhQGI=").unwrap();
     assert_eq!(
         distinguished_name(&der).unwrap(),
@@ -175,7 +187,7 @@ fn read(
 }
 
 #[test]
-fn most_specific_key_applies_and_unused_keys_are_reported() {
+fn most_specific_listener_config_applies_and_unused_keys_are_reported() {
     let text = "sasl.enabled.mechanisms=GSSAPI
         listener.name.a.sasl.enabled.mechanisms=SCRAM-SHA-256, SCRAM-SHA-512
         connections.max.reauth.ms=1
@@ -225,7 +237,7 @@ fn listener_section_of_the_jaas_file_takes_precedence() {
 }
 
 #[test]
-fn invalid_sasl_settings_are_rejected_by_name() {
+fn invalid_listener_sasl_setting_error_includes_the_key() {
     for (key, value) in [
         ("sasl.enabled.mechanisms", ""),
         (
@@ -255,14 +267,14 @@ fn invalid_sasl_settings_are_rejected_by_name() {
         .unwrap_err();
         assert!(
             error.starts_with(&format!("f:2: {key}")) && !error.contains("hunter2"),
-            "{error}"
+            "error must name the key and omit secrets: {error}"
         );
     }
 }
 
 #[cfg(feature = "tls")]
 #[test]
-fn invalid_tls_settings_are_rejected_by_name() {
+fn invalid_listener_tls_setting_error_includes_the_key() {
     for (text, key) in [
         ("", "ssl.keystore.location"),
         ("ssl.client.auth=required", "ssl.truststore.location"),
@@ -279,7 +291,7 @@ fn invalid_tls_settings_are_rejected_by_name() {
         let error = read("SSL", text, &[]).unwrap_err();
         assert!(
             error.contains(&format!(": {key}")) && !error.contains("hunter2"),
-            "{error}"
+            "error must name the key and omit secrets: {error}"
         );
     }
 }

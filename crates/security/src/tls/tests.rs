@@ -227,7 +227,7 @@ fn pkcs12_key_store_sends_only_the_chain_of_its_key() {
 }
 
 #[test]
-fn pkcs12_trust_store_trusts_only_trusted_entries_and_the_leaves_of_keys() {
+fn pkcs12_trust_store_trusts_only_trusted_entries_and_key_entry_leaf_certificates() {
     let (root, trusted) = (ca().issue("root", None), ca().issue("trusted", None));
     let [first, second, sibling] = ["a", "b", "c"].map(|name| leaf().issue(name, Some(&root)));
     let customer = leaf().issue("customer", Some(&trusted));
@@ -270,7 +270,7 @@ fn pkcs12_trust_store_trusts_only_trusted_entries_and_the_leaves_of_keys() {
 }
 
 #[test]
-fn error_names_the_certificate_that_only_java_accepts() {
+fn tls_handshake_error_explains_why_the_certificate_was_rejected() {
     let root = ca().issue("root", None);
     let good = leaf().issue("good", Some(&root));
     let old = ca().expired().issue("old", None);
@@ -325,15 +325,24 @@ fn error_names_the_certificate_that_only_java_accepts() {
             connect(&client([presenting(own), trust()]), HOST, &server).unwrap_err()
         };
         let errors = reject(&good, bad);
-        assert!(errors.client.contains(cause), "{errors:?}");
+        assert!(
+            errors.client.contains(cause),
+            "client error must explain the rejected server certificate: {errors:?}"
+        );
         let errors = reject(bad, &good);
-        assert!(errors.server.contains(cause), "{errors:?}");
-        assert!(errors.client.contains(reported_to_client), "{errors:?}");
+        assert!(
+            errors.server.contains(cause),
+            "server error must explain the rejected client certificate: {errors:?}"
+        );
+        assert!(
+            errors.client.contains(reported_to_client),
+            "client error must explain why the server rejected it: {errors:?}"
+        );
     }
 }
 
 #[test]
-fn unsupported_wildcard_is_named_instead_of_suggesting_to_skip_the_check() {
+fn unsupported_wildcard_error_shows_the_pattern_and_does_not_suggest_skipping() {
     for (pattern, host) in [("*.headless", "b0.headless"), ("*.*.ns.svc", "a.b.ns.svc")] {
         let mut template = leaf();
         template.dns_name = Some(pattern);
@@ -343,7 +352,7 @@ fn unsupported_wildcard_is_named_instead_of_suggesting_to_skip_the_check() {
         let error = errors.client;
         assert!(
             error.contains(pattern) && !error.contains("skip"),
-            "{error}"
+            "error must show the wildcard and not suggest skipping verification: {error}"
         );
     }
 }
@@ -369,7 +378,10 @@ fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
         let stream = connect(&client(with(on_client)), HOST, &listener(with(on_listener))).unwrap();
         let suite = stream.ssl().current_cipher().unwrap().standard_name();
         let negotiated = [stream.ssl().version_str(), suite.unwrap()];
-        assert!(negotiated.contains(&expected), "{negotiated:?}");
+        assert!(
+            negotiated.contains(&expected),
+            "wrong TLS version or cipher suite: {negotiated:?}"
+        );
     }
 }
 
@@ -403,7 +415,7 @@ fn dhe_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
 }
 
 #[test]
-fn skipped_cipher_suites_are_reported_and_default_classes_accepted() {
+fn unsupported_cipher_suites_cause_a_warning_but_default_class_names_do_not() {
     let (_, warnings) = load(
         "security.protocol=SASL_SSL
         ssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_TYPO,TLS_EMPTY_RENEGOTIATION_INFO_SCSV
@@ -422,7 +434,7 @@ fn skipped_cipher_suites_are_reported_and_default_classes_accepted() {
 }
 
 #[test]
-fn outgoing_connections_use_overrides_and_never_fall_back_to_the_system_roots() {
+fn tls_client_uses_trust_store_overrides_and_never_falls_back_to_system_roots() {
     let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
     let options = options([presenting(&old), trusting(&[&old])]);
     let client = TlsClient::reloading(&options, &Environment::for_test(&[])).unwrap();
@@ -439,7 +451,7 @@ fn outgoing_connections_use_overrides_and_never_fall_back_to_the_system_roots() 
 }
 
 #[test]
-fn store_that_fails_to_load_does_not_block_changes_to_the_other() {
+fn key_store_and_trust_store_reload_independently_if_one_is_invalid() {
     let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
     let server = listener([presenting(&old), trusting(&[&old])]);
     let set = |parts: [Settings; 2]| {
@@ -465,7 +477,7 @@ fn store_that_fails_to_load_does_not_block_changes_to_the_other() {
 }
 
 #[test]
-fn broken_override_does_not_stop_the_reloading_of_the_files_in_use() {
+fn invalid_tls_store_override_does_not_stop_reloading_of_the_current_files() {
     let nodes = ["a", "b", "c"].map(|name| leaf().issue(name, None));
     // The file serves as both stores, so the listener admits only the node that it presents.
     let write = |file: &NamedTempFile, node| {

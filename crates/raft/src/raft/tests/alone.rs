@@ -13,12 +13,12 @@ fn control_of(append: &Append) -> Vec<(Offset, ControlRecord)> {
         .unwrap();
     match batch {
         Batch::V2(batch) => ControlRecord::read(&batch).unwrap(),
-        Batch::Legacy(batch) => panic!("{batch:?}"),
+        Batch::Legacy(batch) => panic!("unexpected legacy batch: {batch:?}"),
     }
 }
 
 #[test]
-fn the_only_voter_elects_itself_at_once() {
+fn single_voter_elects_itself_immediately() {
     let mut world = World::new([1]);
     let outputs = world.outputs();
     let state = |leader, voted| ElectionState {
@@ -40,7 +40,7 @@ fn the_only_voter_elects_itself_at_once() {
     );
     // The epoch starts with a leader change, then the bootstrap snapshot's control records.
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("{outputs:?}");
+        panic!("last output must be an append: {outputs:?}");
     };
     assert_eq!((append.base, append.end), (Offset(0), Offset(3)));
     let control = control_of(append);
@@ -58,11 +58,15 @@ fn the_only_voter_elects_itself_at_once() {
         world.flush(&outputs)[..],
         [Output::HighWatermark(Offset(3))]
     ));
-    assert_eq!(world.raft.deadline(), None, "no timer is pending");
+    assert_eq!(
+        world.raft.deadline(),
+        None,
+        "an idle single voter must have no timer"
+    );
 }
 
 #[test]
-fn voters_that_the_log_has_are_not_written_again() {
+fn new_leader_does_not_rewrite_a_voter_set_that_is_already_in_the_log() {
     let mut start = formatted([1]);
     let voters: VoterSet = [voter(1)].into_iter().collect();
     start.log.append(LeaderEpoch(1), Offset(3));
@@ -72,14 +76,18 @@ fn voters_that_the_log_has_are_not_written_again() {
     let mut world = World::start(settings(1), start);
     let outputs = world.outputs();
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("{outputs:?}");
+        panic!("last output must be an append: {outputs:?}");
     };
     assert_eq!((append.base, append.end), (Offset(3), Offset(4)));
-    assert_eq!(world.raft.epoch(), LeaderEpoch(2), "later than the log's");
+    assert_eq!(
+        world.raft.epoch(),
+        LeaderEpoch(2),
+        "the new epoch must exceed the log's last epoch"
+    );
 }
 
 #[test]
-fn a_new_address_is_written() {
+fn new_leader_writes_its_changed_endpoint_to_the_voter_set() {
     let mut start = formatted([1]);
     let mut old = voter(1);
     old.endpoints = Endpoints::one(LISTENER, endpoint(9));
@@ -91,14 +99,14 @@ fn a_new_address_is_written() {
     let mut world = World::start(settings(1), start);
     let outputs = world.outputs();
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("{outputs:?}");
+        panic!("last output must be an append: {outputs:?}");
     };
     assert_eq!(append.end, Offset(6));
     assert_eq!(world.raft.voters().voter(BrokerId(1)), Some(&voter(1)));
 }
 
 #[test]
-fn records_are_committed_when_they_are_durable() {
+fn single_voter_commits_records_once_they_are_flushed() {
     let mut world = World::new([1]);
     world.elected();
     let end = world
@@ -107,7 +115,10 @@ fn records_are_committed_when_they_are_durable() {
         .unwrap();
     assert_eq!(end, Offset(4));
     let outputs = world.outputs();
-    assert!(matches!(outputs[..], [Output::Append(_)]), "{outputs:?}");
+    assert!(
+        matches!(outputs[..], [Output::Append(_)]),
+        "expected only an append: {outputs:?}"
+    );
     assert_eq!(world.raft.high_watermark(), Some(Offset(3)));
     world.flush(&outputs);
     assert_eq!(world.raft.high_watermark(), Some(Offset(4)));

@@ -53,7 +53,7 @@ fn follower() -> (World, RequestId) {
     );
     assert_eq!(
         partition.high_watermark, -1,
-        "nothing is known to be committed"
+        "the first Fetch must report an unknown high watermark"
     );
     (world, id)
 }
@@ -67,7 +67,7 @@ fn follower_flushes_before_the_next_fetch() {
     both.extend_from_slice(&batch(12, 4)[..50]);
     let outputs = world.respond(id, records(4, both.freeze(), 11));
     let Output::Append(append) = &outputs[0] else {
-        panic!("{outputs:?}");
+        panic!("first output must be an append: {outputs:?}");
     };
     // The partial batch is dropped and fetched again.
     assert_eq!((append.base, append.end), (Offset(10), Offset(12)));
@@ -111,7 +111,7 @@ fn invalid_fetched_records_are_not_appended() {
         let outputs = world.respond(id, records(4, bad, 10));
         assert!(
             matches!(outputs[0], Output::Incident(Incident::BadRecords { .. })),
-            "{outputs:?}"
+            "invalid records must be reported: {outputs:?}"
         );
         assert_eq!(world.raft.log().end(), Offset(10));
         assert_eq!(world.raft.high_watermark(), None);
@@ -124,7 +124,7 @@ fn diverging_follower_truncates_and_resumes_fetching() {
     let outputs = world.respond(id, diverging(4, (3, 8)));
     assert!(
         matches!(outputs[0], Output::Truncate(Offset(8))),
-        "{outputs:?}"
+        "follower must truncate to offset 8: {outputs:?}"
     );
     let (_, request) = sent_fetch(&outputs);
     assert_eq!(request.topics[0].partitions[0].fetch_offset, 8);
@@ -141,17 +141,17 @@ fn committed_records_are_never_truncated() {
             outputs[0],
             Output::Incident(Incident::CommittedRecordsDiverge { .. })
         ),
-        "{outputs:?}"
+        "divergence below the high watermark must be reported: {outputs:?}"
     );
     assert_eq!(world.raft.log().end(), Offset(10));
 }
 
 #[test]
-fn a_later_leader_is_followed_and_an_earlier_one_refused() {
+fn begin_quorum_epoch_is_accepted_for_a_newer_epoch_and_fenced_for_an_older_one() {
     let (mut world, _) = follower();
     let refused = answers(world.request(1, begin_epoch(3, 3)));
     let Response::BeginQuorumEpoch(response) = &refused[0].response else {
-        panic!("{refused:?}");
+        panic!("expected a BeginQuorumEpoch response, got {refused:?}");
     };
     let partition = &response.topics[0].partitions[0];
     assert_eq!(
@@ -166,7 +166,7 @@ fn a_later_leader_is_followed_and_an_earlier_one_refused() {
 }
 
 #[test]
-fn a_second_leader_of_an_epoch_is_an_incident() {
+fn second_leader_in_the_same_epoch_is_reported_and_not_followed() {
     let (mut world, _) = follower();
     let outputs = world.request(1, begin_epoch(4, 3));
     assert!(matches!(
@@ -190,12 +190,12 @@ fn unresponsive_leader_triggers_an_election() {
     assert_eq!(
         world.raft.epoch(),
         LeaderEpoch(4),
-        "a pre-vote begins no epoch"
+        "a pre-vote must not bump the epoch"
     );
 }
 
 #[test]
-fn the_preferred_successor_stands_for_election_at_once() {
+fn preferred_successor_starts_an_election_immediately_on_end_quorum_epoch() {
     let resignation = |first: i32, second: i32| {
         let candidates = [first, second].map(|id| ReplicaInfo {
             candidate_id: id,
@@ -227,11 +227,15 @@ fn the_preferred_successor_stands_for_election_at_once() {
     assert_eq!(votes(&first.request(1, resignation(1, 3))), 2);
     let (mut second, _) = follower();
     assert_eq!(votes(&second.request(1, resignation(3, 1))), 0);
-    assert_eq!(votes(&second.wait(501)), 2, "half of the longest wait");
+    assert_eq!(
+        votes(&second.wait(501)),
+        2,
+        "the second successor must start an election after its backoff"
+    );
 }
 
 #[test]
-fn only_placeholder_ids_resolve_to_bootstrap_servers() {
+fn only_negative_placeholder_node_ids_resolve_to_bootstrap_servers() {
     let raft = World::new(1..=3).raft;
     assert_eq!(raft.bootstrap_server(BrokerId(-2)), Some(&endpoint(1)));
     assert_eq!(raft.bootstrap_server(BrokerId(-4)), Some(&endpoint(3)));

@@ -7,7 +7,7 @@ use super::support::*;
 use crate::*;
 
 #[test]
-fn quorum_moves_past_the_epoch_of_a_stranded_observer() {
+fn quorum_bumps_its_epoch_past_an_observer_stuck_in_a_future_epoch() {
     for count in [1, 3] {
         let mut network = Network::dynamic(count);
         let start = Start {
@@ -19,7 +19,10 @@ fn quorum_moves_past_the_epoch_of_a_stranded_observer() {
         };
         network.start(9, settings(9), start);
         let elapsed = network.until(|network| network.nodes[&9].is_caught_up());
-        assert!((6_000..6_300).contains(&elapsed), "{elapsed} ms");
+        assert!(
+            (6_000..6_300).contains(&elapsed),
+            "observer must catch up after about 6 s, but took {elapsed} ms"
+        );
         let message = network.diagnostics[0].1.to_string();
         assert!(message.starts_with("node 9 cannot fetch: its epoch 15"));
         network.run(20_000);
@@ -29,7 +32,7 @@ fn quorum_moves_past_the_epoch_of_a_stranded_observer() {
 }
 
 #[test]
-fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
+fn fetch_with_unknown_records_or_a_corrupt_future_epoch_causes_no_epoch_bump() {
     for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
         let mut world = World::new([1]);
         world.elected();
@@ -52,7 +55,7 @@ fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
 
 /// The leader was reformatted or restored, and node 5 has the last copy of the metadata.
 #[test]
-fn replica_with_later_records_prevents_a_skip_for_other_replicas() {
+fn replica_with_newer_records_blocks_an_epoch_bump_for_other_replicas() {
     let mut world = World::new([1]);
     world.elected();
     world.request(17, Request::Fetch(fetch(5, 15, (14, 900))));
@@ -64,7 +67,7 @@ fn replica_with_later_records_prevents_a_skip_for_other_replicas() {
 }
 
 #[test]
-fn wait_for_a_skip_restarts_after_a_pause() {
+fn epoch_bump_delay_restarts_after_a_gap_in_future_epoch_fetches() {
     let mut world = World::new([1]);
     world.elected();
     for (pause, epoch) in [(0, 1), (60_000, 1), (4_000, 1), (4_000, 1_016)] {
@@ -75,7 +78,7 @@ fn wait_for_a_skip_restarts_after_a_pause() {
 }
 
 #[test]
-fn replaced_leader_does_not_disturb_its_successor() {
+fn partitioned_leader_does_not_bump_its_epoch_past_its_successor() {
     let mut network = Network::dynamic(3);
     let old = network.leader().unwrap();
     let epoch = network.node(old).epoch().0;

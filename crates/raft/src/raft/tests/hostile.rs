@@ -96,7 +96,7 @@ impl Peer {
 }
 
 #[test]
-fn invariants_hold_whatever_peers_send() {
+fn raft_invariants_hold_under_random_peer_messages() {
     let (mut led, mut stalled, mut installed) = (0, 0, 0);
     for seed in 0..1_000 {
         let mut peer = Peer(Random::new(seed));
@@ -131,13 +131,16 @@ fn invariants_hold_whatever_peers_send() {
                     _ => {}
                 }
             }
-            assert!(world.raft.high_watermark() >= committed, "seed {seed}");
+            assert!(
+                world.raft.high_watermark() >= committed,
+                "seed {seed}: the high watermark must not decrease"
+            );
             led += u32::from(world.raft.is_leader());
             stalled += u32::from(world.raft.is_disk_stalled());
         }
     }
     assert!(
         led.min(stalled).min(installed) > 100,
-        "{led} {stalled} {installed}"
+        "too little coverage: {led} leader steps, {stalled} stalled steps, {installed} snapshots"
     );
 }

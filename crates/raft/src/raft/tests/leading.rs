@@ -25,7 +25,7 @@ fn fetched(world: &mut World, request: FetchRequest) -> (ErrorCode, Option<Read>
 }
 
 #[test]
-fn a_fetch_gets_the_records_after_its_offset() {
+fn fetch_returns_records_from_the_fetch_offset() {
     let mut world = leader();
     let read = |from| {
         Some(Read::Log {
@@ -44,7 +44,7 @@ fn a_fetch_gets_the_records_after_its_offset() {
 }
 
 #[test]
-fn voter_whose_log_went_backwards_is_reported() {
+fn voter_whose_log_end_offset_regressed_is_reported() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let mut fetch_from = |replica, offset| {
@@ -99,7 +99,7 @@ fn fetch_returns_the_leader_endpoint_for_the_request_listener() {
 }
 
 #[test]
-fn bad_fetches_get_apache_kafkas_errors() {
+fn invalid_fetch_requests_return_the_same_errors_as_apache_kafka() {
     let with = |change: &dyn Fn(&mut FetchRequest)| {
         let mut request = fetch(5, 1, (1, 3));
         change(&mut request);
@@ -171,7 +171,7 @@ fn caught_up_voter_fetch_waits_for_records() {
     // The records are in the log before they are read.
     assert!(
         matches!(outputs[..], [Output::Append(_), Output::Answer(_)]),
-        "{outputs:?}"
+        "the append must precede the Fetch response: {outputs:?}"
     );
     let (response, read) = expect_fetch_response(outputs);
     assert!(matches!(
@@ -194,7 +194,10 @@ fn observer_fetch_waits_for_committed_records() {
         .append(LeaderEpoch(1), batch(3, 1), world.now)
         .unwrap();
     let appended = world.outputs();
-    assert!(matches!(appended[..], [Output::Append(_)]), "{appended:?}");
+    assert!(
+        matches!(appended[..], [Output::Append(_)]),
+        "observer Fetch must wait for the commit: {appended:?}"
+    );
     // A new observer Fetch does not receive uncommitted records either.
     assert!(answers(world.request(17, waiting)).is_empty());
     let answers = answers(world.flush(&appended));
@@ -242,7 +245,7 @@ fn empty_fetch_completes_after_max_wait() {
 
 /// KIP-1166: a Fetch with a stale high watermark completes immediately.
 #[test]
-fn a_fetch_with_an_older_high_watermark_does_not_wait() {
+fn fetch_with_a_stale_high_watermark_completes_immediately() {
     let knows = |high_watermark| {
         let mut request = fetch(5, 1, (1, 4));
         request.topics[0].partitions[0].high_watermark = high_watermark;
@@ -284,10 +287,11 @@ fn described(
         .response
     {
         Response::DescribeQuorum(response) => {
-            klamm_protocol::encode(&response, version).expect("it fits the version");
+            klamm_protocol::encode(&response, version)
+                .expect("response should encode in the request's version");
             response
         }
-        response => panic!("{response:?}"),
+        response => panic!("expected a DescribeQuorum response, got {response:?}"),
     }
 }
 
@@ -331,7 +335,7 @@ fn describe_quorum_reports_caught_up_times() {
 }
 
 #[test]
-fn only_the_leader_describes_the_quorum_and_no_other_topic() {
+fn describe_quorum_fails_on_a_follower_or_for_another_topic() {
     let code = |response: describe_quorum::DescribeQuorumResponse| {
         ErrorCode(response.topics[0].partitions[0].error_code)
     };
@@ -361,7 +365,7 @@ fn commit_requires_a_majority() {
 }
 
 #[test]
-fn leader_without_a_majority_resigns_and_names_successors() {
+fn leader_without_a_majority_resigns_and_lists_preferred_successors() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let epoch = world.raft.epoch();
@@ -390,12 +394,12 @@ fn leader_without_a_majority_resigns_and_names_successors() {
                 let keys = &request.topics[0].partitions[0].preferred_candidates;
                 keys.iter().map(|key| key.candidate_id).collect()
             }
-            request => panic!("{request:?}"),
+            request => panic!("expected an EndQuorumEpoch request, got {request:?}"),
         })
         .collect();
     assert_eq!(
         successors,
         [[2, 3], [2, 3]],
-        "the one with more records first"
+        "successors must be ordered by log end offset, highest first"
     );
 }

@@ -99,7 +99,7 @@ impl Network {
             self.step();
             condition(self)
         });
-        elapsed.expect("the condition holds within 20 seconds")
+        elapsed.expect("condition should hold within 20 simulated seconds")
     }
 
     pub(super) fn run(&mut self, millis: u64) {
@@ -129,7 +129,7 @@ impl Network {
         match self.client_response.take() {
             Some(Response::AddRaftVoter(response)) => ErrorCode(response.error_code),
             Some(Response::RemoveRaftVoter(response)) => ErrorCode(response.error_code),
-            response => panic!("{response:?}"),
+            response => panic!("expected a voter change response, got {response:?}"),
         }
     }
 

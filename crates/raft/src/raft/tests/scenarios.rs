@@ -32,20 +32,26 @@ fn assert_failover(limit: u64, fail: fn(&mut Network, i32)) {
         let old = network.leader().unwrap();
         fail(&mut network, old);
         let elapsed = network.until(has_leader);
-        assert!(elapsed <= limit, "seed {seed}: {elapsed} ms");
+        assert!(
+            elapsed <= limit,
+            "seed {seed}: leader failover took {elapsed} ms"
+        );
         let new = network.leader().map(BrokerId);
         let elapsed = elapsed + network.until(|network| network.nodes[&9].leader() == new);
-        assert!(elapsed <= limit + 30, "seed {seed}: observer {elapsed} ms");
+        assert!(
+            elapsed <= limit + 30,
+            "seed {seed}: observer took {elapsed} ms to find the new leader"
+        );
     }
 }
 
 #[test]
-fn killed_leader_is_replaced_after_one_retry() {
+fn killed_leader_is_replaced_after_one_fetch_retry() {
     assert_failover(50, Network::kill);
 }
 
 #[test]
-fn resigned_leader_is_replaced_at_once() {
+fn resigned_leader_is_replaced_immediately() {
     assert_failover(20, |network, id| {
         let (epoch, now) = (network.node(id).epoch(), network.now);
         network.node(id).resign(epoch, now);
@@ -88,9 +94,12 @@ fn elections_back_off_while_leaders_advertise_unreachable_addresses() {
     network.run(20_000);
     // One election per fetch timeout.
     let elections = network.node(1).epoch().0 - before;
-    assert!(elections <= 11, "{elections}");
+    assert!(elections <= 11, "too many elections in 20 s: {elections}");
     let (_, last) = network.diagnostics.last().unwrap();
-    assert!(last.to_string().contains(" at host-1"), "{last}");
+    assert!(
+        last.to_string().contains(" at host-1"),
+        "diagnostic must name the unreachable address: {last}"
+    );
 }
 
 #[test]
@@ -124,7 +133,7 @@ fn leader_without_a_majority_resigns_and_retries_back_off() {
 
 /// KAFKA-19354.
 #[test]
-fn observer_returns_to_a_leader_that_is_not_a_bootstrap_server() {
+fn observer_reconnects_to_a_leader_that_is_not_a_bootstrap_server() {
     let mut network = Network::new(3, &static_voters(1..=3), 0);
     let leader = network.leader().unwrap();
     let mut observer = settings(9);
@@ -137,7 +146,7 @@ fn observer_returns_to_a_leader_that_is_not_a_bootstrap_server() {
 }
 
 #[test]
-fn observer_finds_a_leader_without_its_bootstrap_servers() {
+fn observer_finds_the_new_leader_when_its_bootstrap_server_is_down() {
     let mut network = Network::dynamic(3);
     let leader = network.leader().unwrap();
     let mut observer = settings(9);
@@ -150,7 +159,7 @@ fn observer_finds_a_leader_without_its_bootstrap_servers() {
 }
 
 #[test]
-fn restarted_observer_follows_a_leader_that_its_log_does_not_list() {
+fn restarted_observer_follows_a_leader_that_is_missing_from_its_voter_set() {
     let mut network = Network::dynamic(1);
     let election = Some(ElectionState {
         epoch: network.node(1).epoch(),
@@ -170,7 +179,7 @@ fn restarted_observer_follows_a_leader_that_its_log_does_not_list() {
 
 /// KAFKA-16535.
 #[test]
-fn voter_is_added_only_with_its_own_endpoint() {
+fn add_raft_voter_succeeds_only_if_the_endpoint_reaches_that_voter() {
     let mut network = Network::dynamic(1);
     for id in 5..=7 {
         network.start(id, settings(id), Start::default());
@@ -218,7 +227,7 @@ fn leader_whose_removal_is_uncommitted_can_be_elected_again() {
 
 /// KAFKA-19078, and KAFKA-19850 for the removal.
 #[test]
-fn auto_join_adds_a_node_once() {
+fn auto_join_does_not_add_a_removed_voter_again() {
     let mut network = Network::dynamic(1);
     for id in [2, 3] {
         network
@@ -251,7 +260,10 @@ fn auto_join_replaces_a_voter_only_after_it_has_stopped() {
         let leader = network.node(leader);
         leader.resign(leader.epoch(), now);
         network.run(10_000);
-        assert!(network.node(id).is_voter(), "voter {id}");
+        assert!(
+            network.node(id).is_voter(),
+            "running voter {id} must not be replaced"
+        );
 
         network.kill(id);
         let others = (1..=3).filter(|other| *other != id).map(voter);
@@ -260,7 +272,7 @@ fn auto_join_replaces_a_voter_only_after_it_has_stopped() {
 }
 
 #[test]
-fn emptied_voter_does_not_vote_until_it_has_replaced_its_old_directory() {
+fn voter_with_a_replaced_disk_cannot_vote_until_its_directory_id_is_updated() {
     let mut network = Network::dynamic(3);
     network.kill(1);
     network.frozen.insert(2);
@@ -286,7 +298,7 @@ fn emptied_voter_does_not_vote_until_it_has_replaced_its_old_directory() {
 }
 
 #[test]
-fn node_of_another_cluster_gets_no_records() {
+fn node_with_another_cluster_id_cannot_fetch_records() {
     let mut network = Network::new(2, &formatted(1..=3), 0);
     let leader = network.leader().unwrap();
     let mut stranger = settings(3);
@@ -311,7 +323,7 @@ fn node_of_another_cluster_gets_no_records() {
 
 /// KAFKA-17030: the leader cannot reach the voter, so the voter must find the leader.
 #[test]
-fn moved_voter_updates_its_endpoint() {
+fn voter_with_a_new_address_updates_its_endpoint_in_the_voter_set() {
     let mut network = Network::new(2, &formatted(1..=3), 0);
     let endpoints = Endpoints::one(LISTENER, endpoint(7));
     let mut moved = settings(3);
@@ -325,7 +337,7 @@ fn moved_voter_updates_its_endpoint() {
 }
 
 #[test]
-fn static_quorum_upgrades_with_the_directories_that_its_voters_reported() {
+fn kraft_version_upgrade_uses_the_directory_ids_that_voters_reported() {
     let mut network = Network::new(3, &static_voters(1..=3), 0);
     let now = network.now;
     let leader = network.node(network.leader().unwrap());
@@ -336,7 +348,7 @@ fn static_quorum_upgrades_with_the_directories_that_its_voters_reported() {
 }
 
 #[test]
-fn upgrade_does_not_use_the_directory_of_a_replaced_disk() {
+fn kraft_version_upgrade_does_not_use_the_directory_id_of_a_replaced_disk() {
     let mut network = Network::new(3, &static_voters(1..=3), 0);
     let (leader, now) = (network.leader().unwrap(), network.now);
     let follower = leader % 3 + 1;

@@ -54,7 +54,7 @@ fn answer(
     let answer = answers(world.request(1, Request::FetchSnapshot(request))).remove(0);
     match answer.response {
         Response::FetchSnapshot(response) => (response, answer.read),
-        response => panic!("{response:?}"),
+        response => panic!("expected a FetchSnapshot response, got {response:?}"),
     }
 }
 
@@ -94,7 +94,7 @@ fn fetch_below_the_log_start_returns_a_snapshot_id() {
 }
 
 #[test]
-fn fetch_snapshot_returns_the_range_to_read() {
+fn fetch_snapshot_returns_the_requested_byte_range() {
     let mut world = leader();
     let (response, read) = answer(&mut world, fetch_snapshot(id(5, 8), 400));
     let partition = &response.topics[0].partitions[0];
@@ -126,7 +126,7 @@ fn fetch_snapshot_returns_the_range_to_read() {
 }
 
 #[test]
-fn bad_requests_for_snapshots_get_apache_kafkas_errors() {
+fn invalid_fetch_snapshot_requests_return_the_same_errors_as_apache_kafka() {
     let with = |change: &dyn Fn(&mut FetchSnapshotRequest)| {
         let mut request = fetch_snapshot(id(5, 8), 0);
         change(&mut request);
@@ -217,7 +217,7 @@ fn sent_snapshot_fetch(outputs: &[Output]) -> (RequestId, i64) {
             assert_eq!(request.max_bytes, 1 << 20);
             (*id, request.topics[0].partitions[0].position)
         }
-        sent => panic!("{sent:?}"),
+        sent => panic!("expected one FetchSnapshot request, got {sent:?}"),
     }
 }
 
@@ -234,7 +234,7 @@ fn snapshot_is_fetched_in_chunks_and_replaces_the_log() {
             outputs[..],
             [Output::WriteSnapshot(_), Output::InstallSnapshot(_)]
         ),
-        "no further output until the snapshot is installed: {outputs:?}"
+        "the last chunk must only write and install the snapshot: {outputs:?}"
     );
     assert!(world.wait(10_000).is_empty());
     // The snapshot's voter set takes effect.
@@ -272,7 +272,7 @@ fn fetch_resumes_at_the_snapshot_end() {
 }
 
 #[test]
-fn missing_or_invalid_snapshot_is_abandoned() {
+fn follower_abandons_the_fetch_of_a_missing_or_invalid_snapshot() {
     let (mut world, request) = redirected();
     let outputs = world.respond(request, part(ErrorCode::SNAPSHOT_NOT_FOUND, 0, b""));
     sent_fetch(&outputs);
@@ -282,13 +282,13 @@ fn missing_or_invalid_snapshot_is_abandoned() {
         let outputs = world.respond(request, part(ErrorCode::NONE, position, bytes));
         assert!(
             matches!(outputs[0], Output::Incident(Incident::Malformed { .. })),
-            "{outputs:?}"
+            "invalid snapshot chunk must be reported: {outputs:?}"
         );
     }
 }
 
 #[test]
-fn a_node_that_starts_with_a_snapshot_knows_that_it_is_committed() {
+fn high_watermark_starts_at_the_snapshot_end_offset() {
     let mut start = formatted([1, 2, 3]);
     start.log = LogShape::new(Offset(20));
     start.log.add_snapshot(id(3, 20), 10);

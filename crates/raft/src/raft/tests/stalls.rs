@@ -64,7 +64,7 @@ fn stalled_leader_is_replaced_and_rejoins_as_a_follower() {
                     (_, Diagnostic::DiskRecovered { .. }),
                 ]
             ),
-            "{:?}",
+            "expected disk stall, resignation and recovery diagnostics, got {:?}",
             network.diagnostics
         );
         assert_eq!(network.incidents, [""; 0]);
@@ -72,7 +72,7 @@ fn stalled_leader_is_replaced_and_rejoins_as_a_follower() {
 }
 
 #[test]
-fn stalled_leader_stays_if_the_others_are_no_majority() {
+fn leader_with_a_stalled_disk_does_not_resign_if_the_others_lack_a_majority() {
     for count in 1..=3 {
         let mut network = Network::dynamic(count);
         let leader = network.leader().unwrap();
@@ -84,7 +84,10 @@ fn stalled_leader_stays_if_the_others_are_no_majority() {
         }
         network.run_with_appends(20_000);
         let raft = &network.nodes[&leader];
-        assert!(raft.is_leader() && raft.is_disk_stalled(), "{count} voters");
+        assert!(
+            raft.is_leader() && raft.is_disk_stalled(),
+            "{count} voters: the leader must detect the stall and remain leader"
+        );
         let mut progress = raft.voter_progress(network.now).into_iter();
         assert!(progress.any(|voter| voter.id == BrokerId(leader) && !voter.is_caught_up));
         assert_recovers(&mut network);
@@ -93,7 +96,7 @@ fn stalled_leader_stays_if_the_others_are_no_majority() {
 }
 
 #[test]
-fn stall_of_every_disk_uses_no_epochs() {
+fn disk_stall_on_every_voter_does_not_bump_the_epoch() {
     let mut network = Network::dynamic(3);
     let before = epochs(&network);
     network.flush_ms.extend((1..=3).map(|id| (id, HUNG)));
@@ -121,12 +124,16 @@ fn slow_disk_causes_at_most_one_election() {
         network.flush_ms.insert(leader, flush_ms);
         network.run_with_appends(60_000);
         let after = epochs(&network).into_iter().max().unwrap().0;
-        assert_eq!(after - before, elections, "{flush_ms} ms");
+        assert_eq!(
+            after - before,
+            elections,
+            "wrong number of elections with flushes of {flush_ms} ms"
+        );
     }
 }
 
 #[test]
-fn stalled_follower_neither_campaigns_nor_votes() {
+fn follower_with_a_stalled_disk_neither_starts_elections_nor_votes() {
     let mut network = Network::dynamic(5);
     let leader = network.leader().unwrap();
     let (stalled, epoch) = (leader % 5 + 1, network.node(leader).epoch());
@@ -141,7 +148,7 @@ fn stalled_follower_neither_campaigns_nor_votes() {
 }
 
 #[test]
-fn stalled_node_refuses_votes_without_a_write() {
+fn node_with_a_stalled_disk_rejects_votes_and_persists_nothing() {
     let mut world = waiting_for_flush();
     for _ in 0..3 {
         world.wait_for_deadline();
@@ -175,7 +182,7 @@ fn describe_quorum_shows_when_the_leader_was_last_caught_up() {
         world.wait(600);
         let answer = answers(world.request(2, request.clone())).remove(0);
         let Response::DescribeQuorum(response) = answer.response else {
-            panic!("{answer:?}");
+            panic!("expected a DescribeQuorum response, got {answer:?}");
         };
         let leader = &response.topics[0].partitions[0].current_voters[0];
         assert_eq!(leader.last_fetch_timestamp - appended_ms, fetched);

@@ -98,7 +98,7 @@ impl World {
 
     /// Advances the clock to the next deadline.
     pub(super) fn wait_for_deadline(&mut self) -> Vec<Output> {
-        let deadline = self.raft.deadline().expect("a timer is pending");
+        let deadline = self.raft.deadline().expect("a timer should be pending");
         let wait = deadline.saturating_sub(self.now.elapsed);
         self.wait(wait.as_millis() as u64 + 1)
     }
@@ -209,7 +209,7 @@ pub(super) fn expect_fetch_response(outputs: Vec<Output>) -> (FetchResponse, Opt
     let answer = answers.remove(0);
     match answer.response {
         Response::Fetch(response) => (response, answer.read),
-        response => panic!("{response:?}"),
+        response => panic!("expected a Fetch response, got {response:?}"),
     }
 }
 
@@ -218,7 +218,7 @@ pub(super) fn expect_vote_response(outputs: Vec<Output>) -> VoteResponse {
     assert_eq!(answers.len(), 1, "{answers:?}");
     match answers.remove(0).response {
         Response::Vote(response) => response,
-        response => panic!("{response:?}"),
+        response => panic!("expected a Vote response, got {response:?}"),
     }
 }
 

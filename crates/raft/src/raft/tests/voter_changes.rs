@@ -79,7 +79,7 @@ fn add(world: &mut World, request: AddRaftVoterRequest) -> ErrorCode {
             assert_eq!(response.error_code != 0, response.error_message.is_some());
             ErrorCode(response.error_code)
         }
-        response => panic!("{response:?}"),
+        response => panic!("expected an AddRaftVoter response, got {response:?}"),
     }
 }
 
@@ -87,19 +87,19 @@ fn remove(world: &mut World, request: RemoveRaftVoterRequest) -> ErrorCode {
     let outputs = world.request(0, Request::RemoveRaftVoter(request));
     match &answers(outputs)[0].response {
         Response::RemoveRaftVoter(response) => ErrorCode(response.error_code),
-        response => panic!("{response:?}"),
+        response => panic!("expected a RemoveRaftVoter response, got {response:?}"),
     }
 }
 
 fn updated(outputs: Vec<Output>) -> UpdateRaftVoterResponse {
     match answers(outputs).remove(0).response {
         Response::UpdateRaftVoter(response) => response,
-        response => panic!("{response:?}"),
+        response => panic!("expected an UpdateRaftVoter response, got {response:?}"),
     }
 }
 
 #[test]
-fn invalid_additions_are_rejected() {
+fn invalid_add_raft_voter_requests_are_rejected() {
     let mut world = leader();
     let mut refused = |change: fn(&mut AddRaftVoterRequest)| {
         let mut request = addition();
@@ -122,7 +122,7 @@ fn invalid_additions_are_rejected() {
 }
 
 #[test]
-fn invalid_removals_are_rejected() {
+fn invalid_remove_raft_voter_requests_are_rejected() {
     let mut world = leader();
     let mut stranger = removal(1);
     stranger.voter_directory_id = directory(9);
@@ -149,7 +149,7 @@ fn static_voters_cannot_change() {
 }
 
 #[test]
-fn only_a_leader_that_has_committed_something_changes_voters() {
+fn voter_changes_require_a_leader_that_has_committed_in_its_epoch() {
     let mut world = World::new([1]);
     world.outputs();
     assert!(world.raft.is_leader());
@@ -242,7 +242,7 @@ fn invalid_voter_updates_are_rejected() {
 }
 
 #[test]
-fn kraft_version_puts_the_voters_into_the_log() {
+fn kraft_version_upgrade_writes_the_voter_set_to_the_log() {
     let mut world = World::start(settings(1), static_voters([1]));
     world.elected();
     let (epoch, end) = (world.raft.epoch(), world.raft.log().end());
@@ -266,7 +266,7 @@ fn kraft_version_puts_the_voters_into_the_log() {
 }
 
 #[test]
-fn voters_with_unknown_directories_stay_out_of_the_log() {
+fn kraft_version_upgrade_fails_while_voter_directory_ids_are_unknown() {
     let mut world = World::start(settings(1), static_voters([1, 2, 3]));
     world.elected();
     let epoch = world.raft.epoch();

@@ -21,7 +21,7 @@ fn granted(world: &mut World, request: VoteRequest) -> bool {
 }
 
 #[test]
-fn a_vote_is_durable_before_it_is_given() {
+fn vote_is_persisted_before_the_response_is_sent() {
     let mut world = voter_1();
     let outputs = world.request(2, Request::Vote(vote(4, (3, 10), false)));
     let is_vote = |output: &Output| match output {
@@ -33,8 +33,14 @@ fn a_vote_is_durable_before_it_is_given() {
         .iter()
         .position(|output| matches!(output, Output::Answer(_)))
         .unwrap();
-    assert!(voted < answered, "{outputs:?}");
-    assert_eq!(voted, 0, "the epoch and the vote are written together");
+    assert!(
+        voted < answered,
+        "the vote must be persisted before the response: {outputs:?}"
+    );
+    assert_eq!(
+        voted, 0,
+        "the epoch and the vote must be persisted in one write"
+    );
     // The vote is granted again to the same candidate, but not to another.
     assert!(granted(&mut world, vote(4, (3, 10), false)));
     let mut other = vote(4, (3, 99), false);
@@ -43,7 +49,7 @@ fn a_vote_is_durable_before_it_is_given() {
 }
 
 #[test]
-fn a_candidate_with_fewer_records_gets_no_vote() {
+fn vote_is_rejected_if_the_candidate_log_is_behind() {
     for (tip, is_granted) in [
         ((3, 9), false),
         ((2, 99), false),
@@ -59,13 +65,13 @@ fn a_candidate_with_fewer_records_gets_no_vote() {
         assert_eq!(
             world.raft.epoch(),
             LeaderEpoch(5),
-            "the epoch is still updated"
+            "the epoch must be bumped even if the vote is rejected"
         );
     }
 }
 
 #[test]
-fn bad_votes_get_apache_kafkas_errors() {
+fn invalid_vote_requests_return_the_same_errors_as_apache_kafka() {
     let with = |change: &dyn Fn(&mut VoteRequest)| {
         let mut request = vote(4, (3, 10), false);
         change(&mut request);
@@ -136,7 +142,7 @@ fn pre_vote_precedes_the_epoch_bump() {
     assert_eq!(pre_votes.len(), 2);
     for (_, request) in &pre_votes {
         let Request::Vote(request) = request else {
-            panic!("{request:?}");
+            panic!("expected a Vote request, got {request:?}");
         };
         let partition = &request.topics[0].partitions[0];
         assert!(partition.pre_vote);
@@ -158,7 +164,7 @@ fn pre_vote_precedes_the_epoch_bump() {
 }
 
 #[test]
-fn state_names_match_kafka_metrics() {
+fn raft_state_names_match_apache_kafka_metrics() {
     let mut world = voter_1();
     assert_eq!(world.raft.state(), "unattached");
     assert!(granted(&mut world, vote(4, (3, 10), false)));
@@ -198,13 +204,16 @@ fn unsupported_pre_vote_falls_back_to_a_standard_vote() {
 }
 
 #[test]
-fn a_lost_pre_vote_leaves_the_epoch_alone() {
+fn rejected_pre_vote_does_not_bump_the_epoch() {
     let mut world = voter_1();
     for (id, _) in sends(&world.wait(2_001)) {
         world.respond(id, vote_response(LeaderEpoch(3), false));
     }
     assert_eq!(world.raft.epoch(), LeaderEpoch(3));
-    assert!(world.raft.deadline().is_some(), "it tries again");
+    assert!(
+        world.raft.deadline().is_some(),
+        "the voter must schedule another election"
+    );
 }
 
 #[test]

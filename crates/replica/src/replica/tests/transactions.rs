@@ -58,7 +58,7 @@ fn with_open_transaction(epoch: i16) -> Replica {
 }
 
 #[test]
-fn marker_revokes_a_verification_in_progress() {
+fn transaction_marker_invalidates_a_pending_verification_guard() {
     let replica = &mut leader(&[0, 1]);
     assert_eq!(write(replica, 0, 0, None), ErrorCode::INVALID_TXN_STATE);
     let stale = verify(replica, 0, 0, 1);
@@ -73,7 +73,7 @@ fn marker_revokes_a_verification_in_progress() {
 }
 
 #[test]
-fn loss_of_leadership_revokes_verifications() {
+fn loss_of_leadership_invalidates_transaction_verification_guards() {
     let replica = &mut leader(&[0, 1]);
     let guard = verify(replica, 0, 0, 1);
     replica.update(&partition(1, 6, 9, &[0, 1]), NOW, &AllUp);
@@ -82,11 +82,15 @@ fn loss_of_leadership_revokes_verifications() {
 }
 
 #[test]
-fn version_2_verification_survives_the_previous_marker() {
+fn transaction_v2_verification_survives_the_previous_transactions_marker() {
     let replica = &mut with_open_transaction(0);
     let guard = verify(replica, 1, 0, 2);
     assert_eq!(abort(replica, 1, 3, 2), ErrorCode::NONE);
-    assert_eq!(abort(replica, 1, 3, 2), ErrorCode::NONE, "a retry");
+    assert_eq!(
+        abort(replica, 1, 3, 2),
+        ErrorCode::NONE,
+        "a retried abort marker must be accepted"
+    );
     assert_eq!(
         write(replica, 0, 1, guard),
         ErrorCode::INVALID_PRODUCER_EPOCH
@@ -95,7 +99,7 @@ fn version_2_verification_survives_the_previous_marker() {
 }
 
 #[test]
-fn unknown_producer_cannot_skip_an_unverified_batch() {
+fn new_producer_cannot_skip_a_sequence_during_transaction_verification() {
     for (version, first) in [(1, 4), (2, 0)] {
         let replica = &mut leader(&[0, 1]);
         verify(replica, 0, 4, version);
@@ -109,7 +113,7 @@ fn unknown_producer_cannot_skip_an_unverified_batch() {
 }
 
 #[test]
-fn stale_markers_are_fenced() {
+fn stale_transaction_markers_are_fenced() {
     for case @ (open_epoch, epoch, coordinator_epoch, version, expected) in [
         (5, 5, 3, 1, ErrorCode::NONE),
         (5, 4, 3, 1, ErrorCode::INVALID_PRODUCER_EPOCH),

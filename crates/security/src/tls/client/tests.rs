@@ -63,33 +63,37 @@ fn host_name_is_verified_and_sent_as_sni() -> TestResult {
             "ssl.truststore.certificates",
             String::from_utf8(certificate.to_pem()?)?,
         )]);
-        let client = TlsClient::new(&options, &Environment::for_test(&[])).expect("valid");
+        let client = TlsClient::new(&options, &Environment::for_test(&[]))
+            .expect("TLS client config should be valid");
         let result = client.connect_blocking(host, near);
         assert_eq!(
             result.is_ok(),
             is_valid,
             "{common_name} {alternative} {host}: {result:?}"
         );
-        let accepted = server.join().expect("no panic");
+        let accepted = server.join().expect("server thread should not panic");
         match result {
             Ok(_) => {
                 let expected = host.parse::<IpAddr>().is_err().then_some(host);
                 assert_eq!(
                     accepted
-                        .expect("accepted")
+                        .expect("server should complete the TLS handshake")
                         .ssl()
                         .servername(NameType::HOST_NAME),
                     expected
                 );
             }
-            Err(error) => assert!(error.to_string().contains("is not valid for"), "{error}"),
+            Err(error) => assert!(
+                error.to_string().contains("is not valid for"),
+                "expected a hostname verification error, got {error}"
+            ),
         }
     }
     Ok(())
 }
 
 #[test]
-fn joined_lines_do_not_reveal_a_secret() {
+fn tls_config_error_hides_a_password_property_embedded_in_another_value() {
     for key in [
         "security.protocol",
         "ssl.truststore.location",
@@ -98,13 +102,16 @@ fn joined_lines_do_not_reveal_a_secret() {
         for joint in [" ", "\\\n", "\\n"] {
             let text = format!("security.protocol=SSL\n{key}=x{joint}ssl.key.password=hunter2");
             let error = load(&text).expect_err(key);
-            assert!(error.contains(key) && !error.contains("hunter2"), "{error}");
+            assert!(
+                error.contains(key) && !error.contains("hunter2"),
+                "error must name the key and omit secrets: {error}"
+            );
         }
     }
 }
 
 #[test]
-fn invalid_tls_settings_are_rejected_by_name() {
+fn invalid_client_tls_setting_error_includes_the_key() {
     for (key, value) in [
         ("ssl.endpoint.identification.algorithm", "none"),
         ("ssl.enabled.protocols", "TLSv1.1"),
@@ -127,7 +134,7 @@ fn invalid_tls_settings_are_rejected_by_name() {
         let error = load(&format!("security.protocol=SSL\n{key}={value}")).expect_err(key);
         assert!(
             error.starts_with(&format!("f:2: {key}")) && !error.contains("hunter2"),
-            "{error}"
+            "error must name the key and omit secrets: {error}"
         );
     }
 }
