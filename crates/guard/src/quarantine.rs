@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_protocol::Offset;
 
 use crate::guard::Context;
-use crate::{Decision, Event, Refusal, Responsiveness, Resumption};
+use crate::{Decision, Responsiveness};
 
 /// How long a heartbeat that does not show in the metadata may still take effect.
 const MAX_IN_FLIGHT: Duration = Duration::from_secs(3);
@@ -35,18 +35,12 @@ impl Quarantine {
             (self.heartbeat_at, self.fenced_at) = (None, self.fenced_at.or(offset));
         }
 
-        let is_needed = decision.events.iter().any(|event| {
-            matches!(
-                event,
-                Event::Resumed(Resumption::Refused(Refusal::MinIsr { .. }))
-            )
-        });
         // When in doubt about the broker's offset, the guard lets go.
         let is_behind = process.probe != Responsiveness::Rejected
             && process
                 .metadata_offset
                 .is_some_and(|it| Some(it) < self.fenced_at);
-        if is_needed || !is_behind {
+        if !is_behind {
             self.fenced_at = None;
         }
         decision.read_metadata |= self.heartbeat_at.is_some();

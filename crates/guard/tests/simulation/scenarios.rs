@@ -207,13 +207,18 @@ fn long_controller_outage_resumes_a_paused_broker_only_if_a_directory_is_healthy
 
 #[test]
 fn connections_of_a_resumed_broker_are_reset_until_it_learns_it_was_fenced() {
-    let mut world = paused(|_| {});
-    world.hosts[0].paused_until = world.now;
-    world.run(secs(10));
-    assert!(world.hosts[0].decision.reset && !world.hosts[0].decision.pause);
-    world.hosts[0].hung_until[0] = world.now;
-    world.run(ms(100));
-    assert!(!world.hosts[0].decision.reset);
+    for is_resumed_for_min_isr in [false, true] {
+        let mut world = paused(|world| world.controller.add_partition(&[0, 1, 2], 1));
+        match is_resumed_for_min_isr {
+            true => world.hosts[1].has_exited = true,
+            false => world.hosts[0].paused_until = world.now,
+        }
+        world.run(secs(10));
+        assert!(world.hosts[0].decision.reset && !world.hosts[0].decision.pause);
+        world.hosts[0].hung_until[0] = world.now;
+        world.run(ms(100));
+        assert!(!world.hosts[0].decision.reset);
+    }
 }
 
 #[test]
