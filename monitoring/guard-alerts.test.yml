@@ -31,6 +31,22 @@ tests:
               summary: "The guard on b1 refused to act on a fault (freeze). Its log says why."
   - interval: 1m
     input_series:
+      - series: klamm_guard_fault{job="klamm-guard",instance="b1",fault="hung_disk"}
+        values: 0x4 1x30
+      - series: klamm_guard_refusals_total{job="klamm-guard",instance="b1",fault="hung_disk"}
+        values: 0x4 1x30
+      - series: klamm_guard_broker_paused{job="klamm-guard",instance="b1"}
+        values: 0x29 1x5
+    alert_rule_test:
+      - alertname: GuardNotActing
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b1, job: klamm-guard, fault: hung_disk }
+            exp_annotations:
+              summary: "The guard on b1 refused to act on a fault (hung_disk). Its log says why."
+      - { alertname: GuardNotActing, eval_time: 30m }
+  - interval: 1m
+    input_series:
       - series: klamm_guard_actions_total{job="klamm-guard",instance="b1",action="fence"}
         values: 3x4 4x10
     alert_rule_test:

@@ -9,7 +9,11 @@ groups:
         annotations:
           summary: "A disk of {{ $labels.instance }} hangs. The guard resumes the broker when the disk works again."
       - alert: GuardNotActing
-        expr: klamm_guard_fault == 1 and increase(klamm_guard_refusals_total[5m]) > 0
+        # A refusal is counted once, but a disk can hang for much longer.
+        expr: >
+          klamm_guard_fault == 1 and increase(klamm_guard_refusals_total[5m]) > 0
+          or min_over_time(klamm_guard_fault{fault="hung_disk"}[5m]) == 1
+          and on (instance) klamm_guard_broker_paused == 0
         labels: { severity: critical }
         annotations:
           summary: "The guard on {{ $labels.instance }} refused to act on a fault ({{ $labels.fault }}). Its log says why."
