@@ -7,8 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use klamm_harness::Nodes;
-use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_harness::{Nodes, full_metadata_request};
 
 use crate::{Client, Report, Result, Samples, Target, Unit, connect, process, runtime};
 use outage::{LOST, SMALL_PARTITIONS, SURVIVORS};
@@ -57,10 +56,7 @@ async fn check(
         let arguments = ["check", "--bootstrap-server", &nodes.bootstrap()];
         Ok(process::sample(&[binary.display().to_string()], &arguments)?.milliseconds)
     };
-    let metadata = MetadataRequest {
-        topics: None,
-        ..MetadataRequest::default()
-    };
+    let metadata = full_metadata_request();
     let [mut time, mut added]: [Samples; 2] = Default::default();
     for _ in 0..options.samples.get() {
         let verified = sample(klamm_harness::binary())?;

@@ -3,11 +3,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use klamm_client::{
-    Admin, AlterReassignmentsOptions, Bootstrap, BrokerId, ClientConfig, CreateTopicsOptions,
-    DescribeTopicsOptions, ElectLeadersOptions, ElectionScope, ElectionType, NewTopic,
-    PartitionDescription, Placement, ServerAddress, TopicPartition, TopicSelection,
+    Admin, AlterReassignmentsOptions, Bootstrap, BrokerId, ClientConfig, DescribeTopicsOptions,
+    ElectLeadersOptions, ElectionScope, ElectionType, NewTopic, PartitionDescription, Placement,
+    ServerAddress, TopicPartition, TopicSelection,
 };
-use klamm_harness::Cluster;
+use klamm_harness::{Cluster, create_topics};
 use tokio::runtime::Runtime;
 
 use crate::Result;
@@ -146,17 +146,12 @@ impl Topic {
 
     fn fill(&self) -> Result<()> {
         let replicas = self.replicas().map(|(_, replicas)| replicas).collect();
-        let topic = NewTopic {
+        let topics = [NewTopic {
             placement: Placement::Assigned(replicas),
             ..NewTopic::new(self.name, self.partitions, 2)
-        };
-        let created = self
-            .runtime
-            .block_on(self.brokers[0].create_topics(&[topic], CreateTopicsOptions::default()))?;
-        match created.into_values().find_map(|result| result.err()) {
-            Some(error) => Err(error.into()),
-            None => Ok(()),
-        }
+        }];
+        let creation = create_topics(&self.brokers[0], &topics);
+        Ok(self.runtime.block_on(creation)?)
     }
 
     /// The replicas of each partition, the preferred leader first.

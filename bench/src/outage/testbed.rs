@@ -1,16 +1,15 @@
 //! One controller, three Apache Kafka brokers and their clients.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress, TopicPartition,
+use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress, TopicPartition};
+use klamm_harness::{
+    Nodes, Program, Spec, create_topics, full_metadata_request, new_topic, reassign,
 };
-use klamm_harness::{Nodes, Program, Spec};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponsePartition as Partition,
+    MetadataResponse, MetadataResponsePartition as Partition,
 };
 use klamm_testkit::Poll;
 
@@ -98,21 +97,13 @@ impl Testbed {
     pub(super) async fn populate(&self) -> Result<()> {
         self.wait_for("all brokers", |it| it.brokers.len() == 3)
             .await?;
-        let topic = |name: &str, assignment: &[[u32; 3]]| NewTopic {
-            name: name.into(),
-            placement: Placement::Assigned(assignment.iter().copied().map(broker_ids).collect()),
-            configs: BTreeMap::new(),
-        };
         let topics = [
-            topic(CONSUMED, &ASSIGNMENT),
-            topic(UNREAD, &ASSIGNMENT),
-            topic("__consumer_offsets", &ASSIGNMENT[..1]),
+            new_topic(CONSUMED, &ASSIGNMENT, &[]),
+            new_topic(UNREAD, &ASSIGNMENT, &[]),
+            new_topic("__consumer_offsets", &ASSIGNMENT[..1], &[]),
         ];
         let admin = Admin::connect(self.client_config()?).await?;
-        let created = admin.create_topics(&topics, Default::default()).await?;
-        for result in created.into_values() {
-            result?;
-        }
+        create_topics(&admin, &topics).await?;
         self.wait_for("the topics", |it| it.topics.len() == topics.len())
             .await
     }
@@ -148,18 +139,14 @@ impl Testbed {
 
     /// Sets the order of every partition's replicas, which changes no leader.
     pub(super) async fn reorder(&self, order: fn([u32; 3]) -> [u32; 3]) -> Result<()> {
-        let mut targets = BTreeMap::new();
+        let mut targets = Vec::new();
         for topic in TOPICS {
             for (index, replicas) in (0..).zip(ASSIGNMENT) {
-                let replicas = broker_ids(order(replicas));
-                targets.insert(TopicPartition::new(topic, index), Some(replicas));
+                targets.push((TopicPartition::new(topic, index), order(replicas)));
             }
         }
         let admin = Admin::connect(self.client_config()?).await?;
-        let results = admin.alter_partition_reassignments(&targets, Default::default());
-        for result in results.await?.into_values() {
-            result?;
-        }
+        reassign(&admin, &targets).await?;
         self.wait_for("the new replica order", |metadata| {
             partitions(metadata).all(|it| {
                 let replicas = order(ASSIGNMENT[it.partition_index as usize]);
@@ -217,11 +204,7 @@ impl Testbed {
 }
 
 pub(super) async fn metadata(broker: &Client) -> Result<MetadataResponse> {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
-    Ok(broker.try_call(&request).await?)
+    Ok(broker.try_call(&full_metadata_request()).await?)
 }
 
 /// Returns the partitions of [`TOPICS`].
@@ -233,8 +216,4 @@ pub(super) fn partitions(metadata: &MetadataResponse) -> impl Iterator<Item = &P
 /// Returns the time on the clock that the clients use.
 pub(super) fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64)
-}
-
-fn broker_ids(replicas: [u32; 3]) -> Vec<BrokerId> {
-    replicas.map(|id| BrokerId(id as i32)).into()
 }

@@ -4,12 +4,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use klamm_harness::full_metadata_request;
 use klamm_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use klamm_protocol::messages::metadata::{MetadataRequest, MetadataResponsePartition};
+use klamm_protocol::messages::metadata::MetadataResponsePartition;
 use klamm_protocol::{ErrorCode, Request};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -109,11 +110,7 @@ pub(crate) async fn all_partitions(
     broker: &Client,
     condition: impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Result<bool> {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
-    let response = broker.try_call(&request).await?;
+    let response = broker.try_call(&full_metadata_request()).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.filter(|partition| condition(partition)).count() == PARTITIONS)
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress};
-use klamm_harness::{Nodes, Phantom, Spec, Wire};
+use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress};
+use klamm_harness::{Nodes, Phantom, Spec, Wire, create_topics, new_topic};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_testkit::Poll;
 
@@ -223,24 +223,12 @@ impl Testbed {
         }
         self.sync().await?;
         let replicas = (0..PARTITIONS).map(|partition| {
-            let mut replicas = BROKERS.map(|id| BrokerId(id as i32));
+            let mut replicas = BROKERS;
             replicas.rotate_left(partition % BROKERS.len());
-            replicas.into()
+            replicas
         });
-        let topic = NewTopic {
-            name: TOPIC.into(),
-            placement: Placement::Assigned(replicas.collect()),
-            configs: Default::default(),
-        };
-        for result in self
-            .admin()
-            .await?
-            .create_topics(&[topic], Default::default())
-            .await?
-            .into_values()
-        {
-            result?;
-        }
+        let topic = new_topic(TOPIC, &Vec::from_iter(replicas), &[]);
+        create_topics(&self.admin().await?, &[topic]).await?;
         // A broker applies this write only after it has created its replicas.
         self.sync().await
     }

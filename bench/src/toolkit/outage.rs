@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::{Admin, Bootstrap, ClientConfig, NewTopic, ServerAddress};
-use klamm_harness::{KLAMM_LEVELS, Nodes, Spec};
+use klamm_harness::{KLAMM_LEVELS, Nodes, Spec, create_topics, full_metadata_request};
 use klamm_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use klamm_protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
@@ -57,10 +57,7 @@ pub(super) async fn take_offline(nodes: &Nodes, client: &Client, partitions: usi
     }
     nodes.kill(LOST);
     SURVIVORS.iter().for_each(|broker| nodes.resume(*broker));
-    let request = MetadataRequest {
-        topics: None,
-        ..MetadataRequest::default()
-    };
+    let request = full_metadata_request();
     let is_offline = |metadata: &MetadataResponse| {
         let mut all = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         metadata.brokers.len() == SURVIVORS.len() && all.all(|it| it.leader_id < 0)
@@ -71,15 +68,7 @@ pub(super) async fn take_offline(nodes: &Nodes, client: &Client, partitions: usi
     }
     let servers = ServerAddress::parse_list(&nodes.broker(first))?;
     let admin = Admin::connect(ClientConfig::new(Bootstrap::Brokers(servers))).await?;
-    let online = [NewTopic::new("online", 1, 1)];
-    for created in admin
-        .create_topics(&online, Default::default())
-        .await?
-        .into_values()
-    {
-        created?;
-    }
-    Ok(())
+    Ok(create_topics(&admin, &[NewTopic::new("online", 1, 1)]).await?)
 }
 
 fn sizes(partitions: usize) -> [(&'static str, usize); 2] {

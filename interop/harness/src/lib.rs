@@ -15,6 +15,7 @@
 //! - [`Nodes`] injects kills, freezes, network partitions and slow or hung disks into its nodes.
 //! - [`Cluster`] adds Apache Kafka's Admin client and tools, which run in a [`java::Peer`].
 //! - [`Node`] runs one node from a custom properties file, and [`Up`] runs `klamm up`.
+//! - [`create_topics`], [`reassign`] and [`elect_all`] use klamm's client, and return its errors.
 //! - [`Wire`] sends raw requests.
 //! - [`run`] runs the tests of a suite.
 //!
@@ -22,6 +23,7 @@
 //! message names the awaited condition and ends with the last lines of the nodes' logs.
 
 mod addresses;
+mod admin;
 mod cluster;
 mod dirs;
 pub mod java;
@@ -52,6 +54,9 @@ use std::time::Duration;
 
 use klamm_testkit::Poll;
 
+pub use admin::{
+    AdminError, create_topics, elect_all, ensure_topics, full_metadata_request, new_topic, reassign,
+};
 pub use cluster::Cluster;
 pub use dirs::directory_id;
 pub use java::Release;

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType,
-    ErrorCode, NewTopic, Placement, ServerAddress,
+    Admin, Bootstrap, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType, ServerAddress,
 };
-use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, first_difference};
+use klamm_harness::{
+    KLAMM_LEVELS, Nodes, Program, Spec, ensure_topics, first_difference, new_topic,
+};
 use klamm_protocol::messages::metadata::MetadataResponsePartition;
 use klamm_protocol::records::Batches;
 use tokio::runtime::Runtime;
@@ -72,11 +73,10 @@ impl Testbed {
     }
 
     async fn create_topics(&self, plan: &Plan) {
-        let mut topic = NewTopic::new(TOPIC, 1, 3);
-        topic.placement = Placement::Assigned(assignment(plan.load.partitions));
+        let topic = new_topic(TOPIC, &assignment(plan.load.partitions), &[]);
         let topics = Vec::from_iter(transactions::topics().into_iter().chain([topic]));
         POLL.eventually("creating a topic", async || {
-            try_create_topics(&self.admin, &topics).await
+            ensure_topics(&self.admin, &topics).await
         })
         .await;
         let in_sync = self.until_in_sync().await;
@@ -220,15 +220,15 @@ pub(crate) fn klamm_spec(properties: &[(&str, u64)]) -> Spec {
 }
 
 /// Returns all brokers, starting with the one at position `first`.
-pub(crate) fn rotated_replicas(first: usize) -> Vec<BrokerId> {
-    let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
+pub(crate) fn rotated_replicas(first: usize) -> Vec<u32> {
+    let mut replicas = BROKERS.to_vec();
     replicas.rotate_left(first);
     replicas
 }
 
 /// Returns replica lists in which every broker is a preferred leader, and either of the others may
 /// succeed it.
-pub(crate) fn assignment(partitions: usize) -> Vec<Vec<BrokerId>> {
+pub(crate) fn assignment(partitions: usize) -> Vec<Vec<u32>> {
     let replicas = (0..partitions).map(|partition| {
         let mut replicas = rotated_replicas(partition % BROKERS.len());
         if partition >= BROKERS.len() {
@@ -237,14 +237,6 @@ pub(crate) fn assignment(partitions: usize) -> Vec<Vec<BrokerId>> {
         replicas
     });
     replicas.collect()
-}
-
-/// Creates topics. An existing one is no error, as an earlier response may have been lost.
-pub(crate) async fn try_create_topics(admin: &Admin, topics: &[NewTopic]) -> Attempt {
-    let results = admin.create_topics(topics, Default::default()).await?;
-    let mut errors = results.into_values().filter_map(Result::err);
-    let error = errors.find(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS);
-    error.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// Describes a node that has exited unexpectedly or panicked.

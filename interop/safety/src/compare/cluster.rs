@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_client::{Admin, ElectionScope, ElectionType, NewTopic, Placement};
-use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec};
+use klamm_client::{Admin, ElectionType};
+use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, elect_all, ensure_topics, new_topic};
 use klamm_protocol::messages::metadata::MetadataResponsePartition as Partition;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit};
 use klamm_testkit::Poll;
@@ -18,7 +18,7 @@ use super::verdict::{Outcome, PATIENCE};
 use crate::load::TOPIC;
 use crate::plan::BROKERS;
 use crate::poller::metadata;
-use crate::testbed::{Attempt, are_ready, assignment, config, servers, try_create_topics};
+use crate::testbed::{Attempt, are_ready, assignment, config, servers};
 use crate::timeouts::TIMEOUT;
 use crate::toolkit::{Implementation, Options};
 
@@ -51,10 +51,9 @@ impl Cluster {
             }
         }
         let nodes = spec.start_nodes(|nodes| runtime.block_on(are_ready(nodes, false)));
-        let mut topic = NewTopic::new(TOPIC, 1, 1);
-        topic.placement = Placement::Assigned(assignment(PARTITIONS));
+        let topics = [new_topic(TOPIC, &assignment(PARTITIONS), &[])];
         runtime.block_on(POLL.eventually("creating a topic", async || -> Attempt {
-            try_create_topics(&admin(&nodes).await?, std::slice::from_ref(&topic)).await
+            Ok(ensure_topics(&admin(&nodes).await?, &topics).await?)
         }));
         Self {
             producers: Producers::start(&nodes),
@@ -111,9 +110,8 @@ impl Cluster {
         let records = POLL.eventually("completing all sends", completed).await;
         let is_preferred = |it: &Partition| it.leader_id == it.replica_nodes[0];
         POLL.eventually("electing the preferred leaders", async || -> Attempt {
-            let (admin, kind) = (admin(&self.nodes).await?, ElectionType::Preferred);
-            let election = admin.elect_leaders(kind, ElectionScope::All, Default::default());
-            election.partitions().await?;
+            let admin = admin(&self.nodes).await?;
+            elect_all(&admin, ElectionType::Preferred).await?;
             self.check(is_preferred).await
         })
         .await;
@@ -147,9 +145,7 @@ impl Cluster {
     fn values(&self) -> Attempt<HashSet<usize>> {
         let mut values = HashSet::new();
         for (index, replicas) in assignment(PARTITIONS).iter().enumerate() {
-            let bytes = self
-                .nodes
-                .log_bytes(replicas[0].0.try_into()?, TOPIC, index)?;
+            let bytes = self.nodes.log_bytes(replicas[0], TOPIC, index)?;
             for batch in Batches::new(bytes.into()) {
                 let Batch::V2(batch) = batch? else {
                     return Err("a batch has a legacy format".into());

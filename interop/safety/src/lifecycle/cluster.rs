@@ -4,16 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_client::{
-    Admin, Consumer, ConsumerOptions, ElectionScope, ElectionType, ErrorCode, NewTopic,
-    OffsetReset, Placement, ServerAddress,
+    Admin, Consumer, ConsumerOptions, ElectionType, ErrorCode, OffsetReset, ServerAddress,
 };
-use klamm_harness::Nodes;
+use klamm_harness::{Nodes, elect_all, ensure_topics, full_metadata_request, new_topic, reassign};
 use klamm_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use klamm_protocol::messages::metadata::{
-    MetadataRequest, MetadataResponse, MetadataResponsePartition,
-};
+use klamm_protocol::messages::metadata::{MetadataResponse, MetadataResponsePartition};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -21,9 +18,7 @@ use super::check::Logs;
 use super::plan::{Partition, Plan, RETENTION, Topic};
 use crate::plan::BROKERS;
 use crate::poller::connect;
-use crate::testbed::{
-    Attempt, are_ready, config, klamm_spec, rotated_replicas, servers, try_create_topics,
-};
+use crate::testbed::{Attempt, are_ready, config, klamm_spec, rotated_replicas, servers};
 use crate::timeouts::{POLL, TIMEOUT};
 
 const CONSUMER_POLL: Duration = Duration::from_millis(100);
@@ -177,15 +172,12 @@ impl Cluster {
     }
 
     async fn create(&self, topic: Topic) {
-        let mut new_topic = NewTopic::new(topic.name(), 1, 1);
-        new_topic.placement =
-            Placement::Assigned((0..BROKERS.len()).map(rotated_replicas).collect());
-        if topic == Topic::Expiring {
-            let retention = RETENTION.as_millis().to_string();
-            new_topic.configs = [("retention.ms".into(), retention.as_str().into())].into();
-        }
+        let assignment = Vec::from_iter((0..BROKERS.len()).map(rotated_replicas));
+        let retention = RETENTION.as_millis().to_string();
+        let config = (topic == Topic::Expiring).then_some(("retention.ms", retention.as_str()));
+        let topics = [new_topic(topic.name(), &assignment, config.as_slice())];
         POLL.eventually("creating a topic", async || -> Attempt {
-            try_create_topics(&self.admin().await?, std::slice::from_ref(&new_topic)).await
+            Ok(ensure_topics(&self.admin().await?, &topics).await?)
         })
         .await;
         self.until("creating a topic", |it| has_topic(it, topic))
@@ -194,12 +186,10 @@ impl Cluster {
 
     /// Makes the broker at position `first` of [`BROKERS`] each partition's leader.
     async fn reorder(&self, first: impl Fn(Partition) -> usize) {
-        let targets = Partition::all().map(|it| (it.id(), Some(rotated_replicas(first(it)))));
-        let targets = BTreeMap::from_iter(targets);
+        let targets = Partition::all().map(|it| (it.id(), rotated_replicas(first(it))));
+        let targets = Vec::from_iter(targets);
         POLL.eventually("reordering replicas", async || -> Attempt {
-            let admin = self.admin().await?;
-            let results = admin.alter_partition_reassignments(&targets, Default::default());
-            Ok(results.await?.into_values().collect::<Result<(), _>>()?)
+            Ok(reassign(&self.admin().await?, &targets).await?)
         })
         .await;
         let is_reordered = |metadata: &MetadataResponse| {
@@ -217,8 +207,7 @@ impl Cluster {
     async fn elect(&self, kind: ElectionType, goal: fn(&MetadataResponsePartition) -> bool) {
         POLL.eventually("electing leaders", async || -> Attempt {
             let admin = self.admin().await?;
-            let election = admin.elect_leaders(kind, ElectionScope::All, Default::default());
-            election.partitions().await?;
+            elect_all(&admin, kind).await?;
             self.check(|it| all_partitions(it, goal)).await.map(drop)
         })
         .await;
@@ -241,10 +230,7 @@ impl Cluster {
         &self,
         condition: impl Fn(&MetadataResponse) -> bool,
     ) -> Attempt<MetadataResponse> {
-        let request = MetadataRequest {
-            topics: None,
-            ..MetadataRequest::default()
-        };
+        let request = full_metadata_request();
         let mut last = MetadataResponse::default();
         for server in self.running_servers() {
             let (connection, _) = connect(&server).await?;

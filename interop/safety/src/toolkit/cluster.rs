@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::{Admin, BrokerId, Bytes, NewTopic, Placement, ServerAddress, TopicPartition};
-use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, poll};
+use klamm_client::{Admin, Bytes, NewTopic, ServerAddress, TopicPartition};
+use klamm_harness::{
+    KLAMM_LEVELS, Nodes, Program, Spec, ensure_topics, full_metadata_request, poll,
+};
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
-use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_testkit::{Error, Poll};
 use tokio::runtime::Runtime;
 
 use super::metadata::Metadata;
 use super::requests::{Acks, PRODUCE_VERSION, acknowledged, call, produce_request};
 use super::{BROKERS, Implementation};
-use crate::testbed::{Attempt, config, try_create_topics};
+use crate::testbed::{Attempt, config};
 use crate::timeouts::TIMEOUT;
 
 /// Many clusters run at once, so they are polled less often than in the other scenarios.
@@ -61,20 +62,6 @@ pub(super) fn spec(nodes: Implementation, controllers: u32) -> Spec {
     let klamm = || Program::Klamm(klamm_harness::binary().to_owned());
     let spec = spec.controllers(klamm()).format_args(KLAMM_LEVELS);
     BROKERS.iter().fold(spec, |it, id| it.broker(*id, klamm()))
-}
-
-/// Describes a topic with these replica lists.
-pub(super) fn topic(name: &str, assignment: &[Vec<u32>], configs: &[(&str, &str)]) -> NewTopic {
-    let configs = configs.iter().map(|&(key, it)| (key.into(), it.into()));
-    NewTopic {
-        name: name.into(),
-        placement: Placement::Assigned(assignment.iter().map(|it| broker_ids(it)).collect()),
-        configs: configs.collect(),
-    }
-}
-
-pub(super) fn broker_ids(brokers: &[u32]) -> Vec<BrokerId> {
-    brokers.iter().map(|id| BrokerId(*id as i32)).collect()
 }
 
 impl Cluster {
@@ -182,8 +169,8 @@ impl Cluster {
 
     /// Creates topics, and waits until every running broker has them.
     pub(super) async fn create_topics(&self, topics: &[NewTopic]) {
-        POLL.eventually("creating topics", async || {
-            try_create_topics(&self.admin().await?, topics).await
+        POLL.eventually("creating topics", async || -> Attempt {
+            Ok(ensure_topics(&self.admin().await?, topics).await?)
         })
         .await;
         self.wait_for("the new topics", |metadata| {
@@ -244,10 +231,7 @@ async fn agreed_metadata(
     nodes: &Nodes,
     brokers: impl IntoIterator<Item = u32>,
 ) -> Attempt<Metadata> {
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = full_metadata_request();
     let mut agreed = None;
     for broker in brokers {
         let metadata = Metadata::from(call(&nodes.broker(broker), 12, &request).await?);

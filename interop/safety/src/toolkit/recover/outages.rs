@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::{ElectionScope, ElectionType};
+use klamm_client::ElectionType;
+use klamm_harness::{elect_all, new_topic};
 
 use super::plan::{LogKind, Plan};
 use super::writer::Writer;
 use crate::testbed::Attempt;
 use crate::toolkit::BROKERS;
-use crate::toolkit::cluster::{Cluster, POLL, topic};
+use crate::toolkit::cluster::{Cluster, POLL};
 use crate::toolkit::metadata::Metadata;
 
 /// Returns with all brokers running except the lost one.
@@ -48,9 +49,8 @@ pub(super) async fn elect_uncleanly(cluster: &Cluster) -> Metadata {
         if metadata.is_in_sync() {
             return Ok(metadata);
         }
-        let (admin, scope) = (cluster.admin().await?, ElectionScope::All);
-        let election = admin.elect_leaders(ElectionType::Unclean, scope, Default::default());
-        Err(format!("{:?} in {metadata}", election.partitions().await?).into())
+        let results = elect_all(&cluster.admin().await?, ElectionType::Unclean).await?;
+        Err(format!("{results:?} in {metadata}").into())
     })
     .await
 }
@@ -79,6 +79,6 @@ async fn fail(
 async fn wait_until_current(cluster: &Cluster, marker: &str) {
     let replicas = Vec::from_iter(cluster.running_brokers().first().copied());
     cluster
-        .create_topics(&[topic(marker, &[replicas], &[])])
+        .create_topics(&[new_topic(marker, &[replicas], &[])])
         .await;
 }

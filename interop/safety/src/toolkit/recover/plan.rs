@@ -6,9 +6,10 @@ use std::fmt;
 
 use fastrand::Rng;
 use klamm_client::{NewTopic, TopicPartition};
+use klamm_harness::new_topic;
 
 use crate::toolkit::BROKERS;
-use crate::toolkit::cluster::{VISIBLE_PREFIX, topic};
+use crate::toolkit::cluster::VISIBLE_PREFIX;
 
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -102,7 +103,7 @@ impl Plan {
             let histories = self.histories.iter().filter(|it| it.kind == kind);
             let assignment = Vec::from_iter(histories.map(|it| it.replicas.clone()));
             kind.topics()
-                .map(|it| topic(&it, &assignment, kind.configs()))
+                .map(|it| new_topic(&it, &assignment, kind.configs()))
         });
         topics.collect()
     }

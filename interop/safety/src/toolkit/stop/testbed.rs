@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::{ApiKey, Bytes, TopicPartition};
-use klamm_harness::Proxy;
+use klamm_harness::{Proxy, new_topic, reassign};
 use klamm_testkit::{Client, Poll};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
@@ -14,7 +14,7 @@ use super::plan::{Kind, Plan, State};
 use super::quorum::{MetadataLog, set_broker_config, wait_until_replicated};
 use crate::plan::CONTROLLERS;
 use crate::testbed::Attempt;
-use crate::toolkit::cluster::{Cluster, INTERVAL, POLL, broker_ids, spec, topic};
+use crate::toolkit::cluster::{Cluster, INTERVAL, POLL, spec};
 use crate::toolkit::metadata::Metadata;
 use crate::toolkit::requests::{Acks, PRODUCE_VERSION, batch, produce_request};
 use crate::toolkit::{BROKERS, Implementation};
@@ -72,7 +72,7 @@ impl Testbed {
         let topics = state.topics.iter().map(|it| {
             let min_isr = it.min_isr.map(|min_isr| min_isr.to_string());
             let config = min_isr.as_deref().map(|it| ("min.insync.replicas", it));
-            topic(&it.name, &it.assignment, config.as_slice())
+            new_topic(&it.name, &it.assignment, config.as_slice())
         });
         self.cluster.create_topics(&Vec::from_iter(topics)).await;
         let metadata = self
@@ -247,11 +247,9 @@ impl Testbed {
         let partition = TopicPartition::new(&*state.topics[0].name, 0);
         let mut replicas = state.topics[0].assignment[0].clone();
         replicas[0] = broker;
-        let targets = [(partition.clone(), Some(broker_ids(&replicas)))].into();
+        let targets = [(partition.clone(), replicas)];
         POLL.eventually("starting a reassignment", async || -> Attempt {
-            let admin = self.cluster.admin().await?;
-            let results = admin.alter_partition_reassignments(&targets, Default::default());
-            Ok(results.await?.into_values().collect::<Result<(), _>>()?)
+            Ok(reassign(&self.cluster.admin().await?, &targets).await?)
         })
         .await;
         let has_started = |it: &Metadata| it.partitions[&partition].replicas.contains(&broker);
