@@ -61,6 +61,16 @@ impl Fixture {
         f
     }
 
+    /// Broker 2 stops first, while the ISR keeps its minimum, so it is no eligible leader.
+    async fn stop_all_and_restart_broker_2(&mut self) {
+        self.stop(2).await;
+        self.stop(3).await;
+        self.cluster.stop_broker(BrokerId(1)).await.unwrap();
+        self.cluster.start_broker(BrokerId(2)).await.unwrap();
+        self.wait(|cluster| cluster.brokers.keys().eq(&ids(&[2])))
+            .await;
+    }
+
     async fn stop(&mut self, id: i32) {
         self.cluster.stop_broker(BrokerId(id)).await.unwrap();
         self.wait(|cluster| !cluster.brokers.contains_key(&BrokerId(id)))
@@ -382,12 +392,7 @@ async fn group_that_the_user_may_not_describe_leaves_a_partition_unverified() {
 async fn lower_min_isr_is_not_advised_while_it_would_erase_an_elr() {
     let orders: &[&[i32]] = &[&[1, 2, 3], &[1, 2, 3]];
     let mut f = Fixture::with(orders, &[("min.insync.replicas", "2")]).await;
-    f.stop(2).await;
-    f.stop(3).await;
-    f.cluster.stop_broker(BrokerId(1)).await.unwrap();
-    f.cluster.start_broker(BrokerId(2)).await.unwrap();
-    f.wait(|cluster| cluster.brokers.keys().eq(&ids(&[2])))
-        .await;
+    f.stop_all_and_restart_broker_2().await;
     for (flags, is_advised) in [
         ("--dry-run", false),
         ("--yes --partition 0", false),
@@ -438,13 +443,7 @@ async fn commands_after_recovery(min_isr: &str) -> String {
     f.produce(0..1, 10, Acks::All).await;
     f.begin_transaction(1).await;
     f.commit(1, &[(0, 25)]).await;
-    // Broker 2 leaves while the ISR keeps its minimum, so it is no eligible leader.
-    f.stop(2).await;
-    f.stop(3).await;
-    f.cluster.stop_broker(BrokerId(1)).await.unwrap();
-    f.cluster.start_broker(BrokerId(2)).await.unwrap();
-    f.wait(|cluster| cluster.brokers.keys().eq(&ids(&[2])))
-        .await;
+    f.stop_all_and_restart_broker_2().await;
 
     let command = "recover --journal @journal --strict --yes --output json";
     let report: Value = serde_json::from_str(&f.run(command).await).unwrap();
