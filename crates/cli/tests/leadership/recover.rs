@@ -401,6 +401,8 @@ async fn lower_min_isr_is_not_advised_while_it_would_erase_an_elr() {
         let command = format!("{RECOVER} {flags}");
         let report = f.expect(&command, 0, "below min ISR 2").await;
         assert_eq!(report.contains("kafka-configs.sh"), is_advised, "{report}");
+        let names_both = report.contains("broker 1 and broker 3 is unknown");
+        assert!(names_both, "every unread replica must be named: {report}");
     }
 }
 

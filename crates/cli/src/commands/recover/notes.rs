@@ -100,8 +100,12 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
         result => result == RowResult::Skipped || result == RowResult::Failed,
     };
     let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
+    let all = brokers(missing(), " and broker ");
     let last_leader = missing().find(|it| it.last_known_leader);
-    let unknown = "and the loss relative to its log is unknown";
+    let unknown = match missing().count() {
+        1 => "and the loss relative to its log is unknown".to_owned(),
+        _ => format!("and the loss relative to broker {all} is unknown"),
+    };
     let wait = "if that replica can be brought back intact, do so instead of an unclean \
                 election; if it has crashed, start it and repeat this command";
     let (text, advice) = if is_offline && !clean.is_empty() {
@@ -113,9 +117,8 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
             wait,
         )
     } else if row.result == RowResult::Recovered && missing().next().is_some() {
-        let brokers = brokers(missing(), " and broker ");
         (
-            format!("the loss relative to broker {brokers} is unknown"),
+            format!("the loss relative to broker {all} is unknown"),
             "copy that log before the broker starts again: it will be truncated",
         )
     } else {
