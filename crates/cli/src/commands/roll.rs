@@ -168,7 +168,13 @@ async fn roll(
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
-            let next = format!("run 'klamm check', start node {node} if it is down, then {repeat}");
+            let mut nodes = roll.nodes().iter();
+            let next = match nodes.any(|it| it.id == node && it.state == RollState::Pending) {
+                true => format!("follow the advice of 'klamm check --stop {node}', then {repeat}"),
+                false => {
+                    format!("run 'klamm check', start node {node} if it is down, then {repeat}")
+                }
+            };
             let what = format!("the roll stopped at node {node}");
             Err(Problem::failure(what).because(cause).next(next))
         }

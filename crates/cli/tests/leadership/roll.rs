@@ -190,6 +190,15 @@ async fn roll_does_not_mistake_an_idle_disconnect_or_an_election_for_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn roll_blocked_by_another_broker_does_not_advise_starting_the_pending_node() {
+    let mut f = Fixture::rollable().await;
+    f.stop_node(BrokerId(3)).await;
+    let roll = "roll 1 --restart false --plan @roll.json --wait 1s";
+    f.expect(roll, 1, "follow the advice of 'klamm check --stop 1'")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_does_not_stop_the_restart_command() {
     let f = Fixture::rollable().await;
     // A terminal signals both klamm and the command.
