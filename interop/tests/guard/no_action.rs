@@ -23,7 +23,7 @@ const DISTURBANCE: Duration = Duration::from_secs(15);
 /// `KLAMM_BUSY_THREADS` lowers the number of spinning threads on a machine that is already busy.
 pub(crate) fn saturation(testbed: &mut Testbed) {
     const DURATION: Duration = Duration::from_secs(10 * 60);
-    const WRITER: &str = "while dd if=/dev/zero of=\"$0\" bs=32M count=4 oflag=direct,dsync \
+    const WRITER: &str = "while dd if=/dev/zero of=\"$0\" bs=32M count=2 oflag=direct,dsync \
                           conv=notrunc status=none; do :; done";
     let threads = match std::env::var("KLAMM_BUSY_THREADS") {
         Ok(count) => count.parse().expect("KLAMM_BUSY_THREADS is a number"),
@@ -32,8 +32,10 @@ pub(crate) fn saturation(testbed: &mut Testbed) {
     let (mut cpu, mut disk) = (0.0, 0.0);
     assert_no_action(testbed, |testbed| {
         let victim = testbed.cluster.disk(3);
-        let file = victim.path().join("ballast");
-        let _writer = Process::spawn(Command::new("sh").args(["-c", WRITER]).arg(file));
+        // The disk would be idle while a single writer waits for a CPU.
+        let files = ["ballast-1", "ballast-2"].map(|name| victim.path().join(name));
+        let write = |file| Process::spawn(Command::new("sh").args(["-c", WRITER]).arg(file));
+        let _writers = files.map(write);
         let (start, ticks, busy_time) = (Instant::now(), cpu_ticks(), victim.busy_time());
         thread::scope(|scope| {
             for _ in 0..threads {

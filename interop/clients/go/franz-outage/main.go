@@ -22,6 +22,7 @@ const partitions = 6
 var tuned = []kgo.Opt{
 	kgo.ProduceRequestTimeout(3 * time.Second),
 	kgo.RequestTimeoutOverhead(2 * time.Second),
+	kgo.DialTimeout(2 * time.Second),
 	kgo.FetchMaxWait(500 * time.Millisecond),
 	kgo.MetadataMinAge(250 * time.Millisecond),
 }
