@@ -359,6 +359,10 @@ mod tests {
     #[test]
     fn partition_struct_is_at_most_88_bytes() {
         // 100,000 of them are 9 MB, and 64 bytes each for the directories of three replicas.
-        assert!(size_of::<Partition>() <= 88, "{}", size_of::<Partition>());
+        assert!(
+            size_of::<Partition>() <= 88,
+            "Partition must be at most 88 bytes, but is {}",
+            size_of::<Partition>()
+        );
     }
 }

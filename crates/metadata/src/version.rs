@@ -216,12 +216,15 @@ mod tests {
         assert_eq!(parse("4.4").as_deref(), Ok("4.4-IV2"));
         assert_eq!(parse("3.7.1").as_deref(), Ok("3.7-IV4"));
         for unknown in ["", "4", "5.0", "3.2", "4.4-IV9", "4.4-"] {
-            assert!(parse(unknown).is_err(), "{unknown}");
+            assert!(
+                parse(unknown).is_err(),
+                "unknown version '{unknown}' must be rejected"
+            );
         }
     }
 
     #[test]
-    fn metadata_format_changes_between_versions_are_detected() {
+    fn metadata_version_comparison_reports_whether_the_record_format_changed() {
         let version = |text: &str| text.parse::<MetadataVersion>().unwrap();
         assert!(version("4.4-IV2").metadata_changed_since(version("4.4-IV0")));
         assert!(version("4.4-IV0").metadata_changed_since(version("4.4-IV2")));

@@ -55,7 +55,11 @@ fn producer_id_allocation_fails_instead_of_overflowing() {
             ..Default::default()
         });
         let decision = ask(&fixture, 1, 1);
-        assert_eq!(ErrorCode(decision.response.error_code), code, "{next}");
+        assert_eq!(
+            ErrorCode(decision.response.error_code),
+            code,
+            "wrong error code for next producer ID {next}"
+        );
         assert_eq!(decision.records.is_empty(), code != ErrorCode::NONE);
     }
 }

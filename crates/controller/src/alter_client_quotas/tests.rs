@@ -52,7 +52,7 @@ const ALICE: (&str, Option<&str>) = ("user", Some("alice"));
 const RATE: &str = "producer_byte_rate";
 
 #[test]
-fn only_changed_quotas_are_written() {
+fn alter_client_quotas_writes_records_only_for_changed_values() {
     let mut fixture = Fixture::new(0);
     let both = [ALICE, ("client-id", None)];
     let entity = entity(&entry(&both, &[]));
@@ -117,7 +117,10 @@ fn only_user_client_id_and_ip_quota_entities_are_accepted() {
             "no address is not a valid IP",
         ),
     ] {
-        assert!(text(wrong, &connections).starts_with(told), "{wrong:?}");
+        assert!(
+            text(wrong, &connections).starts_with(told),
+            "wrong error message for the invalid quota entity {wrong:?}"
+        );
     }
 }
 
@@ -151,11 +154,18 @@ fn quota_values_must_be_positive_and_fit_their_type() {
         ("controller_mutation_rate", 1e300, ""),
         ("no.such", 1.0, "Invalid configuration key no.such"),
     ] {
-        assert_eq!(text(&[ALICE], &[(key, Some(value))]), told, "{key} {value}");
+        assert_eq!(
+            text(&[ALICE], &[(key, Some(value))]),
+            told,
+            "wrong validation result for quota {key} with value {value}"
+        );
     }
     let connections = "connection_creation_rate";
     let large = text(&[("ip", None)], &[(connections, Some(2_147_483_648.0))]);
-    assert!(large.ends_with("too large for an INT."), "{large}");
+    assert!(
+        large.ends_with("too large for an INT."),
+        "expected an INT overflow error, got: {large}"
+    );
     assert_eq!(
         text(&[("ip", None)], &[(connections, Some(2_147_483_647.0))]),
         ""

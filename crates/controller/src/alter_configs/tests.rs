@@ -39,7 +39,7 @@ fn decide(
 }
 
 #[test]
-fn alter_configs_deletes_omitted_keys() {
+fn alter_configs_deletes_configs_that_the_request_omits() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     fixture.config(TOPIC, "t", "flush.ms", "7");
@@ -51,7 +51,7 @@ fn alter_configs_deletes_omitted_keys() {
     // Unchanged values produce no record.
     let changed = decision.records.iter().map(|record| match record {
         Record::Config(config) => (&*config.name, config.value.as_deref()),
-        other => panic!("{other:?}"),
+        other => panic!("expected a ConfigRecord, got {other:?}"),
     });
     let changed: Vec<_> = changed.collect();
     assert_eq!(changed, [("retention.ms", Some("8")), ("flush.ms", None)]);

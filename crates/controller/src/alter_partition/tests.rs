@@ -54,7 +54,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn the_leader_shrinks_and_expands_the_isr() {
+fn alter_partition_shrinks_and_expands_the_isr_without_bumping_the_leader_epoch() {
     let mut fixture = cluster();
     for isr in [&[1, 3][..], &[1], &[1, 2], &[1, 2, 3]] {
         let decision = decide(&fixture, &request(&fixture, isr));
@@ -167,7 +167,7 @@ fn invalid_alter_partition_requests_are_rejected() {
 }
 
 #[test]
-fn alter_partition_accepts_an_isr_member_with_an_unknown_broker_epoch() {
+fn alter_partition_accepts_an_isr_member_with_broker_epoch_minus_1() {
     let fixture = cluster();
     let mut request = request(&fixture, &[1, 2]);
     request.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch = -1;
@@ -273,7 +273,7 @@ fn alter_partition_applies_only_the_first_entry_of_a_duplicate_partition() {
 }
 
 #[test]
-fn completing_a_reassignment_can_change_the_leader() {
+fn alter_partition_returns_new_leader_elected_if_a_completed_reassignment_removes_the_leader() {
     let mut fixture = cluster();
     fixture.change(
         "t",

@@ -56,7 +56,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn directory_assignment_is_idempotent() {
+fn assign_replicas_to_dirs_is_idempotent() {
     let mut fixture = cluster();
     let requested = request(&[(ONLINE, topic_id("t"), 0)]);
     let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
@@ -73,7 +73,7 @@ fn directory_assignment_is_idempotent() {
 }
 
 #[test]
-fn a_replica_in_an_offline_directory_leaves_the_isr() {
+fn replica_assigned_to_an_offline_log_directory_leaves_the_isr() {
     let mut fixture = cluster();
     let requested = request(&[(OFFLINE, topic_id("t"), 0)]);
     let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
@@ -107,12 +107,16 @@ fn replica_moved_from_a_failed_directory_is_not_elected() {
         fixture.apply_decision(&decision);
         let partition = fixture.partition("t", 0);
         assert_eq!(partition.directory(BrokerId(1)), Some(ONLINE));
-        assert_eq!(partition.leader(), BrokerId(leader), "{before}");
+        assert_eq!(
+            partition.leader(),
+            BrokerId(leader),
+            "wrong leader after moving the replica from log directory {before}"
+        );
     }
 }
 
 #[test]
-fn invalid_directory_assignments_are_rejected() {
+fn assign_replicas_to_dirs_rejects_unknown_duplicate_or_unhosted_partitions() {
     let fixture = cluster();
     let t = topic_id("t");
     let directories = [
@@ -135,7 +139,7 @@ fn invalid_directory_assignments_are_rejected() {
 }
 
 #[test]
-fn directory_assignment_fails_on_a_stale_broker_epoch_or_old_metadata_version() {
+fn assign_replicas_to_dirs_fails_on_a_stale_broker_epoch_or_old_metadata_version() {
     let mut fixture = cluster();
     let requested = request(&[(ONLINE, topic_id("t"), 0)]);
     let stale = AssignReplicasToDirsRequest {

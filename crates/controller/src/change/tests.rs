@@ -54,7 +54,11 @@ fn ids(ids: &[i32]) -> Replicas {
 
 fn after(partition: &Partition, change: Option<Change>) -> Partition {
     partition
-        .changed_by(&change.expect("the partition should change").record)
+        .changed_by(
+            &change
+                .expect("expected a PartitionChangeRecord, but none was produced")
+                .record,
+        )
         .unwrap()
 }
 
@@ -68,7 +72,7 @@ fn empty_partition_change_produces_no_record() {
 }
 
 #[test]
-fn failed_last_isr_member_stays_in_the_elr_or_isr() {
+fn failed_last_isr_member_moves_to_the_elr_or_stays_in_the_isr_if_elr_is_disabled() {
     let partition = from(&partition(&[1, 2], &[1]));
     let fail = |elr_enabled| {
         let rules = ChangeRules {
@@ -103,9 +107,21 @@ fn isr_shrink_bumps_the_leader_epoch_only_before_metadata_version_3_6() {
         };
         let wanted = WantedChange::new(place(), &partition, rules).isr(ids(&[1, 2]));
         let changed = after(&partition, wanted.build(all_live, unassigned));
-        assert_eq!(changed.leader_epoch().0, epoch, "{version}");
-        assert_eq!(changed.partition_epoch().0, 10, "{version}");
-        assert_eq!(changed.leader(), BrokerId(1), "{version}");
+        assert_eq!(
+            changed.leader_epoch().0,
+            epoch,
+            "wrong leader epoch after an ISR shrink at metadata version {version}"
+        );
+        assert_eq!(
+            changed.partition_epoch().0,
+            10,
+            "an ISR shrink must bump the partition epoch at metadata version {version}"
+        );
+        assert_eq!(
+            changed.leader(),
+            BrokerId(1),
+            "an ISR shrink must not change the leader at metadata version {version}"
+        );
     }
     // An ISR expansion never bumps the leader epoch.
     let partition = from(&self::partition(&[1, 2, 3], &[1, 2]));
@@ -156,7 +172,7 @@ fn reassignment_completes_when_added_replicas_are_in_sync() {
 }
 
 #[test]
-fn shrinking_reassignment_waits_for_all_target_replicas_in_the_isr() {
+fn reassignment_to_fewer_replicas_completes_only_when_all_target_replicas_are_in_sync() {
     let mut record = partition(&[1, 2, 3], &[1]);
     record.removing_replicas = [3][..].into();
     let partition = from(&record);
@@ -197,7 +213,7 @@ fn removing_a_replica_always_bumps_the_leader_epoch() {
 }
 
 #[test]
-fn removed_replica_leaves_the_elr() {
+fn replica_removed_by_a_reassignment_is_not_added_to_the_elr() {
     let mut record = partition(&[4, 1], &[1]);
     record.adding_replicas = [4][..].into();
     record.removing_replicas = [1][..].into();
@@ -208,7 +224,7 @@ fn removed_replica_leaves_the_elr() {
 }
 
 #[test]
-fn new_replicas_get_a_directory_and_others_keep_theirs() {
+fn reassignment_gives_added_replicas_a_log_directory_and_keeps_existing_assignments() {
     let mut record = partition(&[1, 2], &[1, 2]);
     let dir = |number| Uuid::from_bytes([number; 16]);
     record.directories = vec![dir(1), dir(2)];
@@ -237,7 +253,7 @@ fn new_replicas_get_a_directory_and_others_keep_theirs() {
 }
 
 #[test]
-fn reordered_elr_produces_no_record() {
+fn elr_that_differs_only_in_order_produces_no_partition_change_record() {
     let mut record = partition(&[1, 17, 16], &[]);
     record.eligible_leader_replicas = Some([17, 16][..].into());
     record.last_known_elr = Some([1][..].into());
@@ -251,7 +267,7 @@ fn reordered_elr_produces_no_record() {
 }
 
 #[test]
-fn partition_change_records_the_recovered_state_and_keeps_the_leader() {
+fn partition_change_sets_leader_recovery_state_to_recovered_without_changing_the_leader() {
     let mut record = partition(&[1, 2], &[1]);
     record.leader_recovery_state = 1;
     let partition = from(&record);

@@ -56,7 +56,7 @@ fn duplicate_acl_is_created_once() {
         .iter()
         .map(|record| match record {
             Record::AccessControlEntry(acl) => acl.id,
-            other => panic!("{other:?}"),
+            other => panic!("expected an AccessControlEntryRecord, got {other:?}"),
         })
         .collect();
     assert_eq!(ids.len(), 2);
@@ -68,7 +68,7 @@ fn duplicate_acl_is_created_once() {
 }
 
 #[test]
-fn invalid_acls_are_rejected_individually() {
+fn create_acls_rejects_invalid_acls_and_creates_the_valid_ones() {
     let fixture = Fixture::new(0);
     let wrong = [
         AclCreation {
@@ -121,7 +121,7 @@ fn invalid_acls_are_rejected_individually() {
         assert_eq!(
             code(&fixture, wrong.clone()),
             ErrorCode::INVALID_REQUEST,
-            "{wrong:?}"
+            "invalid ACL must be rejected: {wrong:?}"
         );
     }
     let mut all = wrong.to_vec();
@@ -135,7 +135,7 @@ fn invalid_acls_are_rejected_individually() {
 }
 
 #[test]
-fn acl_hosts_accept_cidr_ranges_since_4_4() {
+fn acl_hosts_accept_cidr_ranges_since_metadata_version_4_4() {
     let mut fixture = Fixture::new(0);
     let host = |host: &str| AclCreation {
         host: host.into(),
@@ -152,7 +152,11 @@ fn acl_hosts_accept_cidr_ranges_since_4_4() {
         "1.2.3.4/032",
     ];
     for right in right {
-        assert_eq!(code(&fixture, host(right)), ErrorCode::NONE, "{right}");
+        assert_eq!(
+            code(&fixture, host(right)),
+            ErrorCode::NONE,
+            "ACL host {right} must be accepted"
+        );
     }
     let wrong = [
         "10.0.0.0/33",
@@ -173,7 +177,7 @@ fn acl_hosts_accept_cidr_ranges_since_4_4() {
         assert_eq!(
             code(&fixture, host(wrong)),
             ErrorCode::INVALID_REQUEST,
-            "{wrong}"
+            "ACL host {wrong} must be rejected"
         );
     }
     fixture.feature("metadata.version", 31);

@@ -104,7 +104,7 @@ fn invalid_create_partitions_requests_are_rejected() {
         assert_eq!(
             code(topic("t", 2, Some(assignment))),
             invalid,
-            "{assignment:?}"
+            "replica assignment {assignment:?} must be rejected"
         );
     }
     let mut stopped = fixture.clone();

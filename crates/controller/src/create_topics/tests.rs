@@ -81,7 +81,7 @@ fn code(fixture: &Fixture, topic: CreatableTopic) -> ErrorCode {
 }
 
 #[test]
-fn new_topic_gets_replicas_and_leaders() {
+fn create_topics_assigns_replicas_and_keeps_fenced_brokers_out_of_the_isr() {
     let mut fixture = Fixture::new(3);
     fixture.fence(3, true);
     let decision = decide(&fixture, vec![topic("t", 2, 3)]);
@@ -121,7 +121,7 @@ fn unspecified_partition_count_and_replication_factor_use_the_defaults() {
 }
 
 #[test]
-fn manual_replica_assignment_is_preserved() {
+fn create_topics_elects_the_first_unfenced_replica_of_a_manual_assignment() {
     let mut fixture = Fixture::new(3);
     fixture.fence(2, true);
     let decision = decide(&fixture, vec![assigned("t", &[(1, &[3, 1]), (0, &[2, 3])])]);
@@ -138,7 +138,7 @@ fn manual_replica_assignment_is_preserved() {
 }
 
 #[test]
-fn invalid_replica_assignment_is_rejected() {
+fn create_topics_rejects_an_invalid_replica_assignment() {
     let mut fixture = Fixture::new(3);
     fixture.fence(3, true);
     let invalid = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
@@ -146,7 +146,7 @@ fn invalid_replica_assignment_is_rejected() {
         assert_eq!(
             code(&fixture, assigned("t", assignment)),
             invalid,
-            "{assignment:?}"
+            "replica assignment {assignment:?} must be rejected"
         );
     };
     refused(&[(0, &[])]);
@@ -168,7 +168,7 @@ fn invalid_replica_assignment_is_rejected() {
 }
 
 #[test]
-fn cordoned_brokers_get_no_replicas() {
+fn create_topics_places_no_replicas_on_a_broker_whose_log_dirs_are_all_cordoned() {
     let mut fixture = Fixture::new(2);
     let broker = klamm_protocol::data::metadata::BrokerRegistrationChangeRecord {
         broker_id: 1,
@@ -190,7 +190,7 @@ fn cordoned_brokers_get_no_replicas() {
 }
 
 #[test]
-fn broker_in_controlled_shutdown_gets_no_replicas_until_fenced() {
+fn create_topics_places_no_replicas_on_a_broker_in_controlled_shutdown_until_it_is_fenced() {
     let mut fixture = Fixture::new(2);
     fixture.apply(
         klamm_protocol::data::metadata::BrokerRegistrationChangeRecord {
@@ -243,7 +243,11 @@ fn invalid_or_colliding_topic_names_are_rejected() {
     fixture.topic("a.b", &[&[1]]);
     let invalid = ErrorCode::INVALID_TOPIC_EXCEPTION;
     for name in ["", ".", "..", "a b", "é", "a/b", "a_b", &"x".repeat(250)] {
-        assert_eq!(code(&fixture, topic(name, 1, 1)), invalid, "{name}");
+        assert_eq!(
+            code(&fixture, topic(name, 1, 1)),
+            invalid,
+            "topic name '{name}' must be rejected"
+        );
     }
     assert_eq!(
         code(&fixture, topic(&"x".repeat(249), 1, 1)),
@@ -308,7 +312,11 @@ fn topic_configs_are_validated_and_written_before_the_partition_records() {
     ];
     for (key, value) in refused {
         let wrong = with_config(topic("t", 1, 1), key, value);
-        assert_eq!(code(&fixture, wrong), ErrorCode::INVALID_CONFIG, "{key}");
+        assert_eq!(
+            code(&fixture, wrong),
+            ErrorCode::INVALID_CONFIG,
+            "invalid topic config {key} must be rejected"
+        );
     }
     // As in Apache Kafka, a ClearElrRecord is written even for a new topic.
     let min_isr = with_config(topic("t", 1, 1), "min.insync.replicas", Some("2"));
@@ -379,7 +387,7 @@ fn validate_only_creates_no_topics() {
 }
 
 #[test]
-fn response_lists_an_internal_config_only_if_it_is_set() {
+fn create_topics_response_lists_an_internal_config_only_if_it_is_set() {
     const KEY: &str = "internal.segment.bytes";
     let topics = vec![
         with_config(topic("a", 1, 1), KEY, Some("4096")),

@@ -93,7 +93,7 @@ fn expire(
 }
 
 #[test]
-fn new_token_has_an_owner_and_an_expiry() {
+fn create_delegation_token_sets_the_owner_renewers_expiry_time_and_hmac() {
     let (fixture, hmac) = cluster();
     let (id, token) = fixture.image.delegation_tokens().iter().next().unwrap();
     assert_eq!(id, "BwcHBwcHBwcHBwcHBwcHBw");
@@ -107,7 +107,7 @@ fn new_token_has_an_owner_and_an_expiry() {
 }
 
 #[test]
-fn token_creation_authorizes_the_requester() {
+fn create_delegation_token_fails_if_unauthorized_unsupported_or_disabled() {
     let fixture = Fixture::new(0);
     let code = |decision: Decision<CreateDelegationTokenResponse>| {
         let code = ErrorCode(decision.response.error_code);
@@ -153,7 +153,7 @@ fn token_creation_authorizes_the_requester() {
 }
 
 #[test]
-fn token_renewal_is_capped_at_the_max_lifetime() {
+fn renew_delegation_token_caps_the_period_and_rejects_expired_tokens_and_non_renewers() {
     let (fixture, hmac) = cluster();
     assert_eq!(
         renew(&fixture, &hmac, asks(ALICE, NOW + 50), 0),
@@ -178,7 +178,7 @@ fn token_renewal_is_capped_at_the_max_lifetime() {
 }
 
 #[test]
-fn token_expires_immediately_or_after_a_period() {
+fn expire_delegation_token_removes_the_token_or_updates_its_expiry_time() {
     let (mut fixture, hmac) = cluster();
     let later = expire(&fixture, &hmac, asks(BOB, NOW), 5000);
     assert_eq!(later.response.expiry_timestamp_ms, NOW + 1000);
@@ -201,7 +201,7 @@ fn token_expires_immediately_or_after_a_period() {
 }
 
 #[test]
-fn tokens_that_have_expired_are_removed() {
+fn expired_delegation_tokens_are_removed_in_batches_of_1000() {
     let mut fixture = Fixture::new(0);
     for number in 0..1500i64 {
         fixture.apply(DelegationTokenRecord {
@@ -253,6 +253,6 @@ fn describe_delegation_token_returns_only_authorized_tokens() {
 }
 
 #[test]
-fn token_secret_key_is_redacted_in_debug_output() {
+fn delegation_token_secret_key_is_redacted_in_debug_output() {
     assert!(!format!("{:?}", config()).contains("secret\""));
 }

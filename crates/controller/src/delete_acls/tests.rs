@@ -89,7 +89,7 @@ fn is_meant(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
 
 /// DeleteAcls, DescribeAcls and the model agree on random filters and ACLs.
 #[test]
-fn acl_filters_match_the_reference_model() {
+fn delete_acls_and_describe_acls_filters_match_the_reference_model() {
     let mut rng = Rng::with_seed(11);
     let mut meant_at_all = 0;
     for _ in 0..400 {
@@ -105,9 +105,16 @@ fn acl_filters_match_the_reference_model() {
             let meant = (1u8..).zip(&acls).filter(|(_, acl)| is_meant(filter, acl));
             let meant: Vec<_> = meant.map(|(number, acl)| (number, matching(acl))).collect();
             let told: Vec<_> = meant.iter().map(|(_, acl)| acl.clone()).collect();
-            assert_eq!(result.matching_acls, told, "{filter:?}");
+            assert_eq!(
+                result.matching_acls, told,
+                "DeleteAcls matched the wrong ACLs for {filter:?}"
+            );
             assert!(told.iter().all(|acl| acl.error_message.is_none()));
-            assert_eq!(described(&fixture, filter), told.len(), "{filter:?}");
+            assert_eq!(
+                described(&fixture, filter),
+                told.len(),
+                "DescribeAcls returned the wrong number of ACLs for {filter:?}"
+            );
             expected.extend(
                 meant
                     .iter()
@@ -116,7 +123,7 @@ fn acl_filters_match_the_reference_model() {
         }
         let removed = decision.records.iter().map(|record| match record {
             Record::RemoveAccessControlEntry(record) => record.id,
-            other => panic!("{other:?}"),
+            other => panic!("expected a RemoveAccessControlEntryRecord, got {other:?}"),
         });
         assert!(removed.eq(expected.iter().copied()));
         fixture.apply_decision(&decision);
@@ -204,7 +211,7 @@ fn acl_filter_with_an_unknown_type_deletes_nothing() {
 }
 
 #[test]
-fn overlapping_acl_filters_cannot_exceed_the_response_limit() {
+fn delete_acls_returns_policy_violation_if_too_many_filters_match_the_same_acls() {
     let mut fixture = Fixture::new(0);
     let mut rng = Rng::with_seed(1);
     for number in 1..=1_000u128 {

@@ -39,7 +39,10 @@ fn decide_request(
 /// The name, id and error code of the only result.
 fn only(decision: &Decision<DeleteTopicsResponse>) -> (Option<&str>, Uuid, ErrorCode) {
     let [result] = &decision.response.responses[..] else {
-        panic!("{:?}", decision.response);
+        panic!(
+            "expected exactly one topic result, got {:?}",
+            decision.response
+        );
     };
     (
         result.name.as_deref(),
@@ -83,7 +86,7 @@ fn a_topic_is_deleted_by_name_or_id() {
 }
 
 #[test]
-fn delete_topics_rejects_an_unknown_or_ambiguous_topic() {
+fn delete_topics_rejects_unknown_duplicate_or_malformed_topic_entries() {
     let fixture = cluster();
     let other = Uuid::from_bytes([1; 16]);
     let invalid = ErrorCode::INVALID_REQUEST;

@@ -51,7 +51,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn quota_filters_select_matching_entities() {
+fn describe_client_quotas_returns_the_entities_that_match_the_filter() {
     let fixture = cluster();
     let count = |components: Vec<ComponentData>, strict| {
         ask(&fixture, components, strict).entries.unwrap().len()

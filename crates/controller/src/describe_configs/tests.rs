@@ -82,7 +82,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn topic_configs_include_overrides_and_inherited_values() {
+fn describe_configs_returns_topic_overrides_and_inherited_broker_values() {
     let result = describe(&cluster(), TOPIC, "t");
     assert_eq!(
         of(&result, "cleanup.policy"),
@@ -112,7 +112,7 @@ fn topic_configs_include_overrides_and_inherited_values() {
 }
 
 #[test]
-fn local_node_configs_include_every_key_and_hide_sensitive_values() {
+fn describe_configs_for_the_controller_lists_every_key_and_hides_sensitive_values() {
     let result = describe(&cluster(), NODE, "100");
     assert!(result.configs.len() > 340);
     assert_eq!(of(&result, "message.max.bytes"), Some((Some("70000"), 2)));
@@ -121,8 +121,15 @@ fn local_node_configs_include_every_key_and_hide_sensitive_values() {
     assert_eq!(of(&result, "broker.id"), Some((Some("100"), 4)));
     assert_eq!(of(&result, "log.dirs"), Some((None, 5)));
     for secret in ["ssl.keystore.password", "no.such.key"] {
-        assert_eq!(of(&result, secret), Some((None, 4)), "{secret}");
-        assert!(synonyms(&result, secret)[0].contains("None"), "{secret}");
+        assert_eq!(
+            of(&result, secret),
+            Some((None, 4)),
+            "the value of {secret} must be hidden"
+        );
+        assert!(
+            synonyms(&result, secret)[0].contains("None"),
+            "the synonym value of {secret} must be hidden"
+        );
     }
     let sensitive = result.configs.iter().filter(|config| config.is_sensitive);
     assert!(sensitive.clone().count() > 5);
@@ -133,7 +140,7 @@ fn local_node_configs_include_every_key_and_hide_sensitive_values() {
 }
 
 #[test]
-fn group_and_client_metrics_configs_include_defaults() {
+fn describe_configs_includes_defaults_for_groups_and_client_metrics() {
     let mut fixture = cluster();
     fixture.config(GROUP, "g", "share.session.timeout.ms", "50000");
     fixture.config(CLIENT_METRICS, "m", "interval.ms", "1000");
@@ -187,7 +194,11 @@ fn describe_configs_rejects_invalid_resources() {
         (99, "", ErrorCode::INVALID_REQUEST),
     ] {
         let result = describe(&fixture, kind, name);
-        assert_eq!(ErrorCode(result.error_code), expected, "{kind} {name}");
+        assert_eq!(
+            ErrorCode(result.error_code),
+            expected,
+            "wrong error code for resource type {kind}, name '{name}'"
+        );
         assert_eq!(result.configs, []);
     }
 }
@@ -210,7 +221,7 @@ fn invalid_stored_configs_are_ignored_and_negative_retention_is_unlimited() {
 }
 
 #[test]
-fn repeated_resource_is_described_once_with_all_requested_keys() {
+fn describe_configs_returns_a_duplicate_resource_once_with_all_requested_keys() {
     let fixture = cluster();
     let keys = ["segment.ms", "retention.ms"];
     let [a, b, both, empty] = [&keys[..1], &keys[1..], &keys, &[]].map(Some);

@@ -104,7 +104,7 @@ fn preferred_replica_is_elected_if_it_is_in_the_isr() {
 }
 
 #[test]
-fn a_preferred_leader_that_is_fenced_or_out_of_sync_is_not_available() {
+fn fenced_or_out_of_sync_preferred_replica_causes_preferred_leader_not_available() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2, 3], &[2, 3]]);
     fixture.change("t", 0, led_by(2));
@@ -143,7 +143,7 @@ fn preferred_election_of_a_leaderless_partition_falls_back_to_the_elr() {
 }
 
 #[test]
-fn the_last_known_leader_needs_no_unclean_election() {
+fn preferred_election_elects_the_last_known_leader_if_the_isr_and_elr_are_empty() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, leaderless(&[], &[2]));
@@ -185,7 +185,7 @@ fn unclean_election_applies_only_to_leaderless_partitions() {
 }
 
 #[test]
-fn null_topic_list_selects_every_partition_that_needs_an_election() {
+fn elect_leaders_with_a_null_topic_list_selects_every_partition_that_needs_an_election() {
     let mut fixture = Fixture::new(3);
     fixture.topic("a", &[&[1, 2], &[2, 1]]);
     fixture.topic("b", &[&[1, 2]]);
@@ -215,7 +215,7 @@ fn elect_leaders_returns_empty_results_for_empty_lists() {
 }
 
 #[test]
-fn unknown_partition_does_not_block_other_elections() {
+fn elect_leaders_rejects_unknown_partitions_and_elects_leaders_for_the_others() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, led_by(2));
@@ -303,7 +303,7 @@ fn elect_leaders_checks_authorization_before_validation() {
 }
 
 #[test]
-fn expired_elect_leaders_request_times_out() {
+fn elect_leaders_returns_request_timed_out_once_timeout_ms_has_elapsed() {
     refused(
         |request| request.timeout_ms = 0,
         true,
@@ -322,7 +322,7 @@ fn expired_elect_leaders_request_times_out() {
 }
 
 #[test]
-fn an_unknown_election_type_is_invalid() {
+fn elect_leaders_rejects_an_unknown_election_type() {
     let fixture = Fixture::new(1);
     for election_type in [-1, 2, 127] {
         let decision = decide(&fixture, election_type, Some(&[("t", &[0])]));

@@ -66,7 +66,7 @@ fn by_the_table(state: &State, kind: ElectionKind) -> (i32, How) {
 }
 
 #[test]
-fn elections_match_the_decision_table_for_all_small_partitions() {
+fn leader_election_matches_the_reference_model_for_all_states_of_up_to_3_replicas() {
     let orders: [&[i32]; 4] = [&[1], &[2, 1], &[1, 2, 3], &[3, 1, 2]];
     let sets = || (0u8..16).step_by(2);
     let mut decided = [0u32; 6];
@@ -99,7 +99,10 @@ fn elections_match_the_decision_table_for_all_small_partitions() {
             }
         }
     }
-    assert!(decided.iter().all(|count| *count > 100), "{decided:?}");
+    assert!(
+        decided.iter().all(|count| *count > 100),
+        "each election outcome must occur more than 100 times: {decided:?}"
+    );
 }
 
 fn check(state: &State, decided: &mut [u32; 6]) {
@@ -123,7 +126,7 @@ fn check(state: &State, decided: &mut [u32; 6]) {
         assert_eq!(
             (elected.leader, elected.how),
             (BrokerId(leader), how),
-            "{}",
+            "election result differs from the reference model: {}",
             context()
         );
         decided[how as usize] += 1;
@@ -133,17 +136,35 @@ fn check(state: &State, decided: &mut [u32; 6]) {
             How::Kept | How::InSync | How::Nobody => &isr,
             How::Eligible | How::LastKnownLeader | How::Unclean => &alone,
         };
-        assert_eq!(&elected.isr[..], isr_after, "{}", context());
+        assert_eq!(
+            &elected.isr[..],
+            isr_after,
+            "wrong ISR after the election: {}",
+            context()
+        );
         let recovering = matches!(how, How::LastKnownLeader | How::Unclean);
         assert_eq!(
             elected.recovery == LeaderRecoveryState::Recovering,
             recovering
         );
         if recovering {
-            assert!(elected.elr.is_empty(), "{}", context());
+            assert!(
+                elected.elr.is_empty(),
+                "an unclean election must clear the ELR: {}",
+                context()
+            );
         } else if how == How::Eligible {
-            assert!(!elected.elr.contains(&elected.leader), "{}", context());
-            assert_eq!(elected.elr.len() + 1, elr.len(), "{}", context());
+            assert!(
+                !elected.elr.contains(&elected.leader),
+                "the new leader must leave the ELR: {}",
+                context()
+            );
+            assert_eq!(
+                elected.elr.len() + 1,
+                elr.len(),
+                "only the new leader may leave the ELR: {}",
+                context()
+            );
         }
         if how == How::Nobody && last_known.is_empty() {
             assert_eq!(
@@ -153,20 +174,20 @@ fn check(state: &State, decided: &mut [u32; 6]) {
         }
         assert!(
             how == How::Nobody || elected.last_known_elr.is_empty(),
-            "{}",
+            "electing a leader must clear the last known ELR: {}",
             context()
         );
         // A clean election never picks a replica that may lack committed records, nor a dead one.
         if !recovering && how != How::Nobody {
             assert!(
                 isr.contains(&elected.leader) || elr.contains(&elected.leader),
-                "{}",
+                "a cleanly elected leader must come from the ISR or ELR: {}",
                 context()
             );
         }
         assert!(
             how == How::Nobody || has(state.live, elected.leader.0),
-            "{}",
+            "the elected leader must be online: {}",
             context()
         );
     }

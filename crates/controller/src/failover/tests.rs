@@ -96,7 +96,7 @@ fn unfenced_out_of_sync_broker_is_not_elected() {
 }
 
 #[test]
-fn unclean_election_elects_a_live_replica_immediately() {
+fn fencing_the_last_isr_member_elects_an_out_of_sync_replica_if_unclean_election_is_enabled() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
@@ -108,7 +108,7 @@ fn unclean_election_elects_a_live_replica_immediately() {
 }
 
 #[test]
-fn connection_loss_never_causes_an_unclean_election() {
+fn fencing_a_broker_on_connection_loss_causes_no_unclean_election_before_session_expiry() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2], &[1, 3]]);
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
@@ -180,14 +180,22 @@ fn random_failures_never_elect_an_out_of_sync_or_inactive_replica() {
                 let context = || format!("seed {seed}, partition {index}: {partition:?}");
                 assert!(
                     partition.replicas().contains_all(partition.isr()),
-                    "{}",
+                    "the ISR must be a subset of the replicas: {}",
                     context()
                 );
                 if leader == BrokerId::NONE {
                     continue;
                 }
-                assert!(partition.isr().contains(&leader), "{}", context());
-                assert!(fixture.image.cluster().is_active(leader), "{}", context());
+                assert!(
+                    partition.isr().contains(&leader),
+                    "the leader must be in the ISR: {}",
+                    context()
+                );
+                assert!(
+                    fixture.image.cluster().is_active(leader),
+                    "the leader must be an active broker: {}",
+                    context()
+                );
             }
         }
     }

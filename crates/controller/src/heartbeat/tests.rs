@@ -190,7 +190,7 @@ fn new_controller_resumes_a_partial_controlled_shutdown() {
 /// As in Apache Kafka, permitted unclean elections run when a controlled shutdown starts, but not
 /// on later heartbeats.
 #[test]
-fn repeated_shutdown_heartbeat_triggers_no_unclean_election() {
+fn repeated_heartbeat_during_controlled_shutdown_triggers_no_unclean_election() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2]]);
     cluster
@@ -226,7 +226,7 @@ fn broker_without_leaderships_may_shut_down_immediately() {
 }
 
 #[test]
-fn broker_can_request_fencing_and_immediate_shutdown() {
+fn heartbeat_with_want_fence_fences_the_broker_and_allows_immediate_shutdown() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let fenced = cluster.beat(|request| request.want_fence = true, 1);
@@ -284,7 +284,7 @@ fn log_directory_failure_moves_leadership_off_its_replicas() {
 }
 
 #[test]
-fn cordoned_directories_are_persisted_only_when_they_change() {
+fn heartbeat_writes_a_record_for_cordoned_log_dirs_only_when_they_change() {
     let mut cluster = Cluster::new(1);
     let dirs = |cordoned: &[u8]| {
         let ids = cordoned

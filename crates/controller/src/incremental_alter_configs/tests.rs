@@ -136,13 +136,16 @@ fn random_incremental_config_changes_match_the_reference_model() {
         let resource = ConfigResource::node(klamm_protocol::BrokerId(1));
         let stored = fixture.image.configs().values(&resource);
         let expected = model.iter().map(|(key, value)| (*key, &**value));
-        assert!(stored.eq(expected), "{model:?}");
+        assert!(
+            stored.eq(expected),
+            "stored configs differ from the reference model {model:?}"
+        );
     }
     assert!(refused > 100);
 }
 
 #[test]
-fn unchanged_config_value_is_rewritten_only_for_broker_resources() {
+fn setting_an_unchanged_config_value_writes_a_config_record_only_for_broker_resources() {
     let mut fixture = cluster();
     for (kind, name, key, written) in [
         (TOPIC, "t", "flush.ms", 0),
@@ -153,14 +156,18 @@ fn unchanged_config_value_is_rewritten_only_for_broker_resources() {
         for (time, expected) in [(0, 1), (1, written)] {
             let requested = resource(kind, name, &[(key, SET, Some(value))]);
             let decision = decide(&fixture, vec![requested]);
-            assert_eq!(decision.records.len(), expected, "{name}, {time}");
+            assert_eq!(
+                decision.records.len(),
+                expected,
+                "wrong record count for resource '{name}' in request {time}"
+            );
             fixture.apply_decision(&decision);
         }
     }
 }
 
 #[test]
-fn config_resources_are_altered_atomically_and_independently() {
+fn incremental_alter_configs_succeeds_or_fails_atomically_per_resource() {
     let fixture = cluster();
     let decision = decide(
         &fixture,
@@ -201,7 +208,7 @@ fn incremental_alter_configs_rejects_invalid_resources() {
         assert_eq!(
             code(&fixture, resource(kind, name, set)),
             expected,
-            "{name}"
+            "wrong error code for resource '{name}'"
         );
     };
     refused(TOPIC, "u", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -223,7 +230,7 @@ fn incremental_alter_configs_rejects_invalid_resources() {
 }
 
 #[test]
-fn duplicate_config_resource_gets_one_result_if_its_type_is_alterable() {
+fn incremental_alter_configs_returns_one_error_for_a_duplicate_resource_of_a_supported_type() {
     let fixture = cluster();
     let set = &[("k", SET, Some("v"))];
     for (kind, name, answers) in [
@@ -236,13 +243,17 @@ fn duplicate_config_resource_gets_one_result_if_its_type_is_alterable() {
     ] {
         let twice = vec![resource(kind, name, set), resource(kind, name, set)];
         let decision = decide(&fixture, twice);
-        assert_eq!(decision.response.responses.len(), answers, "{kind}");
+        assert_eq!(
+            decision.response.responses.len(),
+            answers,
+            "wrong number of results for a duplicate resource of type {kind}"
+        );
         assert_eq!(decision.records, []);
     }
 }
 
 #[test]
-fn invalid_config_operations_are_rejected() {
+fn incremental_alter_configs_rejects_invalid_operations_and_oversized_values() {
     let fixture = cluster();
     let invalid = ErrorCode::INVALID_REQUEST;
     for (op, value, expected) in [
@@ -254,7 +265,11 @@ fn invalid_config_operations_are_rejected() {
         (DELETE, Some("ignored"), ErrorCode::NONE),
     ] {
         let requested = resource(TOPIC, "t", &[("cleanup.policy", op, value)]);
-        assert_eq!(code(&fixture, requested), expected, "{op}");
+        assert_eq!(
+            code(&fixture, requested),
+            expected,
+            "wrong error code for config operation {op}"
+        );
     }
     let long = "7".repeat(40_000);
     for kind in [(TOPIC, "t", "flush.ms"), (NODE, "", "k")] {
@@ -307,14 +322,22 @@ fn cordoning_a_directory_requires_a_request_forwarded_by_a_broker() {
         ("", ErrorCode::NONE),
         ("/c", invalid),
     ] {
-        assert_eq!(code(&fixture, Some(value), false), expected, "{value}");
+        assert_eq!(
+            code(&fixture, Some(value), false),
+            expected,
+            "wrong error code for cordoned.log.dirs={value}"
+        );
     }
     // As in Apache Kafka, empty items count, and an empty value contains one empty item.
     assert_eq!(code(&fixture, Some("/b,"), false), invalid);
     let decision = decide_from(&fixture, requested(Some("")), false);
     fixture.apply_decision(&decision);
     for (value, expected) in [(",", ErrorCode::NONE), ("/b,", invalid)] {
-        assert_eq!(code(&fixture, Some(value), false), expected, "{value}");
+        assert_eq!(
+            code(&fixture, Some(value), false),
+            expected,
+            "wrong error code for cordoned.log.dirs={value}"
+        );
     }
     fixture.feature("metadata.version", 29);
     assert_eq!(code(&fixture, Some("/a"), true), invalid);

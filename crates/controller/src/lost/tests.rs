@@ -41,7 +41,7 @@ fn lost(elr: i16) -> (Fixture, Lost) {
 }
 
 #[test]
-fn early_fencing_defers_unclean_elections() {
+fn unclean_election_is_deferred_if_the_last_isr_member_is_fenced_before_session_expiry() {
     for elr in [0, 1] {
         let (mut fixture, lost) = lost(elr);
         let leader = |fixture: &Fixture| fixture.partition("orders", 0).leader();
@@ -71,7 +71,7 @@ fn early_fencing_defers_unclean_elections() {
 }
 
 #[test]
-fn new_controller_treats_fenced_brokers_as_early_fenced() {
+fn new_controller_defers_unclean_election_until_fenced_broker_sessions_expire() {
     let (fixture, _) = lost(1);
     let mut lost = Lost::new(fixture.image.cluster(), at(20));
     let view = fixture.view().awaiting(&lost);
@@ -82,7 +82,7 @@ fn new_controller_treats_fenced_brokers_as_early_fenced() {
 }
 
 #[test]
-fn partition_without_an_early_fenced_replica_is_elected_normally() {
+fn fencing_a_broker_before_session_expiry_does_not_defer_elections_of_unrelated_partitions() {
     let (mut fixture, lost) = lost(1);
     fixture.topic("bills", &[&[3, 2]]);
     let topic = fixture.image.topics().by_name("bills").unwrap();
@@ -92,7 +92,7 @@ fn partition_without_an_early_fenced_replica_is_elected_normally() {
 }
 
 #[test]
-fn unclean_election_deferral_ends_on_session_expiry_or_unfencing() {
+fn unclean_election_is_deferred_until_the_fenced_broker_is_unfenced_or_its_session_expires() {
     let (mut fixture, mut awaited) = lost(1);
     assert_eq!(awaited.next_deadline(), Some(at(9)));
     assert!(!awaited.end_sessions(fixture.image.cluster(), at(8)));
@@ -118,7 +118,7 @@ fn unclean_election_deferral_ends_on_session_expiry_or_unfencing() {
 
 /// Broker 1, the last known leader, is unfenced after an unclean restart.
 #[test]
-fn returning_early_fenced_broker_is_elected() {
+fn last_known_leader_fenced_on_connection_loss_is_reelected_when_it_is_unfenced() {
     let mut fixture = Fixture::new(3);
     fixture.feature("eligible.leader.replicas.version", 1);
     fixture.topic("orders", &[&[1]]);

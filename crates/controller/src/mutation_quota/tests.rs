@@ -64,7 +64,7 @@ impl Cluster {
 }
 
 #[test]
-fn token_bucket_admits_a_burst_and_refills_up_to_its_capacity() {
+fn mutation_quota_token_bucket_admits_a_burst_and_refills_up_to_its_capacity() {
     let mut cluster = Cluster::new(&[(USER, None)], 2.0);
     assert_eq!(cluster.charge("alice", "", 20), Ok(()));
     assert_eq!(cluster.charge("alice", "", 30), Ok(()));
@@ -100,7 +100,11 @@ fn mutation_quota_of_the_most_specific_entity_applies() {
     ];
     for (value, entity) in (1..).map(f64::from).zip(ascending) {
         cluster.set(entity, value);
-        assert_eq!(rate(&cluster), Some(value), "{entity:?}");
+        assert_eq!(
+            rate(&cluster),
+            Some(value),
+            "the quota of {entity:?} must override less specific quotas"
+        );
     }
 }
 
@@ -116,12 +120,15 @@ fn quota_entity_type_determines_which_clients_share_a_token_bucket() {
         assert_eq!(cluster.charge("alice", "app", 11), Ok(()));
         let others = [("alice", "other"), ("bob", "app"), ("alice", "")];
         let shares = others.map(|(user, client)| cluster.charge(user, client, 1).is_err());
-        assert_eq!(shares, expected, "{entity:?}");
+        assert_eq!(
+            shares, expected,
+            "wrong clients share the quota of {entity:?}"
+        );
     }
 }
 
 #[test]
-fn new_client_ids_neither_exhaust_quota_memory_nor_reset_throttling() {
+fn mutation_quota_bounds_its_token_buckets_without_evicting_a_throttled_client() {
     let mut cluster = Cluster::new(&[(CLIENT_ID, None)], 1.0);
     assert_eq!(cluster.charge("alice", "app", 20), Ok(()));
     for client_id in 0..MAX_BUCKETS + 10 {

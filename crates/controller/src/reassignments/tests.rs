@@ -141,7 +141,7 @@ fn cancelling_a_reassignment_restores_the_original_replicas() {
 }
 
 #[test]
-fn cancelling_with_only_adding_replicas_in_the_isr_requires_an_unclean_election() {
+fn cancelling_a_reassignment_needs_unclean_election_if_no_original_replica_is_in_the_isr() {
     let mut fixture = cluster();
     move_to(&mut fixture, Some(&[4, 5, 6]));
     isr(&mut fixture, &[4, 5]);
@@ -180,7 +180,7 @@ fn reassignment_of_a_leaderless_partition_can_be_cancelled() {
 }
 
 #[test]
-fn invalid_reassignment_does_not_block_the_others() {
+fn alter_partition_reassignments_rejects_invalid_entries_and_applies_the_valid_ones() {
     let fixture = cluster();
     let targets: &[(i32, Option<&[i32]>)] = &[
         (0, Some(&[])),
@@ -209,7 +209,7 @@ fn invalid_reassignment_does_not_block_the_others() {
 }
 
 #[test]
-fn replication_factor_change_can_be_disallowed() {
+fn reassignment_cannot_change_the_replication_factor_if_the_request_disallows_it() {
     let mut fixture = cluster();
     let held = |fixture: &Fixture, target: &[i32]| {
         let requested = AlterPartitionReassignmentsRequest {

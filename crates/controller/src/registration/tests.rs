@@ -62,7 +62,7 @@ fn decide(
 }
 
 #[test]
-fn a_new_broker_is_registered_and_fenced() {
+fn newly_registered_broker_starts_fenced() {
     let mut fixture = Fixture::new(0);
     let decision = decide(&fixture, &request(1, 9)).unwrap();
     assert_eq!(decision.response.response.broker_epoch, 500);
@@ -89,7 +89,7 @@ fn reregistration_of_the_same_incarnation_keeps_its_epoch_and_state() {
 }
 
 #[test]
-fn new_incarnation_is_rejected_until_the_previous_one_expires_or_disconnects() {
+fn duplicate_broker_registration_is_rejected_until_session_expiry_or_disconnection() {
     let fixture = Fixture::new(1);
     let other = request(1, 9);
     let sessions = sessions(&fixture);
@@ -112,7 +112,7 @@ fn new_incarnation_is_rejected_until_the_previous_one_expires_or_disconnects() {
 }
 
 #[test]
-fn new_incarnation_is_rejected_while_a_fenced_one_has_a_session() {
+fn duplicate_broker_registration_is_rejected_while_the_fenced_broker_has_a_valid_session() {
     let mut fixture = Fixture::new(0);
     fixture.register(1, 1, true);
     let other = request(1, 9);
@@ -133,7 +133,7 @@ fn new_incarnation_is_rejected_while_a_fenced_one_has_a_session() {
 }
 
 #[test]
-fn shared_log_directory_proves_the_previous_incarnation_exited() {
+fn restarted_broker_can_register_before_session_expiry_if_it_has_the_same_log_directory_id() {
     let fixture = Fixture::new(1);
     let known = fixture.image.cluster().broker(BrokerId(1)).unwrap();
     let (own, other) = (known.log_dirs.clone(), vec![Uuid::from_bytes([0x60; 16])]);
@@ -166,7 +166,7 @@ fn shared_log_directory_proves_the_previous_incarnation_exited() {
 
 /// Broker 1 is the only ISR member. Broker 2 could be elected uncleanly.
 #[test]
-fn registration_before_session_expiry_loses_no_records() {
+fn broker_reregistration_before_session_expiry_causes_no_unclean_election() {
     for elr in [0, 1] {
         for previous_broker_epoch in [-1, 1] {
             let mut fixture = Fixture::new(2);

@@ -10,7 +10,7 @@ fn leader(fixture: &Fixture, index: i32) -> BrokerId {
 }
 
 #[test]
-fn rebalance_elects_preferred_leaders_in_bounded_rounds() {
+fn leader_rebalance_limits_the_number_of_preferred_elections_per_run() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2], &[1, 2], &[1, 2], &[3, 2], &[2, 1]]);
     for index in 0..4 {

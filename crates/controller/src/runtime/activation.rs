@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_at_an_old_metadata_version_writes_no_transaction_or_elr_config() {
+    fn bootstrap_at_an_old_metadata_version_writes_no_transaction_markers_or_min_isr_config() {
         let records = first_records(vec![level("metadata.version", 7)], 1);
         assert_eq!(records, [level("metadata.version", 7)]);
     }

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_image_checkpoint_is_kept_for_uncommitted_writes() {
+    fn controller_keeps_at_most_one_in_memory_copy_of_the_uncommitted_metadata_image() {
         let mut checkpoints = Checkpoints::new(Replay::default());
         (1..=5).for_each(|end| write(&mut checkpoints, 1, INTERVAL_BYTES, end));
         checkpoints.commit(Offset(0));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn large_write_keeps_the_committed_checkpoint_except_for_a_very_large_failover() {
+    fn in_memory_committed_image_is_kept_on_bulk_partition_creation_or_in_a_small_cluster() {
         for (record, partitions) in [
             (
                 Record::from(PartitionChangeRecord::default()),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn failover_in_a_very_large_cluster_replaces_all_checkpoints() {
+    fn bulk_partition_change_in_a_very_large_cluster_drops_older_in_memory_image_copies() {
         let mut checkpoints = Checkpoints::new(Replay::new(Image::new(), Offset(1)));
         write(&mut checkpoints, 1, INTERVAL_BYTES, 2);
         write(&mut checkpoints, LARGE_WRITE_RECORDS, 1, 3);

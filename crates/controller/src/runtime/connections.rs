@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_is_attributed_to_the_most_recent_broker_id() {
+    fn connection_that_sends_several_broker_ids_is_tracked_only_for_the_last_one() {
         let mut connections = Connections::default();
         for id in 0..100 {
             connections.identify(ConnectionId(1), BrokerId(id), None);

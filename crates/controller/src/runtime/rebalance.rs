@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_gets_no_leadership_until_it_is_in_every_isr() {
+    fn leader_rebalance_skips_a_broker_until_all_its_replicas_are_in_sync() {
         let (mut rebalancer, mut fixture) = (Rebalancer::new(50), unbalanced(3));
         set_isr(&mut fixture, &[2]);
         assert_eq!(wave(&mut rebalancer, &mut fixture, 0), (0, false));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn suspect_broker_is_excluded_from_leader_rebalancing_for_30_minutes() {
+    fn unhealthy_broker_is_excluded_from_leader_rebalancing_for_at_most_30_minutes() {
         let (mut rebalancer, fixture) = (Rebalancer::new(50), unbalanced(3));
         let waves = [0, 29, 30].map(|minute| {
             let now = Now(Duration::from_secs(60 * minute));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn byte_limit_triggers_one_snapshot_at_a_time() {
+    fn snapshot_starts_at_the_max_bytes_threshold_unless_one_is_in_progress() {
         let mut policy = SnapshotPolicy::new(100, None);
         policy.add_bytes(90, at(0));
         assert!(!policy.start_if_due(at(1)));

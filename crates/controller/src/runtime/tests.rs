@@ -24,7 +24,7 @@ pub(super) fn decode(bytes: Bytes) -> Vec<(RecordBatch, Vec<Record>)> {
     let mut decoded = Vec::new();
     for batch in Batches::new(bytes) {
         let Ok(Batch::V2(batch)) = batch else {
-            panic!("{batch:?}")
+            panic!("expected a v2 record batch, got {batch:?}")
         };
         if !batch.header().attributes.is_control() {
             let mut records = Vec::new();
@@ -237,7 +237,7 @@ fn remove_topic(name: &str) -> Record {
 }
 
 #[test]
-fn responses_and_leader_changes_wait_for_the_commit() {
+fn controller_responds_and_reports_leader_changes_only_after_the_records_commit() {
     let mut node = Node::active();
     node.fence_broker_1();
     node.write(vec![remove_topic("orders")]).unwrap();
@@ -252,7 +252,7 @@ fn responses_and_leader_changes_wait_for_the_commit() {
         Output::Respond("read"),
     ] = &outputs[..]
     else {
-        panic!("{outputs:?}")
+        panic!("expected a leader change and two responses, got {outputs:?}")
     };
     assert_eq!(changes.principal(), Some("User:admin"));
     assert!(
@@ -264,7 +264,7 @@ fn responses_and_leader_changes_wait_for_the_commit() {
 }
 
 #[test]
-fn step_down_fails_pending_responses_and_reports_no_leader_change() {
+fn controller_resignation_fails_uncommitted_requests_with_not_controller() {
     let mut node = Node::active();
     node.fence_broker_1();
     node.raft.resign(node.raft.epoch(), node.now);
@@ -274,7 +274,7 @@ fn step_down_fails_pending_responses_and_reports_no_leader_change() {
 }
 
 #[test]
-fn step_down_after_a_large_write_restores_the_committed_metadata() {
+fn controller_resignation_after_a_large_uncommitted_write_restores_the_committed_image() {
     let mut node = Node::active();
     let mut fixture = Fixture::new(2);
     fixture.topic("large", &vec![&[1][..]; checkpoints::LARGE_WRITE_RECORDS]);
@@ -293,7 +293,7 @@ fn step_down_after_a_large_write_restores_the_committed_metadata() {
 }
 
 #[test]
-fn step_down_before_the_first_commit_takes_no_snapshot() {
+fn controller_that_resigns_before_its_first_commit_writes_no_snapshot() {
     let mut node = Node::new(1, &Fixture::new(2));
     node.runtime.snapshots = SnapshotPolicy::new(u64::MAX, Some(Duration::from_millis(10)));
     node.drain();
@@ -301,11 +301,14 @@ fn step_down_before_the_first_commit_takes_no_snapshot() {
     node.drain();
     assert_eq!(node.runtime.end(&node.raft), Offset(0));
     let outputs = node.tick(10, None);
-    assert!(outputs.is_empty(), "{outputs:?}");
+    assert!(
+        outputs.is_empty(),
+        "no snapshot may start before the first commit, got {outputs:?}"
+    );
 }
 
 #[test]
-fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
+fn partition_leader_change_is_reported_if_it_commits_in_a_later_controller_epoch() {
     let mut node = Node::active();
     node.fence_broker_1();
     node.raft.resign(node.raft.epoch(), node.now);
@@ -318,7 +321,7 @@ fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
     let outputs = node.flush();
     assert!(
         matches!(outputs[..], [Output::LeadersChanged(_)]),
-        "{outputs:?}"
+        "expected only the partition leader change, got {outputs:?}"
     );
 }
 
@@ -350,7 +353,7 @@ fn committed_features_exclude_an_uncommitted_upgrade() {
 }
 
 #[test]
-fn nothing_is_sent_or_written_after_a_failed_persist() {
+fn controller_sends_no_vote_response_and_appends_nothing_if_persisting_quorum_state_fails() {
     for is_full in [false, true] {
         let mut node = Node::new(1, &Fixture::new(0));
         node.storage.is_full = is_full;
@@ -373,7 +376,7 @@ fn nothing_is_sent_or_written_after_a_failed_persist() {
 }
 
 #[test]
-fn session_expiry_does_not_advance_past_the_oldest_queued_request() {
+fn broker_is_not_fenced_while_requests_received_before_its_session_expiry_are_queued() {
     let mut node = Node::active();
     for millis in (0..20_000).step_by(100) {
         assert!(node.tick(millis, Some(millis.min(8_999))).is_empty());
@@ -387,7 +390,7 @@ fn session_expiry_does_not_advance_past_the_oldest_queued_request() {
 }
 
 #[test]
-fn brokers_with_many_partitions_are_fenced_one_per_tick() {
+fn expired_brokers_with_many_partitions_are_fenced_one_per_event_loop_iteration() {
     let mut fixture = Fixture::new(3);
     fixture.topic("orders", &vec![&[1, 2, 3][..]; 10_000]);
     let mut node = Node::new(1, &fixture);
@@ -440,7 +443,7 @@ fn leader_rebalance_pauses_after_each_batch_of_elections() {
 }
 
 #[test]
-fn rejected_write_changes_neither_log_nor_image() {
+fn write_with_an_invalid_record_changes_neither_the_metadata_log_nor_the_image() {
     let mut node = Node::active();
     node.fence_broker_1();
     let (image, end) = (node.runtime.image().clone(), node.raft.log().end());
@@ -455,7 +458,7 @@ fn rejected_write_changes_neither_log_nor_image() {
 }
 
 #[test]
-fn bootstrap_is_one_transaction_at_any_batch_size() {
+fn bootstrap_records_are_written_in_one_metadata_transaction_at_any_batch_size() {
     for batch_bytes in [1, 100, 200, 8 << 20] {
         let mut node = Node::new(1, &Fixture::new(2));
         node.runtime.config.atomic_batch_bytes = batch_bytes;
@@ -488,7 +491,7 @@ fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
 }
 
 #[test]
-fn fencing_preempts_and_invalidates_an_in_flight_request_decision() {
+fn broker_is_fenced_during_request_processing_and_the_stale_request_result_is_discarded() {
     let mut node = Node::active();
     let is_active = |image: &Image| image.cluster().is_active(BrokerId(1));
     let basis = node.runtime.begin_decision();
@@ -504,7 +507,7 @@ fn fencing_preempts_and_invalidates_an_in_flight_request_decision() {
 }
 
 #[test]
-fn step_down_invalidates_an_in_flight_request_decision() {
+fn controller_resignation_discards_the_result_of_a_request_that_is_being_processed() {
     let mut node = Node::active();
     let basis = node.runtime.begin_decision();
     node.raft.resign(node.raft.epoch(), node.now);

@@ -31,7 +31,7 @@ fn new_controller_gives_unfenced_brokers_a_full_session() {
 }
 
 #[test]
-fn next_deadline_is_the_session_expiry_of_an_unfenced_broker() {
+fn session_expiry_is_scheduled_only_for_unfenced_brokers() {
     let mut fixture = Fixture::new(1);
     let sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     let deadline = sessions.next_deadline(fixture.image.cluster()).unwrap();

@@ -46,7 +46,11 @@ fn refused(fixture: &Fixture, feature: &str, level: i16, upgrade_type: i8) -> St
     let decision = decide(fixture, vec![update(feature, level, upgrade_type)]);
     let response = decision.response;
     let code = ErrorCode(response.error_code);
-    assert_eq!(code, ErrorCode::INVALID_UPDATE_VERSION, "{feature} {level}");
+    assert_eq!(
+        code,
+        ErrorCode::INVALID_UPDATE_VERSION,
+        "updating {feature} to level {level} must be rejected"
+    );
     assert_eq!(decision.records, []);
     response.error_message.unwrap().to_string()
 }
@@ -79,7 +83,7 @@ fn names(records: &[Record]) -> Vec<String> {
     let named = records.iter().map(|record| match record {
         Record::Config(r) => format!("{}={:?}", r.resource_name, r.value.as_deref()),
         Record::FeatureLevel(r) => format!("{} {}", r.name, r.feature_level),
-        other => panic!("{other:?}"),
+        other => panic!("expected a ConfigRecord or FeatureLevelRecord, got {other:?}"),
     });
     named.collect()
 }
@@ -121,11 +125,14 @@ fn update_features_returns_per_feature_results_only_before_v2() {
 }
 
 #[test]
-fn feature_level_change_must_match_the_upgrade_type() {
+fn update_features_rejects_unsupported_levels_and_a_mismatched_upgrade_type() {
     let fixture = cluster(33);
     let told = |feature, level, kind, part: &str| {
         let text = refused(&fixture, feature, level, kind);
-        assert!(text.contains(part), "{text}");
+        assert!(
+            text.contains(part),
+            "unexpected UpdateFeatures error message: {text}"
+        );
     };
     told(MV, 32, UPGRADE, "without setting the upgrade type");
     told(MV, 32, SAFE_DOWNGRADE, "might delete metadata information");
@@ -189,12 +196,15 @@ fn feature_upgrade_requires_every_node_to_support_the_level() {
     let text = refused(&fixture, "group.version", 1, UPGRADE);
     assert!(
         text.ends_with("Broker 2 does not support this feature."),
-        "{text}"
+        "the error must name the broker that lacks the feature: {text}"
     );
     let mut fixture = cluster(24);
     fixture.config.voters = [100, 101].map(BrokerId).into();
     let text = refused(&fixture, "group.version", 1, UPGRADE);
-    assert!(text.contains("controller 101 has not registered"), "{text}");
+    assert!(
+        text.contains("controller 101 has not registered"),
+        "the error must name the unregistered controller: {text}"
+    );
     fixture.apply(RegisterControllerRecord {
         controller_id: 101,
         features: vec![ControllerFeature {
@@ -208,14 +218,14 @@ fn feature_upgrade_requires_every_node_to_support_the_level() {
     let text = refused(&fixture, MV, 31, UPGRADE);
     assert!(
         text.ends_with("Controller 101 only supports versions 7-30"),
-        "{text}"
+        "the error must give the controller's supported versions: {text}"
     );
     let decision = decide(&fixture, vec![update(MV, 30, UPGRADE)]);
     assert_eq!(decision.response.error_code, 0);
 }
 
 #[test]
-fn enabling_elr_makes_min_isr_cluster_wide() {
+fn enabling_elr_sets_a_cluster_wide_min_isr_and_removes_broker_overrides() {
     let mut fixture = cluster(22);
     fixture.config.min_insync_replicas = 2;
     for node in ["1", "10", "9"] {
@@ -224,7 +234,7 @@ fn enabling_elr_makes_min_isr_cluster_wide() {
     let text = refused(&fixture, ELR, 1, UPGRADE);
     assert!(
         text.contains("depends on metadata.version level 23"),
-        "{text}"
+        "the error must name the required metadata version: {text}"
     );
     let both = vec![update(ELR, 1, UPGRADE), update(MV, 23, UPGRADE)];
     let decision = decide(&fixture, both);

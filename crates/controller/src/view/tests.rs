@@ -46,7 +46,7 @@ fn min_isr_is_capped_at_the_replication_factor() {
 
 /// Each declared election config takes effect at every level, and no other config does.
 #[test]
-fn elections_depend_only_on_the_declared_configs() {
+fn only_min_isr_and_unclean_leader_election_configs_affect_leader_elections() {
     let seen = |fixture: &Fixture| {
         let topic = fixture.image.topics().by_name("t").unwrap();
         let view = fixture.view();
@@ -84,7 +84,7 @@ fn elections_depend_only_on_the_declared_configs() {
 }
 
 #[test]
-fn a_replica_in_a_failed_directory_is_not_live() {
+fn replica_in_a_failed_log_directory_is_offline() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     let is_live = |fixture: &Fixture, broker| {
@@ -120,7 +120,7 @@ fn new_replica_is_assigned_to_the_only_log_directory_of_its_broker() {
 }
 
 #[test]
-fn controller_view_requires_a_metadata_version() {
+fn controller_cannot_use_a_metadata_image_without_a_metadata_version() {
     let config = ControllerConfig::new(NODE);
     assert!(View::new(&Image::new(), &config).is_none());
 }

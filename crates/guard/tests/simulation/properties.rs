@@ -40,7 +40,7 @@ fn assert_no_action(world: &World) {
         assert_eq!(
             world.actions(id),
             [],
-            "the guard of broker {id} must not act"
+            "the guard must not fence, pause or disconnect broker {id}"
         );
     }
 }
@@ -59,7 +59,7 @@ fn assert_recovers(world: &mut World) {
 }
 
 #[test]
-fn guard_does_not_act_on_a_brief_stall_overload_or_slow_disk() {
+fn guard_does_not_fence_a_broker_for_a_brief_pause_overload_or_slow_disk() {
     for_each_seed(|world| {
         for _ in 0..4 {
             let (id, now) = (any(world), world.now);
@@ -87,7 +87,7 @@ fn guard_does_not_act_on_a_brief_stall_overload_or_slow_disk() {
 }
 
 #[test]
-fn failed_broker_is_fenced_promptly_with_one_heartbeat() {
+fn guard_promptly_fences_a_crashed_frozen_or_disk_hung_broker_with_one_heartbeat_request() {
     for_each_seed(|world| {
         let (id, delay) = (any(world), up_to(world, secs(2)));
         world.run(delay);
@@ -120,7 +120,7 @@ fn failed_broker_is_fenced_promptly_with_one_heartbeat() {
 }
 
 #[test]
-fn no_guard_acts_while_shared_storage_stalls() {
+fn guard_does_not_fence_or_pause_brokers_when_all_disks_hang() {
     for_each_seed(|world| {
         for id in 0..world.hosts.len() {
             world.hosts[id].hung_until = [NEVER; 2];
@@ -182,7 +182,7 @@ fn broker_still_hung_after_a_shared_storage_stall_gains_no_leadership() {
 }
 
 #[test]
-fn guard_invariants_hold_and_the_cluster_recovers_under_random_faults() {
+fn guard_never_fences_a_healthy_broker_and_all_isrs_recover_after_random_faults() {
     for_each_seed(|world| {
         world.shares_metadata_disk = world.rng.bool();
         world.max_delay_ms = world.rng.u64(..=600);

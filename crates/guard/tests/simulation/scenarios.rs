@@ -28,7 +28,7 @@ fn min_isr(partition: &str, healthy: usize, needed: usize) -> Refusal {
 }
 
 #[test]
-fn crash_before_registration_does_not_fence_the_previous_broker_epoch() {
+fn guard_does_not_fence_the_previous_broker_epoch_if_a_broker_crashes_before_registering() {
     let mut world = cluster(|_| {});
     world.restart(0);
     world.run(secs(2));
@@ -77,7 +77,7 @@ fn exited_broker_is_fenced_after_a_controller_failover() {
 }
 
 #[test]
-fn guard_sends_no_fencing_heartbeat_for_a_broker_exit_detected_too_late() {
+fn guard_does_not_fence_an_exited_broker_so_late_that_it_would_delay_the_restart() {
     let mut world = cluster(|_| {});
     world.hosts[0].guard_stalled_until = world.now + secs(4);
     world.hosts[0].has_exited = true;
@@ -102,7 +102,7 @@ fn exited_broker_is_not_fenced_if_that_could_cause_an_unclean_election() {
 }
 
 #[test]
-fn guard_resets_connections_of_a_frozen_broker_at_min_isr_only_once_it_is_fenced() {
+fn guard_resets_connections_of_a_frozen_broker_needed_for_min_isr_only_after_session_expiry() {
     let mut world = cluster(|_| {});
     world.hosts[0].frozen_until = NEVER;
     world.hosts[1].frozen_until = NEVER;
@@ -114,7 +114,7 @@ fn guard_resets_connections_of_a_frozen_broker_at_min_isr_only_once_it_is_fenced
 }
 
 #[test]
-fn live_broker_is_not_fenced_if_its_connections_cannot_be_reset() {
+fn guard_does_not_fence_a_frozen_broker_if_it_cannot_reset_its_tcp_connections() {
     let mut world = cluster(|_| {});
     world.hosts[0].seen.process.reset_error = Some("denied".to_owned());
     world.hosts[0].frozen_until = NEVER;
@@ -129,7 +129,7 @@ fn live_broker_is_not_fenced_if_its_connections_cannot_be_reset() {
 }
 
 #[test]
-fn guard_does_not_act_on_a_frozen_broker_during_a_controller_outage() {
+fn guard_does_not_fence_or_disconnect_a_frozen_broker_during_a_controller_outage() {
     let mut world = cluster(|_| {});
     world.controller.fail(world.now, secs(60));
     world.hosts[0].frozen_until = NEVER;
@@ -148,7 +148,7 @@ fn guard_does_not_pause_a_combined_broker_and_controller() {
 }
 
 #[test]
-fn single_replica_partition_blocks_a_broker_pause_only_if_its_directory_is_healthy() {
+fn guard_does_not_pause_a_broker_with_a_single_replica_partition_on_a_healthy_disk() {
     paused(|world| world.controller.add_partition(&[0], 0));
 
     let mut world = cluster(|_| {});
@@ -163,7 +163,7 @@ fn single_replica_partition_blocks_a_broker_pause_only_if_its_directory_is_healt
 }
 
 #[test]
-fn paused_broker_is_resumed_for_min_isr_only_if_the_replica_directory_is_healthy() {
+fn guard_resumes_a_paused_broker_if_its_replica_on_a_healthy_disk_is_needed_for_min_isr() {
     for (directory, expected) in [
         (0, vec![]),
         (1, vec![Resumption::Refused(min_isr("t-3", 1, 2))]),
@@ -194,7 +194,7 @@ fn broker_resumed_by_the_operator_is_not_paused_again_for_the_same_fault() {
 }
 
 #[test]
-fn long_controller_outage_resumes_a_paused_broker_only_if_a_directory_is_healthy() {
+fn guard_resumes_a_paused_broker_in_a_long_controller_outage_only_if_it_has_a_healthy_disk() {
     for (outage, works, is_resumed) in [(3, true, false), (60, true, true), (60, false, false)] {
         let mut world =
             paused(|world| world.hosts[0].hung_until[1] = if works { secs(0) } else { NEVER });
@@ -206,7 +206,7 @@ fn long_controller_outage_resumes_a_paused_broker_only_if_a_directory_is_healthy
 }
 
 #[test]
-fn connections_of_a_resumed_broker_are_reset_until_it_learns_it_was_fenced() {
+fn guard_keeps_resetting_connections_of_a_resumed_broker_until_it_learns_it_was_fenced() {
     for is_resumed_for_min_isr in [false, true] {
         let mut world = paused(|world| world.controller.add_partition(&[0, 1, 2], 1));
         match is_resumed_for_min_isr {
@@ -237,7 +237,7 @@ fn exited_broker_is_not_fenced_if_the_other_isr_member_is_unresponsive() {
 }
 
 #[test]
-fn silence_shorter_than_the_heartbeat_interval_is_not_treated_as_a_freeze() {
+fn guard_does_not_fence_a_broker_unresponsive_for_at_most_one_heartbeat_interval() {
     let mut world = cluster(|settings| settings.timeout = secs(1));
     world.hosts[0].overloaded_until = NEVER;
     for _ in 0..5 {
@@ -248,7 +248,7 @@ fn silence_shorter_than_the_heartbeat_interval_is_not_treated_as_a_freeze() {
 }
 
 #[test]
-fn guard_sends_at_most_two_fencing_heartbeats_per_fault() {
+fn guard_sends_at_most_two_want_fence_heartbeats_per_broker_failure() {
     let mut world = paused(|_| {});
     for _ in 0..3 {
         world.hosts[0].guard_stalled_until = world.now + secs(1);
@@ -263,7 +263,7 @@ fn guard_sends_at_most_two_fencing_heartbeats_per_fault() {
 }
 
 #[test]
-fn dry_run_reports_each_action_once() {
+fn guard_dry_run_reports_pause_connection_reset_and_fencing_once_without_performing_them() {
     let mut world = cluster(|settings| settings.dry_run = true);
     world.hosts[0].hung_until[0] = NEVER;
     world.run(secs(20));

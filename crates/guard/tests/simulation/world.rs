@@ -197,13 +197,13 @@ impl World {
         );
         assert!(
             !(is_acting && host.has_exited),
-            "the guard must not pause or reset a broker that has exited"
+            "the guard must not pause an exited broker or reset its connections"
         );
         if is_acting && !was_acting {
             let has_lasted = host.failed_at.is_some_and(|at| now >= at + TIMEOUT);
             assert!(
                 has_lasted,
-                "the guard must not act before a fault has lasted for the timeout"
+                "the guard must not pause or disconnect a broker before the fault timeout elapses"
             );
         }
         let Some(epoch) = decision.fence else { return };

@@ -147,7 +147,11 @@ fn acl_principals_and_hosts_match_exactly_by_wildcard_or_by_cidr_range() {
         ("10.0.0.0/x", false),
         ("10.0.0/8", false),
     ] {
-        assert_eq!(may(with("User:alice", range)), expected, "{range}");
+        assert_eq!(
+            may(with("User:alice", range)),
+            expected,
+            "wrong authorization result for ACL host {range}"
+        );
     }
 }
 
@@ -214,19 +218,19 @@ fn acl_lookup_matches_a_linear_scan() {
             assert_eq!(
                 acls.allow(&action, &closed()),
                 allowed && !denied,
-                "seed {seed}: wrong result for topic {name} when denying by default"
+                "seed {seed}: wrong authorization for topic {name} when denying by default"
             );
             assert_eq!(
                 acls.allow(&action, &open()),
                 !denied,
-                "seed {seed}: wrong result for topic {name} when allowing by default"
+                "seed {seed}: wrong authorization for topic {name} when allowing by default"
             );
         }
     }
 }
 
 #[test]
-fn write_to_any_topic_authorization_matches_a_check_of_each_topic() {
+fn authorizing_write_on_any_topic_agrees_with_authorizing_each_topic_individually() {
     let mut rng = Rng::with_seed(679);
     let patterns = [
         ("*", Literal),
@@ -246,7 +250,7 @@ fn write_to_any_topic_authorization_matches_a_check_of_each_topic() {
             assert_eq!(
                 acls.allow_write_to_any_topic("User:alice", actions[0].host, &config),
                 actions.iter().any(|action| acls.allow(action, &config)),
-                "{acls:?} {config:?}"
+                "any-topic and per-topic authorization disagree for {acls:?} with {config:?}"
             );
         }
     }

@@ -40,12 +40,16 @@ fn config_keys_are_unique_and_have_valid_defaults() {
         assert_eq!(names.len(), table.len());
         for key in table {
             let default = key.default.map(|value| key.parse(value));
-            assert!(default.is_none_or(|value| value.is_ok()), "{}", key.name);
+            assert!(
+                default.is_none_or(|value| value.is_ok()),
+                "the default of {} must be valid",
+                key.name
+            );
             for synonym in key.synonyms {
                 let of_node = broker_key(synonym.name).expect(synonym.name);
                 assert!(
                     of_node.kind == key.kind || synonym.factor > 1,
-                    "{}",
+                    "{} must have the same type as its broker synonym",
                     key.name
                 );
             }
@@ -95,7 +99,7 @@ fn broker_config_keys_match_apache_kafka() {
 }
 
 #[test]
-fn config_values_are_parsed_as_in_java() {
+fn numeric_and_list_config_values_are_parsed_as_in_apache_kafka() {
     let key = |name| config_key(ConfigResourceKind::TOPIC, name).unwrap();
     let ratio = key("min.cleanable.dirty.ratio");
     for (text, expected) in [
@@ -107,7 +111,10 @@ fn config_values_are_parsed_as_in_java() {
     }
     assert!(ratio.parse("NaN").is_ok());
     for wrong in ["nan", "inf", "", "d", "1.5", "-0.1", "0.5x", "Infinity"] {
-        assert!(ratio.parse(wrong).is_err(), "{wrong}");
+        assert!(
+            ratio.parse(wrong).is_err(),
+            "ratio '{wrong}' must be rejected"
+        );
     }
     let policy = key("cleanup.policy");
     let list = |items: &[&str]| {
@@ -122,7 +129,10 @@ fn config_values_are_parsed_as_in_java() {
     assert!(policy.parse("delete,").is_err());
     assert_eq!(key("retention.ms").parse("+7"), Ok(ConfigValue::Number(7)));
     let large = ratio.parse("20000000").unwrap_err().to_string();
-    assert!(large.contains("2.0E7"), "{large}");
+    assert!(
+        large.contains("2.0E7"),
+        "the error must format the number as Java does: {large}"
+    );
 }
 
 #[test]
@@ -239,12 +249,16 @@ fn group_configs_are_validated_against_broker_limits() {
         ("Latest", false),
     ] {
         let checked = group(&[("share.auto.offset.reset", value)], &default);
-        assert_eq!(checked.is_ok(), is_right, "{value}");
+        assert_eq!(
+            checked.is_ok(),
+            is_right,
+            "wrong validation result for share.auto.offset.reset={value}"
+        );
     }
 }
 
 #[test]
-fn client_metrics_match_patterns_and_interval_are_validated() {
+fn invalid_client_metrics_match_pattern_or_interval_is_rejected() {
     let matches = |value: &str| {
         let new = BTreeMap::from([("match", value)]);
         validate_client_metrics("m", &new).is_ok()
@@ -257,7 +271,7 @@ fn client_metrics_match_patterns_and_interval_are_validated() {
         "client_id=[]a](?:b)\\(,client_source_port=1",
         "client_id=é|[^]]",
     ] {
-        assert!(matches(right), "{right}");
+        assert!(matches(right), "match pattern '{right}' must be accepted");
     }
     for wrong in [
         "client_id",
@@ -277,7 +291,7 @@ fn client_metrics_match_patterns_and_interval_are_validated() {
         "client_id=\\",
         "client_id=a|*",
     ] {
-        assert!(!matches(wrong), "{wrong}");
+        assert!(!matches(wrong), "match pattern '{wrong}' must be rejected");
     }
     let interval = |value| validate_client_metrics("m", &BTreeMap::from([("interval.ms", value)]));
     assert_eq!(interval("99"), Err(ConfigError::Interval(99)));
@@ -350,7 +364,7 @@ fn config_validation_never_panics_on_random_values() {
             };
             assert!(
                 key.parse(&text).is_ok() || checked.is_err(),
-                "{}={text}",
+                "validation must reject the unparsable config {}={text}",
                 key.name
             );
         }

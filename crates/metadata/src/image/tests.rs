@@ -65,7 +65,7 @@ fn metadata_image_round_trips_through_a_snapshot() {
 }
 
 #[test]
-fn frozen_image_is_unaffected_by_later_records() {
+fn metadata_image_captured_for_a_snapshot_is_unaffected_by_later_records() {
     for seed in 0..SEEDS {
         let (mut image, _) = history(seed);
         let frozen = image.freeze();
@@ -77,14 +77,14 @@ fn frozen_image_is_unaffected_by_later_records() {
         }
         assert!(
             frozen.records().eq(records),
-            "seed {seed}: the frozen image must not change"
+            "seed {seed}: the image captured for a snapshot must not change"
         );
         image.topics.assert_indexes_equal_a_full_scan();
     }
 }
 
 #[test]
-fn partition_change_after_freezing_the_image_allocates_under_50_kb() {
+fn partition_change_allocates_under_50_kb_while_a_snapshot_holds_the_metadata_image() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     fill(&mut image, PARTITIONS);
@@ -101,7 +101,7 @@ fn partition_change_after_freezing_the_image_allocates_under_50_kb() {
     });
     assert!(
         frozen.bytes_total < 50_000,
-        "one partition change allocated {} bytes",
+        "one partition change must allocate under 50 kB, but allocated {} bytes",
         frozen.bytes_total
     );
 }
@@ -125,7 +125,11 @@ fn replaying_the_records_recreates_the_metadata_image() {
         );
     }
     // All but those of transactions, and the two that change nothing.
-    assert_eq!(kinds.len(), 22, "{kinds:?}");
+    assert_eq!(
+        kinds.len(),
+        22,
+        "the test must cover 22 record types, got {kinds:?}"
+    );
 }
 
 #[test]
@@ -143,7 +147,10 @@ fn a_snapshot_can_be_written_at_every_metadata_version() {
                 .unwrap();
             for record in image.snapshot() {
                 let encoded = record.encode(record.version(version));
-                assert!(encoded.is_ok(), "{version}: {record:?}: {encoded:?}");
+                assert!(
+                    encoded.is_ok(),
+                    "at metadata version {version}, failed to encode {record:?}: {encoded:?}"
+                );
             }
         }
     }
@@ -255,7 +262,7 @@ fn fill(image: &mut Image, partitions: i32) {
 }
 
 #[test]
-fn partition_with_its_indexes_uses_under_150_bytes() {
+fn metadata_image_uses_under_150_bytes_of_memory_per_partition() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     let allocated = allocation_counter::measure(|| fill(&mut image, PARTITIONS));
@@ -268,7 +275,7 @@ fn partition_with_its_indexes_uses_under_150_bytes() {
 }
 
 #[test]
-fn changed_partitions_share_their_directory_lists_with_an_image_clone() {
+fn changing_a_partition_of_a_cloned_metadata_image_allocates_under_100_bytes() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     fill(&mut image, PARTITIONS);
@@ -350,8 +357,14 @@ fn adding_a_topic_to_an_image_clone_does_not_copy_the_other_topics() {
     let mut image = at_level(33);
     let all = allocation_counter::measure(|| (0..5_000).for_each(|_| add_topic(&mut image)));
     let one = allocation_counter::measure(|| add_topic(&mut image.clone()));
-    assert!(all.bytes_current < 5_000 * 1_500, "{all:?}");
-    assert!(one.bytes_total < 100_000, "{one:?}");
+    assert!(
+        all.bytes_current < 5_000 * 1_500,
+        "each topic must use under 1,500 bytes: {all:?}"
+    );
+    assert!(
+        one.bytes_total < 100_000,
+        "adding a topic to a cloned image must allocate under 100 kB: {one:?}"
+    );
     assert_eq!(image.topics().len(), 5_000);
     image.topics().assert_indexes_equal_a_full_scan();
 }

@@ -23,7 +23,7 @@ fn place<R: Random>(placer: &mut Placer<R>, factor: i32, count: usize) -> Vec<Ve
 }
 
 #[test]
-fn partitions_are_striped_over_racks_and_brokers() {
+fn replica_placement_stripes_partitions_across_racks_and_brokers() {
     let brokers = (0..9).map(|id| broker(id, Some(["a", "b", "c"][id as usize / 3]), false));
     let mut placer = Placer::new(brokers, zero);
     assert_eq!(

@@ -66,7 +66,7 @@ fn malformed_metadata_records_fail_to_decode() {
     for end in 0..whole.len() {
         assert!(
             matches!(decode(&whole[..end]), Err(RecordError::Decode(_))),
-            "{end}"
+            "a record truncated to {end} bytes must fail to decode"
         );
     }
 }

@@ -40,7 +40,7 @@ fn controller_simulation_is_deterministic() {
 
 /// Faults occur, and the workload still makes progress.
 #[test]
-fn simulation_covers_broker_faults() {
+fn simulation_exercises_broker_crashes_fencing_truncation_and_unclean_elections() {
     let mut total = Report::default();
     for seed in 0..60 {
         total.add(run(Plan::controller(seed)).unwrap());
@@ -58,7 +58,10 @@ fn simulation_covers_broker_faults() {
         ("crashes", total.crashes, 100),
         ("leaders of the quorum", total.elections, 80),
     ] {
-        assert!(count >= least, "{what}: {count}");
+        assert!(
+            count >= least,
+            "the simulation produced too few events of type '{what}': {count}"
+        );
     }
 }
 
@@ -153,7 +156,7 @@ fn with_power_failures(seed: u64) -> Plan {
 }
 
 #[test]
-fn fencing_a_broker_with_a_queued_heartbeat_is_caught() {
+fn simulator_detects_fencing_of_a_broker_whose_heartbeat_is_still_queued() {
     assert_runtime_fault_caught(
         RuntimeFault::FenceWithHeartbeatQueued,
         "with its heartbeat queued",
@@ -161,14 +164,14 @@ fn fencing_a_broker_with_a_queued_heartbeat_is_caught() {
 }
 
 #[test]
-fn fencing_a_briefly_unresponsive_or_stalled_broker_is_caught() {
+fn simulator_detects_premature_fencing_of_a_briefly_unresponsive_or_hung_broker() {
     let (silence, stall) = (RuntimeFault::FenceForSilence, RuntimeFault::FenceShortStall);
     assert_caught_in(with_pauses, silence, "false evidence: Unresponsive");
     assert_caught_in(with_hangs, stall, "fences the healthy");
 }
 
 #[test]
-fn fencing_a_paused_broker_as_hung_or_keeping_a_recovered_one_fenced_is_caught() {
+fn simulator_detects_fencing_a_paused_broker_as_hung_or_keeping_a_recovered_broker_fenced() {
     let fault = RuntimeFault::IgnoreMissingHeartbeats;
     assert_caught_in(with_pauses, fault, "fences the healthy");
     let fault = RuntimeFault::HoldRecoveredBroker;
@@ -176,7 +179,7 @@ fn fencing_a_paused_broker_as_hung_or_keeping_a_recovered_one_fenced_is_caught()
 }
 
 #[test]
-fn unsafe_override_of_the_default_unclean_leader_is_caught() {
+fn simulator_detects_unclean_recovery_that_prefers_a_diverged_or_empty_log() {
     for fault in [RuntimeFault::TrustHigherEpoch, RuntimeFault::TrustEmptyLog] {
         // In these seeds, elections wait for missing replicas, and retention is on.
         let plan = |index| with_power_failures(24 * index + 17);
@@ -185,7 +188,7 @@ fn unsafe_override_of_the_default_unclean_leader_is_caught() {
 }
 
 #[test]
-fn unnecessary_delay_of_an_unclean_election_is_caught() {
+fn simulator_detects_an_unnecessarily_delayed_unclean_election() {
     fn plan(index: u64, unclean: bool) -> Plan {
         let mut plan = with_power_failures(24 * index + 1);
         plan.crash_every = Some(Duration::from_millis(1_500));
@@ -204,12 +207,12 @@ fn unnecessary_delay_of_an_unclean_election_is_caught() {
 }
 
 #[test]
-fn vote_that_is_not_persisted_is_caught() {
+fn simulator_detects_a_raft_vote_sent_without_being_persisted() {
     assert_runtime_fault_caught(RuntimeFault::SkipPersist, "a vote that it has not");
 }
 
 #[test]
-fn response_sent_before_the_commit_is_caught() {
+fn simulator_detects_a_controller_response_sent_before_its_records_commit() {
     assert_caught(
         Flaw::AnswersEarly,
         "response reflects uncommitted state",
@@ -218,7 +221,7 @@ fn response_sent_before_the_commit_is_caught() {
 }
 
 #[test]
-fn a_leader_that_is_not_in_sync_is_caught() {
+fn simulator_detects_election_of_an_out_of_sync_replica() {
     assert_caught(
         Flaw::ElectsOutOfSync,
         "leader violates the election rules",
@@ -229,17 +232,17 @@ fn a_leader_that_is_not_in_sync_is_caught() {
 }
 
 #[test]
-fn fenced_broker_left_in_the_isr_is_caught() {
+fn simulator_detects_a_fenced_broker_left_in_the_isr() {
     assert_caught(Flaw::ForgetsFence, "offline replica in the ISR", |_| {});
 }
 
 #[test]
-fn uncommitted_state_after_step_down_is_caught() {
+fn simulator_detects_a_controller_that_keeps_uncommitted_metadata_after_resigning() {
     assert_caught(Flaw::KeepsDecisions, "the image of", |_| {});
 }
 
 #[test]
-fn an_unclean_shutdown_treated_as_clean_is_caught() {
+fn simulator_detects_data_loss_from_treating_an_unclean_shutdown_as_clean() {
     assert_caught(Flaw::TrustsEveryStop, "has no acknowledged", |plan| {
         plan.elr = true;
         plan.metadata_level = 33;
@@ -249,49 +252,49 @@ fn an_unclean_shutdown_treated_as_clean_is_caught() {
 }
 
 #[test]
-fn records_that_are_acknowledged_too_early_are_caught() {
+fn simulator_detects_acknowledgement_of_uncommitted_records() {
     assert_caught(Flaw::AcknowledgesEarly, "is acknowledged in epoch", |_| {});
 }
 
 #[test]
-fn a_second_leader_in_one_epoch_is_caught() {
+fn simulator_detects_two_partition_leaders_in_one_leader_epoch() {
     assert_caught(Flaw::LeadsUninvited, "both lead", |_| {});
 }
 
 #[test]
-fn log_divergence_below_the_high_watermark_is_caught() {
+fn simulator_detects_log_divergence_below_the_high_watermark() {
     assert_caught(Flaw::HidesDivergence, "below its high watermark", |_| {});
 }
 
 #[test]
-fn a_replica_that_truncates_committed_records_is_caught() {
+fn simulator_detects_truncation_of_committed_records() {
     assert_caught(Flaw::SaysAllDiverges, "committed batches in epoch", |_| {});
 }
 
 #[test]
-fn a_high_watermark_that_moves_back_for_clients_is_caught() {
+fn simulator_detects_a_non_monotonic_high_watermark_returned_to_clients() {
     assert_caught(Flaw::TellsOffsetsEarly, "the readable log ends", |_| {});
 }
 
 #[test]
-fn duplicated_batch_is_caught() {
+fn simulator_detects_duplicate_batches_after_a_broker_loses_its_producer_state() {
     assert_caught(Flaw::ForgetsProducers, "is committed after", |_| {});
 }
 
 #[test]
-fn follower_that_stops_fetching_is_caught() {
+fn simulator_detects_a_follower_that_stops_fetching() {
     assert_caught(Flaw::StopsFetching, "that are not in sync", |_| {});
 }
 
 #[test]
-fn isr_member_with_missing_records_is_caught() {
+fn simulator_detects_an_isr_member_with_missing_records() {
     assert_caught(Flaw::StopsFetching, "in sync that lack records", |plan| {
         plan.lag = Duration::from_secs(1_000);
     });
 }
 
 #[test]
-fn leaderless_partition_with_an_electable_replica_is_caught() {
+fn simulator_detects_a_leaderless_partition_with_an_electable_replica() {
     assert_caught(Flaw::LeavesLeaderless, "no leader although", |_| {});
 }
 
@@ -323,7 +326,7 @@ fn broker_that_reconnects_after_a_connection_reset_is_not_fenced() {
 
 /// Crashed brokers restart within their sessions here, so the additional fencings come from probes.
 #[test]
-fn probes_fence_crashed_brokers_before_their_sessions_expire() {
+fn controller_health_checks_fence_crashed_brokers_before_their_sessions_expire() {
     let [with_probes, without] = [Some(BrokerPlan::PROBES_ONLY), None].map(|grace| {
         let mut total = Report::default();
         for seed in (1..40).step_by(2) {
@@ -341,7 +344,7 @@ fn probes_fence_crashed_brokers_before_their_sessions_expire() {
     });
     assert!(
         with_probes >= without + 3,
-        "probes should fence at least 3 more brokers: {with_probes} with, {without} without"
+        "health checks must fence at least 3 more brokers: {with_probes} with, {without} without"
     );
 }
 
@@ -373,7 +376,7 @@ fn hung_brokers_are_fenced_and_unfenced_across_controller_failovers() {
 }
 
 #[test]
-fn simulation_covers_hung_brokers_and_unclean_recovery_during_failovers() {
+fn simulation_exercises_hung_brokers_and_unclean_recovery_during_controller_failovers() {
     let wanted = [
         Milestone::HungFenced,
         Milestone::HungNotFenced,
@@ -388,18 +391,24 @@ fn simulation_covers_hung_brokers_and_unclean_recovery_during_failovers() {
         run_with_coverage(plan, &mut coverage).unwrap();
         wanted.iter().all(|it| coverage.contains_key(it))
     });
-    assert!(is_covered, "{coverage:?}");
+    assert!(
+        is_covered,
+        "some required scenarios never occurred in the simulation; covered: {coverage:?}"
+    );
 }
 
 #[test]
-fn simulation_covers_log_comparison_in_unclean_recovery() {
+fn simulation_exercises_unclean_recovery_with_and_without_a_last_known_leader() {
     let mut missing = vec!["is_last_known_leader: true", "is_last_known_leader: false"];
     let is_covered = (0..1_000).map(Plan::controller).any(|plan| {
         let events = trace(plan).1.concat();
         missing.retain(|event| !events.contains(event));
         missing.is_empty()
     });
-    assert!(is_covered, "{missing:?}");
+    assert!(
+        is_covered,
+        "events that never occurred in the simulation: {missing:?}"
+    );
 }
 
 /// Frequent step-downs with slow disks make controllers discard uncommitted records.
@@ -416,12 +425,15 @@ fn controllers_discard_uncommitted_records_after_a_step_down() {
         };
         total.add(run(plan).unwrap());
     }
-    assert!(total.elections > 200 && total.truncations > 5, "{total:?}");
+    assert!(
+        total.elections > 200 && total.truncations > 5,
+        "the simulation produced too few elections or truncations: {total:?}"
+    );
 }
 
 /// In this seed a broker restarts while its previous incarnation still counts as connected.
 #[test]
-fn rejected_broker_registers_after_a_long_session_expires() {
+fn restarted_broker_rejected_as_a_duplicate_registers_after_its_old_session_expires() {
     let plan = plan(7, |brokers| brokers.session = Duration::from_secs(90));
     run(plan).expect("every broker should be unfenced again");
 }
@@ -429,7 +441,7 @@ fn rejected_broker_registers_after_a_long_session_expires() {
 /// In the first seed, brokers repeat their registrations while an election waits for them. In the
 /// second, an unclean election chooses a replica that a rejected ISR proposal had named.
 #[test]
-fn election_checker_accepts_repeated_registrations_and_rejected_isr_proposals() {
+fn simulator_reports_no_false_violation_for_repeated_registration_or_rejected_alter_partition() {
     for seed in [275_072_145, 275_075_701] {
         run(Plan::controller(seed)).unwrap();
     }
@@ -437,6 +449,6 @@ fn election_checker_accepts_repeated_registrations_and_rejected_isr_proposals() 
 
 /// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
 #[test]
-fn cluster_recovers_while_removed_voters_hold_elections() {
+fn cluster_recovers_although_removed_voters_keep_bumping_the_quorum_epoch() {
     hold(Plan::controller, 2_123..2_124);
 }

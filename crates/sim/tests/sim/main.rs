@@ -26,7 +26,7 @@ fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
     };
     for seed in shifted(share.start * factor..share.end * factor) {
         if let Err(failure) = run(plan(seed)) {
-            panic!("{failure}");
+            panic!("simulation failed: {failure}");
         }
     }
 }
@@ -79,7 +79,7 @@ fn quorum_without_faults_keeps_its_first_leader() {
 
 /// The seeds must cause truncations and new elections to be useful.
 #[test]
-fn simulation_covers_quorum_faults() {
+fn quorum_simulation_exercises_elections_crashes_truncations_and_snapshot_installs() {
     let reports: Vec<_> = (0..40).map(|seed| run(Plan::new(seed)).unwrap()).collect();
     assert!(reports.iter().map(|report| report.elections).sum::<u64>() > 80);
     assert!(reports.iter().map(|report| report.crashes).sum::<u64>() > 80);
@@ -88,7 +88,7 @@ fn simulation_covers_quorum_faults() {
 }
 
 #[test]
-fn simulation_covers_voter_changes_and_one_way_network_faults() {
+fn simulation_exercises_voter_changes_disk_loss_and_one_way_network_partitions() {
     for plan in [Plan::new, Plan::controller] {
         let mut missing = vec![
             "from 3 to 2 voters",
@@ -107,12 +107,15 @@ fn simulation_covers_voter_changes_and_one_way_network_faults() {
             missing.retain(|event| !events.contains(event));
             missing.is_empty()
         });
-        assert!(is_covered, "{missing:?}");
+        assert!(
+            is_covered,
+            "events that never occurred in the simulation: {missing:?}"
+        );
     }
 }
 
 #[test]
-fn simulation_covers_disk_stalls() {
+fn simulation_exercises_quorum_leader_resignation_on_a_disk_stall() {
     for plan in [Plan::new, Plan::controller] {
         let is_covered = (0..1_000).step_by(3).any(|seed| {
             let events = trace(plan(seed)).1.concat();
@@ -124,7 +127,7 @@ fn simulation_covers_disk_stalls() {
 
 /// The checkers verify durability independently of the state machine.
 #[test]
-fn loss_of_flushed_writes_is_detected() {
+fn simulator_detects_loss_of_fsynced_writes() {
     let found = (0..100).any(|seed| {
         let plan = Plan {
             forgetful: true,

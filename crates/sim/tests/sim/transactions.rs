@@ -20,7 +20,7 @@ fn transactions_are_atomic_and_never_hang() {
 }
 
 #[test]
-fn injected_transaction_coordinator_bugs_are_detected() {
+fn simulator_detects_injected_transaction_coordinator_bugs() {
     for fault in [
         Fault::IgnoreHighWatermark,
         Fault::IgnoreVerification,
@@ -28,7 +28,7 @@ fn injected_transaction_coordinator_bugs_are_detected() {
     ] {
         assert!(
             (0..100).any(|seed| run(seed, Some(fault)).is_err()),
-            "{fault:?}"
+            "no seed detected the injected fault {fault:?}"
         );
     }
 }

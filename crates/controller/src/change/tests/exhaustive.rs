@@ -156,19 +156,34 @@ fn check(case: &Case<'_>, old: &Partition) {
         return;
     };
     let new = old.changed_by(&change.record).unwrap();
-    assert_eq!(State::of(&new), expected, "{}", context());
+    assert_eq!(
+        State::of(&new),
+        expected,
+        "partition state differs from the reference model: {}",
+        context()
+    );
     assert!(
         lossy || before != expected,
         "a no-op change must not produce a record: {}",
         context()
     );
     let leads = i32::from(lossy || before.0 != expected.0);
-    assert_eq!(new.leader_epoch().0, 5 + leads, "{}", context());
-    assert_eq!(new.partition_epoch().0, 10, "{}", context());
+    assert_eq!(
+        new.leader_epoch().0,
+        5 + leads,
+        "wrong leader epoch: {}",
+        context()
+    );
+    assert_eq!(
+        new.partition_epoch().0,
+        10,
+        "a partition change must bump the partition epoch: {}",
+        context()
+    );
 }
 
 #[test]
-fn isr_changes_match_the_reference_model_for_all_small_partitions() {
+fn isr_changes_match_the_reference_model_for_all_states_of_up_to_3_replicas() {
     let mut cases = 0;
     for replicas in [&[1][..], &[2, 1], &[2, 1, 3]] {
         for isr in subsets(replicas) {
@@ -191,7 +206,10 @@ fn isr_changes_match_the_reference_model_for_all_small_partitions() {
             }
         }
     }
-    assert!(cases > 100_000, "{cases}");
+    assert!(
+        cases > 100_000,
+        "expected more than 100,000 test cases, got {cases}"
+    );
 }
 
 /// Checks every change to a partition and returns the number of cases.

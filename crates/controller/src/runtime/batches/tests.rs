@@ -53,7 +53,7 @@ fn large_metadata_write_is_split_into_batches() {
 }
 
 #[test]
-fn large_atomic_write_becomes_a_transaction() {
+fn atomic_write_of_more_than_10_000_records_uses_a_metadata_transaction() {
     let records = topics(10_001);
     let (sizes, found) = read(batches(&records, true, target("3.6-IV1")).unwrap());
     assert_eq!(sizes, [10_000, 3]);

@@ -143,7 +143,10 @@ impl Harness {
                 .chain(self.probes.deadline())
                 .min()
                 .unwrap();
-            assert!(deadline > self.now, "the driver would spin");
+            assert!(
+                deadline > self.now,
+                "the next deadline must be in the future, or the event loop would busy-wait"
+            );
             self.check_at(deadline.min(at(millis)));
         }
     }
@@ -159,7 +162,7 @@ impl Harness {
 }
 
 #[test]
-fn decision_depends_on_connections_probes_and_grace() {
+fn broker_fencing_time_depends_on_connection_state_listener_reachability_and_grace_period() {
     for (is_closed, listener, grace, evidence, millis) in [
         (true, Refused, None, Some(ProbesRefused), 30),
         (true, Refused, Some(5_000), Some(ProbesRefused), 5_030),
@@ -183,13 +186,20 @@ fn decision_depends_on_connections_probes_and_grace() {
         }
         harness.run_until(2 * SESSION_MS);
         let case = (is_closed, listener, grace);
-        assert_eq!(harness.fenced, [(1, evidence, millis)], "{case:?}");
-        assert!(harness.probes_sent < 15, "{case:?}");
+        assert_eq!(
+            harness.fenced,
+            [(1, evidence, millis)],
+            "wrong fencing reason or time for {case:?}"
+        );
+        assert!(
+            harness.probes_sent < 15,
+            "too many health checks for {case:?}"
+        );
     }
 }
 
 #[test]
-fn without_a_silence_timeout_only_a_refused_connection_fences_early() {
+fn by_default_broker_is_fenced_before_session_expiry_only_if_it_refuses_or_drops_connections() {
     for is_closed in [true, false] {
         for listener in [Answered, Closed, Inconclusive, Refused, Unanswered] {
             let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
@@ -202,13 +212,17 @@ fn without_a_silence_timeout_only_a_refused_connection_fences_early() {
                 true => (1, Some(ProbesRefused), 30),
                 false => (1, None, SESSION_MS),
             };
-            assert_eq!(harness.fenced, [expected], "{is_closed}, {listener:?}");
+            assert_eq!(
+                harness.fenced,
+                [expected],
+                "wrong fencing reason or time (disconnected: {is_closed}, listener: {listener:?})"
+            );
         }
     }
 }
 
 #[test]
-fn silent_broker_is_not_trusted_to_take_over_without_a_silence_timeout() {
+fn crashed_broker_is_not_fenced_before_session_expiry_if_its_only_isr_peer_is_unresponsive() {
     let mut harness = Harness::with(2, |it| it.config.silence_timeout = None);
     harness.silence(2, Unanswered);
     harness.run_until(3_000);
@@ -218,7 +232,7 @@ fn silent_broker_is_not_trusted_to_take_over_without_a_silence_timeout() {
 }
 
 #[test]
-fn broker_that_returns_within_the_expiry_delay_is_not_fenced() {
+fn broker_is_not_fenced_if_it_heartbeats_within_the_grace_period_after_session_expiry() {
     for (absence, fenced) in [(9_900, &[][..]), (10_100, &[(1, None, 10_000)])] {
         let mut harness = Harness::with(3, |it| {
             it.config.silence_timeout = None;
@@ -254,12 +268,16 @@ fn last_isr_member_to_fail_is_fenced_last() {
         assert!(detector.defers_registration(image, broker, harness.now));
         harness.run_until(2 * SESSION_MS);
         let order = Vec::from_iter(harness.fenced.iter().map(|it| (it.0, it.1)));
-        assert_eq!(order, [(2, None), (1, Some(ProbesRefused))], "{is_closed}");
+        assert_eq!(
+            order,
+            [(2, None), (1, Some(ProbesRefused))],
+            "brokers must be fenced in the order of failure (disconnected: {is_closed})"
+        );
     }
 }
 
 #[test]
-fn only_a_broker_that_outlives_the_crash_takes_over() {
+fn crashed_broker_is_fenced_before_its_paused_isr_peer_only_if_that_peer_resumes() {
     for silence in [100, 500, 1_000, 2_000] {
         for resumes in [false, true] {
             let mut harness = Harness::with(4, |it| {
@@ -270,17 +288,24 @@ fn only_a_broker_that_outlives_the_crash_takes_over() {
             harness.run_until(silence);
             harness.disconnect(1, Refused);
             harness.run_until(silence + 3_000);
-            assert_eq!(harness.fenced, [], "{silence}");
+            assert_eq!(
+                harness.fenced,
+                [],
+                "no broker may be fenced yet (broker 2 paused {silence} ms before the crash)"
+            );
             harness.in_contact.extend(resumes.then_some(2));
             harness.run_until(2 * SESSION_MS);
             let first = if resumes { 1 } else { 2 };
-            assert_eq!(harness.fenced[0].0, first, "{silence}");
+            assert_eq!(
+                harness.fenced[0].0, first,
+                "wrong broker fenced first (broker 2 paused {silence} ms before the crash)"
+            );
         }
     }
 }
 
 #[test]
-fn brokers_are_fenced_early_only_if_at_most_half_are_suspect() {
+fn brokers_are_fenced_before_session_expiry_only_if_at_most_half_are_unreachable() {
     for brokers in 1..=6 {
         for lost in 1..=brokers {
             let mut harness = Harness::new(brokers);
@@ -292,26 +317,30 @@ fn brokers_are_fenced_early_only_if_at_most_half_are_suspect() {
             assert_eq!(
                 harness.early_fencings().len(),
                 expected as usize,
-                "{lost} of {brokers}"
+                "wrong number fenced before session expiry with {lost} of {brokers} brokers down"
             );
         }
     }
 }
 
 #[test]
-fn isolated_controller_fences_no_broker_early() {
+fn network_partitioned_controller_fences_no_broker_before_session_expiry() {
     for stagger in [0, 250, 500, 1_000, 1_500] {
         let mut harness = Harness::new(3);
         harness.silence(1, Unanswered);
         harness.run_until(stagger);
         harness.silence(2, Unanswered);
         harness.silence(3, Unanswered);
-        assert_eq!(harness.early_fencings(), [], "{stagger}");
+        assert_eq!(
+            harness.early_fencings(),
+            [],
+            "no broker may be fenced before session expiry (disconnects {stagger} ms apart)"
+        );
     }
 }
 
 #[test]
-fn brokers_get_one_backoff_to_reconnect_after_a_proxy_restart() {
+fn brokers_are_not_fenced_during_their_reconnect_backoff_after_a_proxy_restart() {
     for outage in [100, 200, 500, 1_000, 5_000] {
         let mut harness = Harness::new(4);
         (1..=4).for_each(|id| harness.disconnect(id, Refused));
@@ -324,7 +353,7 @@ fn brokers_get_one_backoff_to_reconnect_after_a_proxy_restart() {
 }
 
 #[test]
-fn refusals_by_a_firewall_are_not_evidence() {
+fn broker_whose_listener_is_firewalled_is_not_fenced_before_session_expiry() {
     let from_the_start = Harness::with(3, |it| it.silence(1, Refused));
     let mut added_later = Harness::new(3);
     added_later.listeners.insert(1, Refused);
@@ -340,7 +369,7 @@ fn refusals_by_a_firewall_are_not_evidence() {
 }
 
 #[test]
-fn one_refusal_is_not_evidence() {
+fn single_refused_connection_does_not_fence_a_broker_before_session_expiry() {
     let mut harness = Harness::new(3);
     harness.disconnect(1, Refused);
     harness.run_until(29);
@@ -349,7 +378,7 @@ fn one_refusal_is_not_evidence() {
 }
 
 #[test]
-fn response_to_a_probe_interrupts_the_silence() {
+fn successful_health_check_postpones_fencing_of_a_broker_that_sends_no_heartbeats() {
     let mut harness = Harness::new(3);
     harness.silence(1, Answered);
     harness.run_until(2_250);
@@ -358,14 +387,14 @@ fn response_to_a_probe_interrupts_the_silence() {
 }
 
 #[test]
-fn healthy_broker_is_probed_once_a_minute() {
+fn controller_health_checks_a_healthy_broker_once_a_minute() {
     let mut harness = Harness::new(1);
     harness.run_until(600_000);
     assert_eq!(harness.probes_sent, 10);
 }
 
 #[test]
-fn new_controller_fences_only_a_minority_that_refuses_probes() {
+fn new_controller_fences_brokers_on_connection_refused_only_if_most_brokers_are_reachable() {
     for (listeners, expected) in [
         ([Refused, Answered, Answered], &[(1, ProbesRefused, 30)][..]),
         ([Unanswered, Answered, Answered], &[]),
@@ -375,14 +404,18 @@ fn new_controller_fences_only_a_minority_that_refuses_probes() {
         let mut harness = Harness::new(3);
         harness.activate();
         harness.listeners.extend((1..).zip(listeners));
-        assert_eq!(harness.early_fencings(), expected, "{listeners:?}");
+        assert_eq!(
+            harness.early_fencings(),
+            expected,
+            "wrong brokers fenced before session expiry with listeners {listeners:?}"
+        );
     }
 }
 
 /// A proxy closes the probes of a broker that has exited, and so does a live broker at its
 /// connection limit.
 #[test]
-fn closed_probe_counts_once_the_broker_is_overdue_at_a_new_controller() {
+fn new_controller_fences_a_broker_that_drops_connections_only_after_a_missed_heartbeat() {
     for (is_alive, expected) in [(true, &[][..]), (false, &[(1, ProbesRefused)])] {
         let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
         harness.activate();
@@ -397,7 +430,7 @@ fn closed_probe_counts_once_the_broker_is_overdue_at_a_new_controller() {
 }
 
 #[test]
-fn broker_that_shares_no_isr_gets_its_session() {
+fn broker_with_only_single_replica_partitions_is_not_fenced_before_session_expiry() {
     let mut harness = Harness::with(3, |it| it.register(4, 1));
     harness.fixture.topic("alone", &[&[4]]);
     harness.in_contact.insert(4);
@@ -408,7 +441,7 @@ fn broker_that_shares_no_isr_gets_its_session() {
 }
 
 #[test]
-fn local_broker_is_not_fenced_early() {
+fn combined_mode_controller_does_not_fence_its_own_broker_before_session_expiry() {
     let mut harness = Harness::with(3, |it| it.config.local_broker = Some(BrokerId(1)));
     harness.disconnect(1, Refused);
     harness.disconnect(2, Refused);
@@ -416,14 +449,14 @@ fn local_broker_is_not_fenced_early() {
 }
 
 #[test]
-fn silence_timeout_can_be_disabled() {
+fn unresponsive_but_connected_broker_is_not_fenced_before_session_expiry_by_default() {
     let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
     harness.silence(1, Unanswered);
     assert_eq!(harness.early_fencings(), []);
 }
 
 #[test]
-fn stall_counts_against_no_timeout() {
+fn controller_pause_does_not_count_toward_broker_fencing_timeouts() {
     for (start, pause) in [(0, 400), (0, 12_000), (2_300, 8_900), (2_300, 600_000)] {
         let mut harness = Harness::new(4);
         harness.silence(1, Unanswered);
@@ -441,7 +474,7 @@ fn stall_counts_against_no_timeout() {
 }
 
 #[test]
-fn stall_postpones_unclean_elections() {
+fn controller_pause_extends_the_wait_for_a_fenced_broker_before_an_unclean_election() {
     let mut harness = Harness::new(2);
     harness.detector.fenced_early(BrokerId(1), at(0));
     harness.check_at(at(12_000).after(MAX_CHECK_GAP));
@@ -458,7 +491,7 @@ fn overloaded_controller_still_fences_a_dead_broker() {
 }
 
 #[test]
-fn only_fencing_proves_that_an_incarnation_is_gone() {
+fn disconnected_broker_is_not_considered_stopped_until_it_is_fenced() {
     let mut harness = Harness::new(3);
     harness.disconnect(2, Answered);
     harness.fixture.fence(3, true);
@@ -469,7 +502,7 @@ fn only_fencing_proves_that_an_incarnation_is_gone() {
 }
 
 #[test]
-fn registration_waits_while_another_isr_member_is_silent() {
+fn restarted_broker_cannot_register_while_another_isr_member_is_unresponsive() {
     // Broker 2 is paused, or has exited together with broker 1.
     for (is_closed, fences_early) in [(false, true), (true, true), (true, false)] {
         let mut harness = Harness::with(3, |it| {
@@ -487,9 +520,15 @@ fn registration_waits_while_another_isr_member_is_silent() {
             false => harness.silence(2, Unanswered),
         }
         harness.run_until(1_000);
-        assert!(defers(&harness), "{is_closed}, {fences_early}");
+        assert!(
+            defers(&harness),
+            "registration must wait (disconnected: {is_closed}, health checks: {fences_early})"
+        );
         harness.in_contact.insert(2);
         harness.run_until(1_100);
-        assert!(!defers(&harness), "{is_closed}, {fences_early}");
+        assert!(
+            !defers(&harness),
+            "registration must proceed (disconnected: {is_closed}, health checks: {fences_early})"
+        );
     }
 }

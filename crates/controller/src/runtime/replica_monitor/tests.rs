@@ -193,7 +193,7 @@ impl Model {
                     let reasons = changes.iter().map(|(_, it)| changes.reason(it).name());
                     self.reasons.extend(reasons);
                 }
-                Output::TaskFailed(error) => panic!("{error}"),
+                Output::TaskFailed(error) => panic!("controller task failed: {error}"),
                 _ => {}
             }
         }

@@ -99,26 +99,46 @@ fn config_reference_page_matches_the_config_key_table() {
 #[test]
 fn node_config_keys_are_sorted_and_unique() {
     for pair in node_keys().windows(2) {
-        assert!(pair[0].name < pair[1].name, "{}", pair[1].name);
+        assert!(
+            pair[0].name < pair[1].name,
+            "config key {} is out of order or duplicated",
+            pair[1].name
+        );
     }
 }
 
 #[test]
-fn node_config_keys_have_valid_defaults_descriptions_and_types() {
+fn server_config_keys_have_valid_defaults_descriptions_and_types() {
     for key in node_keys() {
         let name = key.name;
         if let Some(default) = key.default.filter(|_| !key.has(Flag::Optional)) {
             let parsed = row(name, key.kind, "", key.check, &[]).parse(default);
-            assert!(parsed.is_ok(), "{parsed:?}");
+            assert!(
+                parsed.is_ok(),
+                "the default value must be valid: {parsed:?}"
+            );
         }
         match key.support {
-            Support::Applied => assert!(key.description.ends_with('.'), "{name}"),
-            Support::Topic => assert!(inheriting_topic_key(name).is_some(), "{name}"),
+            Support::Applied => assert!(
+                key.description.ends_with('.'),
+                "the description of {name} must end with a period"
+            ),
+            Support::Topic => assert!(
+                inheriting_topic_key(name).is_some(),
+                "{name} must be the default of a topic config"
+            ),
             _ => {}
         }
         if key.has(Flag::Millis) {
-            assert_eq!(key.kind, ConfigType::Int, "{name}");
-            assert!(*key.bounds().start() >= 0, "{name}");
+            assert_eq!(
+                key.kind,
+                ConfigType::Int,
+                "millisecond config {name} must have type INT"
+            );
+            assert!(
+                *key.bounds().start() >= 0,
+                "millisecond config {name} must not allow negative values"
+            );
         }
     }
 }
@@ -129,7 +149,12 @@ fn topic_and_group_config_defaults_match_their_broker_synonyms() {
         let mut synonyms = key.synonyms.iter();
         let inherited = synonyms.find_map(|it| Some(it.convert(node_key(it.name)?.default?)));
         if let Some(inherited) = inherited {
-            assert_eq!(key.default, Some(&*inherited), "{}", key.name);
+            assert_eq!(
+                key.default,
+                Some(&*inherited),
+                "the default of {} must equal that of its broker synonym",
+                key.name
+            );
         }
     }
 }
@@ -147,6 +172,9 @@ fn malformed_config_key_table_rows_are_rejected() {
         "millis",
         "\tText.",
     ] {
-        assert!(parse_row(ROW.replace(cell, "x").leak()).is_none(), "{cell}");
+        assert!(
+            parse_row(ROW.replace(cell, "x").leak()).is_none(),
+            "a row with a corrupted '{cell}' column must be rejected"
+        );
     }
 }

@@ -40,7 +40,7 @@ fn with_fenced() -> Model {
 fn hang(model: &mut Model, id: i32, faults: &[Fault]) -> u64 {
     model.inject(id, faults);
     let fenced = model.run_until(LONG_MS, |it| it.broker(id).fenced);
-    fenced.unwrap_or_else(|| panic!("{:?}", model.events))
+    fenced.unwrap_or_else(|| panic!("the broker was never fenced; events: {:?}", model.events))
 }
 
 fn until_unfenced(model: &mut Model) -> Option<u64> {
@@ -54,7 +54,11 @@ fn assert_no_fencing(model: &mut Model) {
         brokers.any(|broker| broker.fenced)
     };
     let fenced = model.run_until(LONG_MS, is_any_fenced);
-    assert_eq!(fenced, None, "{:?}", model.events);
+    assert_eq!(
+        fenced, None,
+        "no broker may be fenced; events: {:?}",
+        model.events
+    );
 }
 
 #[track_caller]
@@ -62,7 +66,11 @@ fn assert_obstacle(model: &mut Model, obstacle: Obstacle) {
     assert_no_fencing(model);
     let event = ReplicaEvent::HungNotFenced(BrokerId(3), obstacle);
     let count = model.events.iter().filter(|it| **it == event).count();
-    assert_eq!(count, 1, "{:?}", model.events);
+    assert_eq!(
+        count, 1,
+        "the reason for not fencing the hung broker must be reported once; events: {:?}",
+        model.events
+    );
     assert!(model.health(3).is_hung);
 }
 
@@ -85,11 +93,14 @@ fn set_directories(fixture: &mut Fixture, bytes: &[u8]) {
 }
 
 #[test]
-fn hung_broker_is_fenced_within_the_session_timeout() {
+fn broker_that_heartbeats_but_stops_replicating_is_fenced_within_the_session_timeout() {
     for faults in [&[Stalled][..], &[Stalled, Silent]] {
         let mut model = loaded();
         let millis = hang(&mut model, 3, faults);
-        assert!((STALL_MS..STALL_MS + 2_000).contains(&millis), "{millis}");
+        assert!(
+            (STALL_MS..STALL_MS + 2_000).contains(&millis),
+            "the hung broker was fenced too early or too late, after {millis} ms"
+        );
         assert_eq!(model.partition(2).leader(), BrokerId(1));
         assert_eq!(model.reasons, ["broker-hung"].into());
         assert!(model.health(3).is_hung);
@@ -102,14 +113,18 @@ fn broker_paused_for_less_than_the_session_timeout_is_not_fenced() {
         let mut model = loaded();
         model.inject(3, &[Stalled, Silent, NoHeartbeats]);
         let is_fenced = |it: &Model| it.broker(3).fenced;
-        assert_eq!(model.run_until(pause, is_fenced), None, "{pause}");
+        assert_eq!(
+            model.run_until(pause, is_fenced),
+            None,
+            "the broker must not be fenced during a pause of {pause} ms"
+        );
         model.repair(3);
         assert_no_fencing(&mut model);
     }
 }
 
 #[test]
-fn stall_timeout_restarts_after_a_long_broker_pause() {
+fn broker_pause_does_not_count_toward_the_timeout_for_fencing_on_stalled_replication() {
     let mut model = loaded();
     model.inject(3, &[Stalled, NoHeartbeats]);
     model.run(SESSION_MS - 1_000);
@@ -118,7 +133,7 @@ fn stall_timeout_restarts_after_a_long_broker_pause() {
 }
 
 #[test]
-fn fencing_uses_a_transaction_only_if_it_fits_in_one_batch() {
+fn fencing_a_hung_broker_uses_a_metadata_transaction_only_if_it_fits_in_one_batch() {
     for (atomic_batch_bytes, expected) in [(8 << 20, &[2][..]), (100, &[])] {
         let mut model = loaded();
         let config = &mut model.node.runtime.config;
@@ -132,7 +147,7 @@ fn fencing_uses_a_transaction_only_if_it_fits_in_one_batch() {
 }
 
 #[test]
-fn inconclusive_broker_faults_cause_no_fencing() {
+fn broker_is_not_fenced_for_slow_replication_partial_stalls_or_a_cluster_wide_stall() {
     for faults in [
         &[(3, Slow)][..],
         &[(3, Silent)],
@@ -154,7 +169,7 @@ fn inconclusive_broker_faults_cause_no_fencing() {
 }
 
 #[test]
-fn stalled_broker_of_an_idle_cluster_is_not_fenced() {
+fn broker_with_a_hung_disk_is_not_fenced_if_the_cluster_has_no_produce_traffic() {
     let mut model = start(&fixture(3, &ROTATED), 0);
     model.inject(3, &[Stalled, Silent]);
     assert_no_fencing(&mut model);
@@ -162,7 +177,7 @@ fn stalled_broker_of_an_idle_cluster_is_not_fenced() {
 }
 
 #[test]
-fn slow_broker_is_reported_until_it_catches_up() {
+fn controller_reports_a_lagging_broker_as_slow_until_it_catches_up() {
     let mut model = loaded();
     model.events.clear();
     model.inject(3, &[Slow]);
@@ -187,7 +202,7 @@ fn follower_of_a_hung_leader_is_not_reported_as_slow() {
 }
 
 #[test]
-fn out_of_sync_replica_marks_its_broker_slow_only_if_the_disk_is_stalled() {
+fn broker_with_an_out_of_sync_replica_is_reported_as_slow_only_if_its_disk_hangs() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1]]);
     set_isr(&mut fixture, 0, &[1, 2]);
     for (fault, is_slow) in [(StalledOn(0), false), (Stalled, true)] {
@@ -195,7 +210,11 @@ fn out_of_sync_replica_marks_its_broker_slow_only_if_the_disk_is_stalled() {
         model.written.truncate(if is_slow { 1 } else { 2 });
         model.inject(3, &[fault]);
         model.run(LONG_MS);
-        assert_eq!(model.health(3).is_slow, is_slow, "{fault:?}");
+        assert_eq!(
+            model.health(3).is_slow,
+            is_slow,
+            "wrong slow-broker status with fault {fault:?}"
+        );
     }
 }
 
@@ -209,7 +228,7 @@ fn broker_that_is_catching_up_is_not_fenced() {
 }
 
 #[test]
-fn throttled_or_under_min_isr_partitions_are_not_evidence_of_a_hung_broker() {
+fn broker_is_not_fenced_for_stalled_replication_of_throttled_or_under_min_isr_partitions() {
     let mut throttled = fixture(3, &ROTATED);
     throttled.config(2, TOPIC, "follower.replication.throttled.replicas", "*");
     throttled.config(4, "3", "follower.replication.throttled.rate", "1");
@@ -224,7 +243,7 @@ fn throttled_or_under_min_isr_partitions_are_not_evidence_of_a_hung_broker() {
 }
 
 #[test]
-fn controller_pause_does_not_count_toward_the_broker_stall_timeout() {
+fn controller_pause_does_not_count_toward_the_timeout_for_fencing_a_hung_broker() {
     let mut model = loaded();
     model.inject(3, &[Stalled]);
     model.run(2_000);
@@ -257,7 +276,7 @@ fn hung_broker_is_not_fenced_if_it_is_the_sole_isr_member() {
 }
 
 #[test]
-fn fencing_may_take_only_partitions_in_stalled_directories_below_min_isr() {
+fn hung_broker_is_not_fenced_if_a_partition_on_a_healthy_disk_would_fall_below_min_isr() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1]]);
     hang(&mut start(&fixture, 3), 3, &[Stalled]);
 
@@ -311,7 +330,11 @@ fn hung_broker_is_unfenced_once_it_replicates_and_applies_metadata() {
         let mut model = with_fenced();
         model.repair(3);
         model.inject(3, faults);
-        assert_eq!(until_unfenced(&mut model), None, "{faults:?}");
+        assert_eq!(
+            until_unfenced(&mut model),
+            None,
+            "the broker must stay fenced with faults {faults:?}"
+        );
         model.repair(3);
         assert!(until_unfenced(&mut model).is_some_and(|millis| millis < 2_000));
         assert!(!model.health(3).is_hung);
@@ -319,7 +342,7 @@ fn hung_broker_is_unfenced_once_it_replicates_and_applies_metadata() {
 }
 
 #[test]
-fn unfencing_checks_idle_stalled_replicas_among_many_busy_ones() {
+fn hung_broker_is_unfenced_when_its_stalled_replicas_catch_up_although_many_others_lag() {
     let assignment = (4..=9).map(|leader| [leader, 3, 1]).cycle().take(384);
     let assignment: Vec<_> = assignment.collect();
     let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
@@ -334,7 +357,7 @@ fn unfencing_checks_idle_stalled_replicas_among_many_busy_ones() {
 }
 
 #[test]
-fn failed_replicas_do_not_keep_a_recovered_broker_fenced() {
+fn hung_broker_is_unfenced_after_its_disk_recovers_even_if_some_replicas_stay_stalled() {
     let mut model = with_fenced();
     model.repair(3);
     model.inject(3, &[StalledOn(0), StalledOn(1)]);
@@ -355,13 +378,20 @@ fn hung_broker_that_applies_metadata_is_unfenced_after_five_minutes() {
         model.repair(3);
         model.inject(3, faults);
         model.run(299_000);
-        assert!(model.broker(3).fenced, "{faults:?}");
-        assert_eq!(until_unfenced(&mut model).is_none(), is_held, "{faults:?}");
+        assert!(
+            model.broker(3).fenced,
+            "the broker must stay fenced for five minutes with faults {faults:?}"
+        );
+        assert_eq!(
+            until_unfenced(&mut model).is_none(),
+            is_held,
+            "wrong fencing state after five minutes with faults {faults:?}"
+        );
     }
 }
 
 #[test]
-fn hung_broker_is_unfenced_if_a_working_directory_can_restore_min_isr() {
+fn hung_broker_is_unfenced_if_its_replica_on_a_healthy_disk_is_needed_for_min_isr() {
     let mut fixture = fixture(4, &[&[1, 2, 3], &[2, 3, 1], &[1, 3, 4]]);
     set_directories(&mut fixture, &[0x71, 0x73, 0x74]);
     let mut model = start(&fixture, 2);
@@ -372,7 +402,7 @@ fn hung_broker_is_unfenced_if_a_working_directory_can_restore_min_isr() {
 }
 
 #[test]
-fn flapping_broker_is_unfenced_as_soon_as_it_has_caught_up() {
+fn repeatedly_hung_broker_is_unfenced_without_backoff_once_it_has_caught_up() {
     let mut model = loaded();
     for _ in 0..4 {
         hang(&mut model, 3, &[Stalled]);
@@ -402,7 +432,7 @@ fn hung_broker_is_unfenced_immediately_after_a_restart() {
 }
 
 #[test]
-fn hung_broker_is_unfenced_if_it_denies_or_refuses_probes() {
+fn hung_broker_is_unfenced_if_health_checks_fail_with_access_denied_or_connection_refused() {
     for fault in [Denying, Refusing] {
         let mut model = with_fenced();
         model.inject(3, &[fault]);
@@ -427,7 +457,7 @@ fn fenced_hung_broker_is_elected_cleanly_if_its_partition_goes_offline() {
 }
 
 #[test]
-fn fenced_hung_broker_is_available_for_an_unclean_election() {
+fn fenced_hung_broker_is_elected_uncleanly_if_the_last_isr_member_fails() {
     let mut fixture = fixture(3, &[&[1, 2, 3], &[2, 3, 1], &[1, 3]]);
     fixture.config(2, TOPIC, "unclean.leader.election.enable", "true");
     set_isr(&mut fixture, 2, &[1]);
@@ -435,11 +465,15 @@ fn fenced_hung_broker_is_available_for_an_unclean_election() {
     hang(&mut model, 3, &[Stalled]);
     hang(&mut model, 1, &[Down]);
     let elected = model.run_until(LONG_MS, |it| it.partition(2).leader() == BrokerId(3));
-    assert!(elected.is_some(), "{:?}", model.events);
+    assert!(
+        elected.is_some(),
+        "broker 3 must be elected; events: {:?}",
+        model.events
+    );
 }
 
 #[test]
-fn new_controller_keeps_a_broker_fenced_only_while_it_is_stalled() {
+fn new_controller_keeps_a_hung_broker_fenced_until_it_replicates_again() {
     let mut model = with_fenced();
     model.fail_over();
     model.run(2_000);
@@ -466,34 +500,45 @@ fn new_controller_unfences_an_unresponsive_broker_needed_for_min_isr() {
         let mut model = Model::new(&fixture);
         model.inject(3, &[Silent]);
         model.run(1_000);
-        assert_eq!(model.broker(3).fenced, is_held, "{min_isr}");
+        assert_eq!(
+            model.broker(3).fenced,
+            is_held,
+            "wrong fencing state with min.insync.replicas={min_isr}"
+        );
     }
 }
 
 #[test]
-fn hung_broker_is_detected_with_bounded_probes_when_few_partitions_have_writes() {
+fn hung_broker_is_fenced_even_if_only_2_of_3000_partitions_have_produce_traffic() {
     let assignment: Vec<_> = ROTATED.into_iter().cycle().take(3_000).collect();
     let mut model = start(&fixture(3, &assignment), 0);
     model.written = vec![2_997, 2_998];
     model.run(32_000);
     assert!(hang(&mut model, 3, &[Stalled]) < SESSION_MS);
     let largest = model.probes.iter().map(|(_, size)| *size).max();
-    assert!(largest <= Some(PER_LEADER + 2), "{largest:?}");
+    assert!(
+        largest <= Some(PER_LEADER + 2),
+        "too many partitions in one health check request: {largest:?}"
+    );
 }
 
 #[test]
-fn probe_size_and_count_are_bounded_in_a_busy_cluster() {
+fn broker_health_check_requests_are_bounded_in_size_and_number_in_a_busy_cluster() {
     let assignment = (1..=8).map(|leader| [leader, 9]).cycle().take(800);
     let assignment: Vec<_> = assignment.collect();
     let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
     let model = start(&fixture(9, &assignment), 800);
     let largest = model.probes.iter().map(|(_, size)| *size).max();
     assert_eq!(largest, Some(MAX_FOLLOWERS));
-    assert!(model.probes.len() <= 9 * 4, "{}", model.probes.len());
+    assert!(
+        model.probes.len() <= 9 * 4,
+        "too many health check requests: {}",
+        model.probes.len()
+    );
 }
 
 #[test]
-fn unauthorized_probes_back_off_and_are_reported_once() {
+fn broker_health_checks_back_off_after_an_authorization_failure_and_report_it_once() {
     for fault in [Denying, DenyingTopic(TOPIC), DenyingTopic("audit")] {
         let mut fixture = fixture(3, &ROTATED);
         fixture.topic("audit", &ROTATED);
@@ -502,7 +547,10 @@ fn unauthorized_probes_back_off_and_are_reported_once() {
         (model.probes, model.events) = Default::default();
         model.run(120_000);
         let probes = model.probes.iter().filter(|(id, _)| *id == 3).count();
-        assert!(probes <= 12, "{fault:?}: {probes}");
+        assert!(
+            probes <= 12,
+            "health checks must back off with fault {fault:?}, but {probes} were sent"
+        );
         model.repair(3);
         model.run(61_000);
         let (id, failure) = (BrokerId(3), ProbeFailure::Denied("denied".into()));
@@ -510,6 +558,9 @@ fn unauthorized_probes_back_off_and_are_reported_once() {
             ReplicaEvent::AccessLost(id, failure),
             ReplicaEvent::AccessGained(id),
         ];
-        assert_eq!(model.events, expected, "{fault:?}");
+        assert_eq!(
+            model.events, expected,
+            "loss and recovery of access must each be reported once with fault {fault:?}"
+        );
     }
 }

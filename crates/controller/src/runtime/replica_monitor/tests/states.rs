@@ -49,7 +49,7 @@ fn state(model: &Model, id: i32) -> &'static str {
 }
 
 #[test]
-fn broker_states_match_the_manual() {
+fn controller_classifies_brokers_as_hung_slow_or_starting_as_documented() {
     let (_, table) = PAGE.split_once("| A running broker |").unwrap();
     let rows = Vec::from_iter(table.lines().skip(2).take_while(|line| !line.is_empty()));
     assert_eq!(rows.len(), 8);

@@ -61,7 +61,7 @@ fn prompt_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn unclean_recovery_overrides_the_default_leader_only_for_a_longer_matching_log() {
+fn unclean_recovery_differs_from_kafkas_leader_choice_only_for_a_longer_non_diverging_log() {
     for (logs, leader) in [
         ([&[0][..], &[0, 0], &[0, 0]], 2),
         ([&[0, 0], &[0, 0], &[0, 0]], 1),
@@ -75,7 +75,11 @@ fn unclean_recovery_overrides_the_default_leader_only_for_a_longer_matching_log(
     ] {
         for fixture in [offline(1, &[1]), unclean(&[1]), unclean(&[])] {
             let mut model = start(&fixture, logs, &[]);
-            assert_eq!(prompt_leader(&mut model), Some(leader), "{logs:?}");
+            assert_eq!(
+                prompt_leader(&mut model),
+                Some(leader),
+                "wrong leader elected for replica logs {logs:?}"
+            );
         }
     }
     // Replica order does not decide a tie.
@@ -84,21 +88,25 @@ fn unclean_recovery_overrides_the_default_leader_only_for_a_longer_matching_log(
 }
 
 #[test]
-fn unclean_recovery_never_prefers_an_empty_log_to_the_default_leader() {
+fn unclean_recovery_never_prefers_a_replica_whose_log_was_emptied_by_retention() {
     for fixture in [offline(1, &[1]), unclean(&[])] {
         for own in [&[][..], &[2]] {
             let mut model = start(&fixture, [own, &[0, 0, 0], &[]], &[(2, Emptied)]);
-            assert_eq!(prompt_leader(&mut model), Some(1), "{own:?}");
+            assert_eq!(
+                prompt_leader(&mut model),
+                Some(1),
+                "broker 1 with log {own:?} must be preferred to replicas with empty logs"
+            );
         }
     }
 }
 
 #[test]
-fn unclean_recovery_event_reports_the_log_of_every_replica() {
+fn unclean_recovery_reports_the_log_state_of_every_replica_that_it_compared() {
     let mut model = start(&unclean(&[]), [&[0], &[0, 1], &[0, 1, 1]], &[]);
     assert_eq!(prompt_leader(&mut model), Some(3));
     let Some(ReplicaEvent::LogsCompared(comparison)) = model.events.last() else {
-        panic!("{:?}", model.events);
+        panic!("expected a LogsCompared event last, got {:?}", model.events);
     };
     assert_eq!(comparison.default_leader, BrokerId(1));
     assert!(comparison.logs.iter().all(|(_, log)| log.is_some()));
@@ -120,11 +128,15 @@ fn unclean_recovery_reports_waiting_for_a_broker_once() {
 }
 
 #[test]
-fn unclean_recovery_keeps_the_default_leader_if_its_log_cannot_be_probed() {
+fn unclean_recovery_keeps_kafkas_leader_choice_if_that_replicas_log_cannot_be_queried() {
     for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
         let mut model = start(&unclean(last_known), [&[0, 0], &[0], &[0]], &[(1, fault)]);
         let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
-        assert_eq!(leader, Some(1), "{fault:?}");
+        assert_eq!(
+            leader,
+            Some(1),
+            "broker 1 must be elected despite fault {fault:?}"
+        );
     }
 }
 
@@ -155,32 +167,44 @@ fn final_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn unprobed_replica_that_returns_during_unclean_recovery_is_not_elected() {
+fn replica_that_returns_during_unclean_recovery_is_not_elected_if_its_log_cannot_be_queried() {
     for last_known in [&[][..], &[1], &[3]] {
         for fault in [Silent, Refusing, Denying] {
             let leader = final_leader(&mut with_late_replica(last_known, fault));
-            assert_eq!(leader, Some(2), "{last_known:?}, {fault:?}");
+            assert_eq!(
+                leader,
+                Some(2),
+                "broker 2 must be elected (last known ELR {last_known:?}, fault {fault:?})"
+            );
         }
     }
 }
 
 #[test]
-fn unclean_recovery_after_a_controller_failover_prefers_a_probed_log() {
+fn unclean_recovery_after_controller_failover_prefers_a_non_empty_log_to_an_unreachable_one() {
     for fault in [Silent, Refusing, Denying] {
         let mut model = with_late_replica(&[], fault);
         model.fail_over();
-        assert_eq!(final_leader(&mut model), Some(2), "{fault:?}");
+        assert_eq!(
+            final_leader(&mut model),
+            Some(2),
+            "the only replica with records must be elected (fault {fault:?})"
+        );
 
         // An empty log is no better than an unknown one.
         let mut model = with_late_replica(&[], fault);
         model.logs.clear();
         model.fail_over();
-        assert_eq!(final_leader(&mut model), Some(1), "{fault:?}");
+        assert_eq!(
+            final_leader(&mut model),
+            Some(1),
+            "the first replica must be elected if the known logs are empty (fault {fault:?})"
+        );
     }
 }
 
 #[test]
-fn new_controller_takes_the_first_returning_replica_as_the_default_unclean_leader() {
+fn unclean_recovery_on_a_new_controller_elects_the_first_replica_to_return_if_logs_diverge() {
     // The election waits a session for the last known leader, which may have been fenced early.
     let faults = [(1, Down), (3, Down)];
     let mut model = start(&unclean(&[3]), [&[0, 1], &[0, 0, 0], &[]], &faults);
@@ -191,25 +215,32 @@ fn new_controller_takes_the_first_returning_replica_as_the_default_unclean_leade
 }
 
 #[test]
-fn unclean_election_waits_for_unavailable_replicas_only_if_the_timeout_is_set() {
+fn unclean_election_waits_for_unavailable_replicas_only_if_configured_to_wait() {
     for (fault, limit) in [(Down, 500), (Starting, 500), (Silent, 2_500)] {
         for last_known in [&[][..], &[1]] {
             let logs = [&[0][..], &[0, 0], &[0, 0, 0]];
             let mut model = start(&unclean(last_known), logs, &[(3, fault)]);
             let (_, millis) = election(&mut model, 2 * SESSION_MS).unwrap();
-            assert!(millis.abs_diff(SESSION_MS) < 500, "{fault:?}: {millis}");
+            assert!(
+                millis.abs_diff(SESSION_MS) < 500,
+                "the election must wait for the timeout with fault {fault:?}, but took {millis} ms"
+            );
 
             let mut model = start(&unclean(last_known), logs, &[(3, fault)]);
             model.node.runtime.config.unclean_elections_wait = false;
             model.fail_over();
             let leader = election(&mut model, limit).map(|(leader, _)| leader);
-            assert_eq!(leader, Some(2), "{fault:?}");
+            assert_eq!(
+                leader,
+                Some(2),
+                "broker 2 must be elected without waiting for broker 3 (fault {fault:?})"
+            );
         }
     }
 }
 
 #[test]
-fn brief_early_fencing_does_not_change_the_result_of_unclean_recovery() {
+fn briefly_fencing_a_broker_on_connection_loss_does_not_change_the_unclean_recovery_result() {
     for (last_known, paused) in [(&[][..], 2), (&[1], 1), (&[1], 2)] {
         let mut model = with_late_replica(last_known, Silent);
         model.inject(paused, &[Down]);
@@ -221,12 +252,16 @@ fn brief_early_fencing_does_not_change_the_result_of_unclean_recovery() {
         assert_eq!(election(&mut model, 1_000), None);
         model.faults.remove(&(paused, Down));
         let leader = final_leader(&mut model);
-        assert_eq!(leader, Some(2), "{last_known:?}, {paused}");
+        assert_eq!(
+            leader,
+            Some(2),
+            "broker 2 must be elected (last known ELR {last_known:?}, paused broker {paused})"
+        );
     }
 }
 
 #[test]
-fn disabling_unclean_elections_applies_to_a_pending_election() {
+fn disabling_unclean_leader_election_cancels_a_pending_unclean_election() {
     for (last_known, leader) in [(&[][..], None), (&[1], Some(1))] {
         let mut model = with_late_replica(last_known, Silent);
         let config = ConfigRecord {
@@ -258,7 +293,11 @@ fn replica_with_the_longest_log_is_not_elected_if_it_stops_responding() {
         assert_eq!(election(&mut model, SESSION_MS - 2_000), None);
         model.inject(3, &[fault]);
         let leader = election(&mut model, SESSION_MS).map(|(leader, _)| leader);
-        assert_eq!(leader, Some(1), "{fault:?}");
+        assert_eq!(
+            leader,
+            Some(1),
+            "broker 1 must be elected if broker 3 has fault {fault:?}"
+        );
     }
 }
 
@@ -275,7 +314,10 @@ fn unclean_recovery_waits_for_a_missing_replica_until_the_timeout() {
     for fault in [Down, Silent, Refusing] {
         let mut model = after_power_failure(&[(3, fault)]);
         let (leader, millis) = election(&mut model, 2 * SESSION_MS).unwrap();
-        assert!(leader == 1 && millis.abs_diff(SESSION_MS) < 500, "{millis}");
+        assert!(
+            leader == 1 && millis.abs_diff(SESSION_MS) < 500,
+            "broker 1 must be elected at the timeout; the election took {millis} ms"
+        );
 
         let mut model = after_power_failure(&[(3, fault)]);
         assert_eq!(election(&mut model, SESSION_MS - 1_000), None);
@@ -286,7 +328,7 @@ fn unclean_recovery_waits_for_a_missing_replica_until_the_timeout() {
 }
 
 #[test]
-fn unclean_recovery_waits_five_minutes_for_a_starting_replica_below_min_isr() {
+fn unclean_recovery_waits_up_to_five_minutes_for_a_starting_broker_needed_for_min_isr() {
     let mut model = after_power_failure(&[(3, Starting)]);
     assert_eq!(election(&mut model, 299_000), None);
     model.repair(3);
@@ -301,7 +343,7 @@ fn unclean_recovery_waits_five_minutes_for_a_starting_replica_below_min_isr() {
 }
 
 #[test]
-fn unclean_recovery_skips_a_starting_replica_once_min_isr_replicas_are_live() {
+fn unclean_recovery_stops_waiting_for_a_starting_broker_once_min_isr_replicas_are_live() {
     let mut fixture = offline(1, &[1]);
     fixture.config(2, TOPIC, MIN_ISR, "2");
     let mut model = start(&fixture, [&[0]; 3], &[(3, Starting)]);
@@ -315,7 +357,7 @@ fn unclean_recovery_skips_a_starting_replica_once_min_isr_replicas_are_live() {
 }
 
 #[test]
-fn unclean_recovery_elects_the_default_leader_if_brokers_cannot_be_probed() {
+fn unclean_recovery_elects_the_last_known_leader_at_once_if_logs_cannot_be_queried() {
     let mut model = after_power_failure(&[(1, Denying), (3, Down)]);
     assert_eq!(prompt_leader(&mut model), Some(1));
 
@@ -348,7 +390,7 @@ fn clean_elections_and_single_replica_partitions_skip_unclean_recovery() {
 }
 
 #[test]
-fn unclean_recovery_ignores_probe_results_of_a_previous_incarnation() {
+fn unclean_recovery_ignores_log_end_offsets_reported_before_a_broker_restart() {
     let mut model = after_power_failure(&[(2, Starting)]);
     assert_eq!(election(&mut model, 1_000), None);
     model.logs.remove(&(3, 0));
@@ -364,7 +406,7 @@ fn unclean_recovery_ignores_probe_results_of_a_previous_incarnation() {
 }
 
 #[test]
-fn log_probe_lost_in_a_network_partition_is_retried() {
+fn unclean_recovery_retries_a_log_end_offset_request_lost_in_a_network_partition() {
     let mut model = after_power_failure(&[(1, Down), (3, Silent)]);
     model.run(1_000);
     model.inject(3, &[Down]);
@@ -374,7 +416,7 @@ fn log_probe_lost_in_a_network_partition_is_retried() {
 }
 
 #[test]
-fn new_controller_resumes_a_deferred_election() {
+fn new_controller_completes_an_unclean_recovery_that_was_pending_at_failover() {
     let mut model = after_power_failure(&[(3, Silent)]);
     assert_eq!(election(&mut model, 1_000), None);
     model.repair(3);
@@ -383,7 +425,7 @@ fn new_controller_resumes_a_deferred_election() {
 }
 
 #[test]
-fn only_a_requested_unclean_election_bypasses_the_unclean_recovery_wait() {
+fn elect_leaders_bypasses_a_pending_unclean_recovery_only_with_election_type_unclean() {
     let mut model = after_power_failure(&[(3, Starting)]);
     model.node.runtime.config.rebalance_interval = Some(Duration::from_secs(1));
     model.fail_over();
@@ -417,16 +459,23 @@ fn is_online(model: &Model) -> bool {
 }
 
 #[test]
-fn unclean_recovery_probes_many_logs_in_batches_within_one_timeout() {
+fn unclean_recovery_of_12_000_partitions_batches_its_requests_and_waits_only_one_timeout() {
     let mut model = with_short_wait(&offline(12_000, &[1]), Down);
     assert!(model.run_until(1_800, is_online).is_some());
     let largest = model.probes.iter().map(|(_, size)| *size).max();
-    assert!(largest < Some(MAX_LOGS_PER_PROBE + 500), "{largest:?}");
-    assert!(model.probes.len() < 30, "{}", model.probes.len());
+    assert!(
+        largest < Some(MAX_LOGS_PER_PROBE + 500),
+        "too many partitions in one request: {largest:?}"
+    );
+    assert!(
+        model.probes.len() < 30,
+        "too many requests to brokers: {}",
+        model.probes.len()
+    );
 }
 
 #[test]
-fn failing_log_probes_share_one_timeout_and_do_not_block_readable_logs() {
+fn unclean_recovery_elects_the_longest_log_although_queries_fail_for_many_other_partitions() {
     let last = 12_000;
     let mut model = with_short_wait(&offline(last + 1, &[1]), FailingBelow(last));
     model.logs.insert((3, last), vec![0]);
@@ -441,7 +490,7 @@ fn failing_log_probes_share_one_timeout_and_do_not_block_readable_logs() {
 }
 
 #[test]
-fn elections_waiting_for_a_broker_do_not_delay_other_elections() {
+fn unclean_recoveries_waiting_for_a_broker_do_not_delay_those_of_other_partitions() {
     let last = MAX_PENDING as i32;
     let mut fixture = offline(last + 1, &[1]);
     let change = PartitionChangeRecord {
@@ -461,7 +510,7 @@ fn elections_waiting_for_a_broker_do_not_delay_other_elections() {
 }
 
 #[test]
-fn unclean_recovery_waits_for_slow_probes_only_until_the_timeout() {
+fn unclean_recovery_waits_for_slow_broker_responses_only_until_the_timeout() {
     let last = 3 * MAX_LOGS_PER_PROBE as i32;
     for (timeout, leader) in [(5_000, 3), (1_000, 1)] {
         let faults = [(3, RespondingEvery(700))];
@@ -473,7 +522,7 @@ fn unclean_recovery_waits_for_slow_probes_only_until_the_timeout() {
 }
 
 #[test]
-fn queued_elections_still_probe_logs_after_the_wait_for_a_broker_times_out() {
+fn queued_unclean_recovery_still_compares_logs_after_the_wait_for_a_broker_times_out() {
     let last = MAX_PENDING as i32;
     let mut model = with_short_wait(&offline(last + 1, &[1]), Starting);
     model.inject(2, &[RespondingEvery(700)]);
@@ -486,7 +535,7 @@ fn queued_elections_still_probe_logs_after_the_wait_for_a_broker_times_out() {
 }
 
 #[test]
-fn elections_of_many_leaderless_partitions_are_retried_in_batches() {
+fn unfencing_a_broker_elects_leaders_for_offline_partitions_in_batches() {
     let count = MAX_RETRIED + 1;
     let mut model = start(&with_eligible(count), [&[]; 3], &[(2, Down), (3, Down)]);
     model.inject(1, &[Down]);
@@ -509,7 +558,7 @@ fn new_controller_elects_unfenced_elr_members_for_leaderless_partitions() {
 }
 
 #[test]
-fn batched_elections_after_unfencing_complete_with_replica_probes_disabled() {
+fn new_controller_elects_leaders_for_all_offline_partitions_with_unclean_recovery_disabled() {
     let mut fixture = with_eligible(MAX_RETRIED + 1);
     (1..=3).for_each(|id| fixture.fence(id, false));
     let mut model = start(&fixture, [&[]; 3], &[]);
