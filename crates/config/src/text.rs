@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn unicode_is_decoded_with_and_without_a_bom() {
+    fn utf8_and_utf16_files_are_decoded_with_and_without_a_bom() {
         for text in ["", "a", "#\u{4e00}\r\na=\u{e9}\u{1F600}\n"] {
             for bom in ["", "\u{feff}"] {
                 let input = format!("{bom}{text}");
@@ -88,7 +88,11 @@ mod tests {
                     encode(&input, u16::to_be_bytes),
                     input.into_bytes(),
                 ] {
-                    assert_eq!(decode_text(&bytes).unwrap(), text, "{bytes:?}");
+                    assert_eq!(
+                        decode_text(&bytes).unwrap(),
+                        text,
+                        "wrong text decoded from {bytes:?}"
+                    );
                     assert_eq!(decode(&bytes), text);
                 }
             }
@@ -96,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn latin1_and_concatenated_files_are_decoded() {
+    fn text_decoder_accepts_latin1_and_strips_a_bom_in_the_middle_of_a_file() {
         assert_eq!(decode_text(b"a=\xE9").unwrap(), "a=\u{e9}");
         assert_eq!(decode_text(b"a\n\xEF\xBB\xBFb").unwrap(), "a\nb");
     }
 
     #[test]
-    fn damaged_and_mixed_encodings_are_rejected() {
+    fn text_decoder_rejects_invalid_utf16_and_nul_characters() {
         for (bytes, error) in [
             (&b"\xFF\xFEa\0b"[..], TextError::InvalidUtf16),
             (b"a\0\x3D\xD8", TextError::InvalidUtf16),

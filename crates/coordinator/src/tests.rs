@@ -103,7 +103,7 @@ fn outputs(runtime: &mut Runtime<Journal>, high_watermark: i64) -> Vec<String> {
 }
 
 #[test]
-fn coordinator_responses_and_effects_wait_for_the_high_watermark() {
+fn coordinator_defers_responses_and_side_effects_until_its_records_are_committed() {
     let mut runtime = run(&mut Log::default());
     assert!(outputs(&mut runtime, 9).is_empty());
     assert_eq!(outputs(&mut runtime, 10), ["effect"]);
@@ -112,7 +112,7 @@ fn coordinator_responses_and_effects_wait_for_the_high_watermark() {
 }
 
 #[test]
-fn uncommitted_responses_time_out_but_side_effects_still_run_on_commit() {
+fn coordinator_write_timeout_fails_requests_but_side_effects_still_run_on_commit() {
     let mut log = Log::default();
     let mut runtime = run(&mut log);
     assert_eq!(runtime.deadline(), Some(TIMEOUT));
@@ -124,7 +124,7 @@ fn uncommitted_responses_time_out_but_side_effects_still_run_on_commit() {
 }
 
 #[test]
-fn failing_uncommitted_responses_keeps_committed_ones_and_effects() {
+fn coordinator_fails_only_uncommitted_requests_on_not_enough_replicas() {
     let mut runtime = run(&mut Log::default());
     runtime.set_high_watermark(Offset(11));
     runtime.fail_uncommitted(ErrorCode::NOT_ENOUGH_REPLICAS);
@@ -135,7 +135,7 @@ fn failing_uncommitted_responses_keeps_committed_ones_and_effects() {
 }
 
 #[test]
-fn only_a_failed_non_transactional_write_reloads_the_coordinator() {
+fn coordinator_reloads_its_state_after_a_failed_write_only_if_it_is_not_transactional() {
     let error = Some(ErrorCode::MESSAGE_TOO_LARGE);
     let mut runtime = run(&mut Log {
         error,
@@ -166,6 +166,10 @@ fn coordinator_keys_map_to_partitions_by_java_hash_code() {
         ("helloB", 48),
         ("polygenelubricants", 0),
     ] {
-        assert_eq!(partition_for(key, 50).0, partition, "{key}");
+        assert_eq!(
+            partition_for(key, 50).0,
+            partition,
+            "wrong coordinator partition for key {key}"
+        );
     }
 }

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_subscribed_partition_is_assigned_to_exactly_one_subscriber() {
+    fn assignors_assign_every_subscribed_partition_to_exactly_one_member() {
         let mut rng = Rng::with_seed(1);
         let mut previous = Vec::new();
         for _ in 0..500 {

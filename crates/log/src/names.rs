@@ -87,7 +87,11 @@ mod tests {
             "é0000000000000000007.log",
             "leader-epoch-checkpoint",
         ] {
-            assert_eq!(Kind::parse(name), None, "{name}");
+            assert_eq!(
+                Kind::parse(name),
+                None,
+                "{name} must not parse as a segment file name"
+            );
         }
     }
 }

@@ -226,7 +226,11 @@ mod tests {
             "a-1.00ff-stray",
             "a-+1",
         ] {
-            assert_eq!(PartitionDir::parse(other), None, "{other}");
+            assert_eq!(
+                PartitionDir::parse(other),
+                None,
+                "{other} must not parse as a partition directory name"
+            );
         }
     }
 

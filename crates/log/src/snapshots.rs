@@ -315,7 +315,11 @@ mod tests {
             "00000000000000000042-0000000003.checkpoint.part",
             "00000000000000000042-0000000003.checkpoint.deleted",
         ] {
-            assert_eq!(SnapshotId::parse(name), None, "{name}");
+            assert_eq!(
+                SnapshotId::parse(name),
+                None,
+                "{name} must not parse as a snapshot file name"
+            );
         }
     }
 }

@@ -61,7 +61,7 @@ mod tests {
     use klamm_protocol::VersionRange;
 
     #[test]
-    fn election_state_round_trips_the_fields_of_each_quorum_state_version() {
+    fn election_state_round_trips_through_quorum_state_versions_0_and_1() {
         let directory = Uuid::from_bytes([7; 16]);
         let voter = |id| Voter {
             key: ReplicaKey::new(BrokerId(id), directory),

@@ -288,12 +288,12 @@ mod tests {
         let expected = "high watermark 371 (the leader's epoch 6 ends at offset 361)";
         assert!(
             incident.to_string().contains(expected),
-            "unexpected message: {incident}"
+            "message must include the high watermark, epoch and offset: {incident}"
         );
     }
 
     #[test]
-    fn unexpected_error_message_includes_the_peer_and_a_suggested_fix() {
+    fn message_for_an_unexpected_raft_error_code_names_the_peer_and_suggests_a_fix() {
         let said = |node, error| {
             let api = ApiKey::FETCH;
             let node = BrokerId(node);

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn log_with_a_later_leader_epoch_is_preferred_over_a_longer_log() {
+    fn unclean_recovery_prefers_a_later_leader_epoch_over_a_longer_log() {
         assert_eq!(best(&[at(Some(0), 2100), at(Some(2), 1000)]), Some(1));
         assert_eq!(best(&[at(Some(2), 100), at(Some(2), 1000)]), Some(1));
         assert_eq!(best(&[at(Some(2), 100), at(Some(2), 100)]), Some(0));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_log_is_preferred_only_if_its_end_offset_is_higher() {
+    fn unclean_recovery_prefers_an_empty_log_only_if_its_end_offset_is_higher() {
         assert_eq!(best(&[at(None, 0), at(Some(0), 1)]), Some(1));
         assert_eq!(best(&[at(Some(3), 100), at(None, 1000)]), Some(1));
         assert_eq!(best(&[at(None, 1000), at(Some(3), 1000)]), Some(1));

@@ -58,7 +58,11 @@ mod tests {
             ("/** a **/ b", "          b"),
             ("1 / 2", "1 / 2"),
         ] {
-            assert_eq!(without_comments(text), without, "{text}");
+            assert_eq!(
+                without_comments(text),
+                without,
+                "comments must be replaced with spaces in {text}"
+            );
         }
     }
 }

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_properties_follow_the_precedence_of_the_jvm() {
+    fn system_properties_from_java_option_variables_follow_the_precedence_of_the_jvm() {
         let env = Environment::for_test(&[
             ("JAVA_TOOL_OPTIONS", "-Da='x y' -Db=tool -Dc=tool"),
             ("JDK_JAVA_OPTIONS", "-Db=launcher  -Dc=launcher"),

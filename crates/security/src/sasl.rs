@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn token_lifetime_is_the_shorter_of_exp_and_expires_in() {
+    fn oauth_token_lifetime_is_the_shorter_of_the_exp_claim_and_expires_in() {
         // The claims are {"exp":100}.
         let body = br#"{"access_token":"e30.eyJleHAiOjEwMH0.","expires_in":60}"#;
         for (now, seconds) in [(0, 60), (90, 10), (200, 0)] {

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn eventually_returns_the_first_successful_value() {
+    async fn eventually_helper_polls_until_the_check_returns_a_value() {
         let mut values = [None, Some(1), Some(2)].into_iter();
         assert_eq!(eventually("a value", async || values.next()?).await, 1);
         let mut values = [Err("none"), Ok(1)].into_iter();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn poll_timeout_error_includes_the_last_observed_state() {
+    async fn polling_helper_timeout_error_includes_the_last_observed_state() {
         let second = Duration::from_secs(1);
         let mut checks = 0;
         let check = async || {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn poll_deadline_cancels_a_check_that_hangs() {
+    async fn polling_helper_times_out_even_if_the_check_hangs() {
         let result = Poll::default().until("true", std::future::pending::<bool>);
         assert_eq!(result.await.unwrap_err().last, "no check completed");
     }

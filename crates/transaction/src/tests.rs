@@ -252,7 +252,7 @@ fn producer_epoch_bump_is_idempotent_even_when_it_overflows() {
 }
 
 #[test]
-fn commit_at_the_max_producer_epoch_rotates_the_producer_id_across_failovers() {
+fn commit_at_the_max_producer_epoch_assigns_a_new_producer_id_that_survives_failover() {
     let last = producer(1, i16::MAX - 1);
     let mut fixture = Fixture::new(2, last.epoch);
     fixture.add(last, 0).unwrap();
@@ -329,7 +329,7 @@ fn invalid_transaction_requests_write_no_records() {
 }
 
 #[test]
-fn transaction_log_batch_limit_rejects_new_ids_and_partitions_but_not_aborts() {
+fn oversized_transaction_record_fails_init_producer_id_and_add_partitions_but_not_aborts() {
     let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
     for level in 0..=2 {
         let mut fixture = Fixture::new(level, 0);

@@ -9,7 +9,7 @@ fn read(text: &str) -> Result<(ClientSettings, Values), ConfigError> {
 
 #[track_caller]
 fn error(text: &str, expected: &Expect) {
-    let error = read(text).expect_err("client config should be rejected");
+    let error = read(text).expect_err("invalid client config should be rejected");
     expected.assert_eq(&error.to_string());
 }
 
@@ -62,7 +62,7 @@ fn explicit_client_configs_override_the_defaults() {
 }
 
 #[test]
-fn long_request_timeout_raises_the_default_api_timeout() {
+fn default_api_timeout_is_raised_to_a_longer_request_timeout() {
     let (settings, _) = read("request.timeout.ms=90000").expect("client config should be valid");
     assert_eq!(settings.default_api_timeout, Duration::from_secs(90));
 }
@@ -75,7 +75,7 @@ fn api_timeout_below_the_default_request_timeout_is_accepted() {
 }
 
 #[test]
-fn every_invalid_value_is_reported_with_its_file_and_line() {
+fn every_invalid_client_config_value_is_reported_with_its_file_and_line() {
     error(
         "request.timeout.ms=30s\n\nretries=-1\nretry.backoff.ms=2147483648",
         &expect![[r#"
@@ -98,7 +98,7 @@ fn every_invalid_value_is_reported_with_its_file_and_line() {
 }
 
 #[test]
-fn maximum_backoff_below_the_initial_one_is_a_warning() {
+fn max_backoff_config_below_the_initial_backoff_causes_a_warning() {
     warnings(
         "retry.backoff.ms=10\nretry.backoff.max.ms=5\n\
          reconnect.backoff.ms=10\nreconnect.backoff.max.ms=5",
@@ -125,7 +125,7 @@ fn client_settings_reject_unsupported_and_unknown_security_protocols() {
 }
 
 #[test]
-fn unknown_and_unused_keys_warn_once() {
+fn unknown_and_unused_client_config_keys_cause_one_warning_each() {
     warnings(
         "reqeust.timeout.ms=1\nreqeust.timeout.ms=2\nfoo=bar\nmetadata.max.age.ms=5\nmetrics.num.samples=2",
         &expect![[r#"
@@ -137,7 +137,7 @@ fn unknown_and_unused_keys_warn_once() {
 }
 
 #[test]
-fn security_keys_are_ignored_with_a_warning_and_never_shown() {
+fn plaintext_client_warns_about_ssl_and_sasl_configs_without_showing_their_values() {
     let text = "ssl.truststore.password=hunter2\nsasl.jaas.config=hunter2\nsasl.mechanism=PLAIN";
     warnings(
         text,
@@ -154,7 +154,7 @@ fn security_keys_are_ignored_with_a_warning_and_never_shown() {
 }
 
 #[test]
-fn pasted_private_key_is_not_echoed_as_unknown_keys() {
+fn unknown_config_warning_hides_the_lines_of_a_pasted_private_key() {
     let line = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg/made+up";
     let text = format!("{line}A\n{line}B\nAQQg==\n-----END PRIVATE KEY-----\nfoo=1");
     let (_, values) = ClientSettings::read(&Properties::parse("f", &text).unwrap()).unwrap();

@@ -13,7 +13,7 @@ fn one(text: &str, key: &str, value: &str) {
     assert_eq!(
         entries(text),
         [(key.to_owned(), value.to_owned(), 1)],
-        "{text:?}"
+        "wrong key, value or line number parsed from {text:?}"
     );
 }
 
@@ -72,7 +72,7 @@ fn invalid_escape_error_includes_the_line_number() {
 }
 
 #[test]
-fn comments_and_blank_lines_are_skipped_but_count_in_line_numbers() {
+fn properties_parser_skips_comments_and_blank_lines_but_counts_them_in_line_numbers() {
     let text = "# c\n! d\n\n  \t\n  # e \\\na=1\r\nb=2\rc=3";
     let expected = [("a", "1", 6), ("b", "2", 7), ("c", "3", 8)];
     assert_eq!(
@@ -82,7 +82,7 @@ fn comments_and_blank_lines_are_skipped_but_count_in_line_numbers() {
 }
 
 #[test]
-fn continuation_lines_join_without_their_indent() {
+fn properties_continuation_lines_are_joined_without_leading_whitespace() {
     let text = "a=1,\\\n   2,\\\r\n\t#3\nb=x\\\\\nc=y\\\n\nd=z\\";
     let expected = [
         ("a", "1,2,#3", 1),

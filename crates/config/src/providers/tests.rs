@@ -77,7 +77,10 @@ fn unresolved_config_provider_reference_is_an_error_only_for_a_used_key() {
     ] {
         let read = |key| client_keys().read(&resolve(&format!("{key}={template}")));
         let error = read("client.id").unwrap_err().to_string();
-        assert!(error.contains(cause), "unexpected error: {error}");
+        assert!(
+            error.contains(cause),
+            "error must explain why the config provider reference is unresolved: {error}"
+        );
         assert!(read("unused").unwrap().warnings()[0].what.contains(cause));
     }
 }
@@ -99,6 +102,6 @@ fn config_provider_values_do_not_appear_in_errors_or_warnings() {
     );
     assert!(
         !text.contains("hunter2") && !text.contains("swordfish"),
-        "message leaks a resolved value: {text}"
+        "error or warning leaks a value from a config provider: {text}"
     );
 }

@@ -12,7 +12,7 @@ fn numeric_config_values_are_checked_against_their_range() {
         assert_eq!(
             parse(int, text),
             Err("a whole number from -1 to 9".to_owned()),
-            "{text}"
+            "config value {text} must be rejected with the allowed range"
         );
     }
     let long = Kind::Long {
@@ -68,7 +68,7 @@ fn secret_config_keys_are_recognized_by_name() {
 }
 
 #[test]
-fn error_for_an_invalid_secret_omits_its_value() {
+fn invalid_config_error_omits_the_value_of_a_sensitive_config() {
     static TABLE: KeyTable = KeyTable {
         keys: &[Key {
             name: "my.secret",
@@ -91,7 +91,7 @@ fn error_for_an_invalid_secret_omits_its_value() {
 }
 
 #[test]
-fn cross_key_and_value_errors_are_reported_together() {
+fn config_parse_errors_and_custom_validation_errors_are_reported_together() {
     static TABLE: KeyTable = KeyTable {
         keys: &[
             Key {
@@ -139,13 +139,13 @@ fn cross_key_and_value_errors_are_reported_together() {
 }
 
 #[test]
-fn error_for_a_value_with_quotes_or_a_trailing_comment_includes_a_hint() {
+fn invalid_config_error_points_out_quotes_or_a_trailing_comment_in_the_value() {
     for (text, hint) in [("retries='3'", "quotes"), ("retries=3 # few", "comment")] {
         let properties = Properties::parse("f", text).unwrap();
         let error = crate::client_keys().read(&properties).unwrap_err();
         assert!(
             error.to_string().contains(hint),
-            "error lacks the hint: {error}"
+            "error must point out the quotes or the trailing comment: {error}"
         );
     }
 }
@@ -157,7 +157,7 @@ const RETENTION: KeyTable = KeyTable {
 };
 
 #[test]
-fn suggestion_for_an_unknown_key_states_the_unit_if_it_differs() {
+fn suggested_replacement_for_an_unknown_config_key_states_its_different_time_unit() {
     let warning = RETENTION.no_such_key("log.retention.days");
     assert!(
         warning.contains("log.retention.ms, in milliseconds"),
@@ -166,7 +166,7 @@ fn suggestion_for_an_unknown_key_states_the_unit_if_it_differs() {
 }
 
 #[test]
-fn error_hides_a_password_property_embedded_in_another_value() {
+fn config_error_hides_a_password_property_embedded_in_another_value() {
     for joint in [" ", "\\\n", " a=b "] {
         let text = format!("log.retention.ms=5{joint}ssl.key.password=hunter2");
         let properties = Properties::parse("file", &text).unwrap();

@@ -36,7 +36,7 @@ fn groups_and_transactional_offsets_written_by_apache_kafka_are_loaded() {
     }
     assert!(
         states.contains("classic Stable") && states.contains("consumer Stable"),
-        "both group types must reach Stable: {states:?}"
+        "both a classic and a consumer group must reach Stable during log replay: {states:?}"
     );
     h.run(GroupCoordinator::activate);
     assert_eq!(h.groups(), ["classic Empty", "consumer Empty"]);

@@ -162,7 +162,7 @@ fn member_that_never_rejoins_is_removed_after_the_rebalance_timeout() {
 }
 
 #[test]
-fn unused_member_id_delays_a_rebalance_until_it_expires() {
+fn pending_member_that_never_rejoins_delays_the_rebalance_until_its_session_timeout() {
     let mut h = Harness::new();
     let leader = h.stable_member(b"");
     let pending: JoinGroupResponse = h.call(Request::JoinGroup(join("", &["range"])), 4);
@@ -209,7 +209,7 @@ fn restarted_static_member_keeps_its_assignment_and_fences_its_old_id() {
 }
 
 #[test]
-fn static_member_is_removed_by_instance_id() {
+fn leave_group_removes_a_static_member_by_group_instance_id() {
     let mut h = Harness::new();
     h.send(static_join("", "pod"), 9);
     let members = ["other", "pod"].map(|id| MemberIdentity {
@@ -237,7 +237,7 @@ fn group_instance_id_of_maximum_length_survives_a_coordinator_reload() {
 }
 
 #[test]
-fn rejected_joins_leave_the_group_stable() {
+fn rejected_join_group_requests_do_not_trigger_a_rebalance() {
     let check = |max_size, error, edit: fn(&mut JoinGroupRequest)| {
         let mut h = Harness::with(|it| it.classic_max_size = max_size);
         h.stable_member(b"");
@@ -264,7 +264,7 @@ fn rejected_joins_leave_the_group_stable() {
 }
 
 #[test]
-fn oversized_assignment_fails_every_sync_and_restarts_the_rebalance() {
+fn oversized_assignment_fails_sync_group_for_all_members_and_restarts_the_rebalance() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
     let [leader, follower] = h.joined_pair();
     for id in [h.sync(&follower, b""), h.sync(&leader, &[0; 500])] {
@@ -274,7 +274,7 @@ fn oversized_assignment_fails_every_sync_and_restarts_the_rebalance() {
 }
 
 #[test]
-fn static_member_that_restarts_with_oversized_metadata_fails_to_sync() {
+fn sync_group_fails_for_a_static_member_that_rejoins_with_oversized_metadata() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
     let old = h.call(static_join("", "pod"), 9);
     h.sync(&old, b"");

@@ -67,7 +67,7 @@ impl Harness {
 }
 
 #[test]
-fn partition_moves_only_after_its_owner_revokes_it() {
+fn consumer_group_reassigns_a_partition_only_after_its_owner_revokes_it() {
     let mut h = Harness::revoking();
     h.reload();
     assert_eq!(h.beat(heartbeat("b", 3, &[])), Ok((3, vec![])));
@@ -108,7 +108,7 @@ fn previous_member_epoch_is_valid_only_for_partitions_that_are_still_assigned() 
 }
 
 #[test]
-fn member_that_does_not_revoke_is_removed_after_its_rebalance_timeout() {
+fn member_that_does_not_revoke_its_partitions_is_removed_after_its_rebalance_timeout() {
     let mut h = Harness::revoking();
     h.sleep(19);
     h.beat(heartbeat("a", 2, &[0, 1, 2, 3])).unwrap();
@@ -133,7 +133,7 @@ fn group_config_overrides_the_session_timeout_within_the_brokers_bounds() {
 }
 
 #[test]
-fn members_whose_sessions_expire_together_are_deleted_in_several_batches() {
+fn expiring_many_group_members_at_once_does_not_exceed_the_max_record_batch_size() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
     for id in 0..50 {
         h.beat(heartbeat(&id.to_string(), 0, &[])).unwrap();
@@ -170,7 +170,7 @@ fn regex_subscription_tracks_authorized_topics_that_fully_match() {
 }
 
 #[test]
-fn static_member_is_replaced_only_after_it_leaves() {
+fn new_member_can_reuse_a_group_instance_id_only_after_the_static_member_leaves() {
     let mut h = Harness::new();
     let pod = |id, epoch| Heartbeat {
         instance_id: Some("pod".into()),
@@ -256,7 +256,7 @@ fn rejected_upgrade_to_the_consumer_protocol_leaves_the_classic_group_stable() {
 }
 
 #[test]
-fn classic_group_at_max_size_is_upgraded_only_by_a_restarted_static_member() {
+fn full_classic_group_upgrades_to_the_consumer_protocol_only_if_a_static_member_rejoins() {
     let mut h = Harness::with(|it| it.consumer_max_size = 1);
     h.send(static_join("", "pod"), 9);
     assert_eq!(
@@ -283,7 +283,7 @@ fn deferred_downgrade_to_classic_selects_a_protocol_that_all_members_support() {
 }
 
 #[test]
-fn member_can_leave_a_group_that_is_too_large_to_downgrade() {
+fn member_can_leave_a_consumer_group_that_is_too_large_to_downgrade_to_classic() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
     h.beat(heartbeat("a", 0, &[])).unwrap();
     for _ in 0..20 {
@@ -296,7 +296,7 @@ fn member_can_leave_a_group_that_is_too_large_to_downgrade() {
 }
 
 #[test]
-fn disabled_migration_rejects_classic_members_until_the_group_is_empty() {
+fn non_empty_consumer_group_rejects_classic_members_if_migration_is_disabled() {
     let mut h = Harness::with(|it| (it.allows_upgrade, it.allows_downgrade) = (false, false));
     for (epoch, error) in [
         (0, ErrorCode::INCONSISTENT_GROUP_PROTOCOL),

@@ -167,7 +167,7 @@ fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
 }
 
 #[test]
-fn transactional_offset_is_unstable_and_unexpired_until_its_marker() {
+fn pending_transactional_offset_causes_unstable_offset_commit_and_does_not_expire() {
     for (is_commit, expected) in [(true, 9), (false, 5)] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -236,7 +236,7 @@ fn retention_time_in_offset_commit_v2_overrides_the_broker_config() {
 }
 
 #[test]
-fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
+fn recreated_topic_has_no_committed_offsets_even_if_the_offset_tombstones_are_lost() {
     let mut h = Harness::new();
     h.commit(commit("", -1, 0, 5), 9);
     h.recreate_orders(2);
@@ -247,7 +247,7 @@ fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
 }
 
 #[test]
-fn large_group_is_deleted_in_several_batches() {
+fn deleting_a_group_with_many_offsets_does_not_exceed_the_max_record_batch_size() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 500);
     for partition in 4..100 {
         h.add_partition(ORDERS, partition);
@@ -260,7 +260,7 @@ fn large_group_is_deleted_in_several_batches() {
 }
 
 #[test]
-fn topic_deletion_removes_committed_pending_and_loaded_offsets() {
+fn topic_deletion_removes_committed_and_pending_transactional_offsets() {
     let mut h = Harness::new();
     let cases = [(false, false), (true, false), (false, true), (true, true)];
     for (id, (is_pending, is_loaded)) in (2..).zip(cases) {
@@ -279,7 +279,7 @@ fn topic_deletion_removes_committed_pending_and_loaded_offsets() {
 }
 
 #[test]
-fn loading_an_offset_of_a_deleted_topic_keeps_the_offset_of_the_recreated_topic() {
+fn coordinator_reload_drops_the_stale_offset_of_a_recreated_topic_but_keeps_its_new_one() {
     for (is_commit, expected) in [(true, vec![9]), (false, vec![])] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -305,6 +305,10 @@ fn most_specific_max_message_bytes_config_limits_the_offset_commit_size() {
         (Kind::TOPIC, "__consumer_offsets", topic_key, 100, too_large),
     ] {
         h.set_config(kind, name, key, bytes);
-        assert_eq!(h.commit(commit("", -1, 0, 5), 9), error, "{name}");
+        assert_eq!(
+            h.commit(commit("", -1, 0, 5), 9),
+            error,
+            "wrong OffsetCommit error after setting the size limit on {name}"
+        );
     }
 }

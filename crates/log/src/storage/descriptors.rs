@@ -51,7 +51,7 @@ mod tests {
     use crate::storage::OsDir;
 
     #[test]
-    fn emfile_closes_cached_files_and_retries() {
+    fn log_closes_cached_segment_files_and_retries_on_emfile() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = OsDir::open(temporary.path()).unwrap();
         let log = LogFiles::new(dir, OpenFiles::new(9));

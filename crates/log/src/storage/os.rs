@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     #[allow(deprecated, reason = "the item is released")]
-    fn no_fsync_guard_applies_only_under_its_directory_and_until_dropped() {
+    fn no_fsync_guard_disables_fsync_only_under_its_directory_and_until_dropped() {
         let temporary = tempfile::tempdir().unwrap();
         let [root, sibling] = ["data", "data-2"].map(|name| temporary.path().join(name));
         let disabled = compat::NoFsync::below(&root);

@@ -21,29 +21,45 @@ fn log_with_offset_gaps_of_any_size_supports_append_recovery_and_truncation() {
             let batches = [0, gap, 2 * gap].map(|base| batch(first + base, 0, 2, 90, 5));
             let bytes = batches.each_ref().map(|batch| &batch.bytes()[..]).concat();
             log.append(bytes.into(), 0).unwrap();
-            assert_eq!(all(&log), batches, "gap {gap}");
+            assert_eq!(
+                all(&log),
+                batches,
+                "offset gap {gap}: log must return the appended batches"
+            );
             let end = log.close().unwrap();
 
             for recover in [Recover::Closed(Some(end)), Recover::From(end), Recover::All] {
                 let (log, _) = open(&dir, TOPIC, recover).unwrap();
                 assert_eq!((log.start(), log.end()), (Offset(0), end));
-                assert_eq!(all(&log), batches, "gap {gap}, {recover:?}");
+                assert_eq!(
+                    all(&log),
+                    batches,
+                    "offset gap {gap}, {recover:?}: recovery must keep every batch"
+                );
                 assert_eq!(log.find_timestamp(5).unwrap().unwrap().offset.0, first);
             }
 
             let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();
             for kept in (0..batches.len()).rev() {
                 log.truncate_to(batches[kept].header().base_offset).unwrap();
-                assert_eq!(all(&log), batches[..kept], "gap {gap}");
+                assert_eq!(
+                    all(&log),
+                    batches[..kept],
+                    "offset gap {gap}: truncation must keep exactly the earlier batches"
+                );
             }
             log.append(batches[2].bytes().clone(), 0).unwrap();
-            assert_eq!(all(&log), batches[2..], "gap {gap}");
+            assert_eq!(
+                all(&log),
+                batches[2..],
+                "offset gap {gap}: log must return the batch appended after truncation"
+            );
         }
     }
 }
 
 #[test]
-fn retention_continues_past_empty_segments() {
+fn empty_segments_do_not_stop_retention_from_deleting_later_segments() {
     for (ms, bytes, start) in [(Some(5), None, 4), (None, Some(1), 4), (None, None, 0)] {
         let dir = MemDir::default();
         for (base, timestamp) in [(1, 10), (3, 10), (5, 100)] {
@@ -53,7 +69,11 @@ fn retention_continues_past_empty_segments() {
         let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();
         let retention = Retention { ms, bytes };
         log.retain(&retention, 100, log.end()).unwrap();
-        assert_eq!(log.segments().next(), Some(Offset(start)), "{retention:?}");
+        assert_eq!(
+            log.segments().next(),
+            Some(Offset(start)),
+            "wrong first segment after applying {retention:?}"
+        );
     }
 }
 
@@ -90,7 +110,7 @@ fn recovery_refuses_old_message_formats_instead_of_truncating_them() {
 }
 
 #[test]
-fn transaction_index_rebuild_reads_the_batches_after_old_messages() {
+fn transaction_index_rebuild_skips_v0_and_v1_messages_and_reads_later_batches() {
     for (magic, start) in [(0, 0), (1, 0), (1, 2)] {
         let dir = MemDir::default();
         let mut mixed = legacy_message(magic, 500);
@@ -130,13 +150,13 @@ fn assert_detected(log: &Log, transactional: &[bool], max_bytes: usize) {
         assert_eq!(
             slice.has_transactional_batch().unwrap(),
             transactional[from..][..complete].contains(&true),
-            "{max_bytes} bytes from {from} of {transactional:?}"
+            "wrong has_transactional_batch() for {max_bytes} bytes at {from} of {transactional:?}"
         );
     }
 }
 
 #[test]
-fn transactional_batches_are_detected_across_truncations_and_restarts() {
+fn log_read_reports_whether_it_has_transactional_batches_after_truncation_or_restart() {
     let mut rng = fastrand::Rng::with_seed(1);
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();

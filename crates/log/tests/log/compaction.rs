@@ -220,7 +220,7 @@ impl Fixture {
         }
         assert!(
             unfinished.iter().eq(self.transactions.keys()),
-            "a transaction lost its marker"
+            "compaction must keep the marker of a transaction whose records remain"
         );
         consumed
     }
@@ -263,12 +263,16 @@ fn compaction_keeps_only_the_latest_committed_value_of_each_key() {
             compacted.write_random(seed * 5 + round, 30);
             original.write_random(seed * 5 + round, 30);
             compacted.compact(round as i64 * DAY_MS).unwrap();
-            assert_eq!(compacted.table(), original.table(), "seed {seed}");
+            assert_eq!(
+                compacted.table(),
+                original.table(),
+                "seed {seed}: compaction must keep the latest committed value of each key"
+            );
             let consumed = compacted.consume();
             assert_eq!(
                 BTreeSet::from_iter(consumed.iter().map(|it| it.0)).len(),
                 consumed.len(),
-                "seed {seed}"
+                "seed {seed}: compacted log must have at most one record per key"
             );
         }
         assert!(compacted.log.segments().count() < original.log.segments().count());
@@ -328,7 +332,11 @@ fn io_error_and_crash_at_any_compaction_step_lose_no_data() {
                 !fixture.has_temporary_files(),
                 "temporary files remain after recovery from {fault:?}"
             );
-            assert_eq!(fixture.table(), expected, "{fault:?}");
+            assert_eq!(
+                fixture.table(),
+                expected,
+                "latest value of each key must survive {fault:?} during compaction"
+            );
             if is_last {
                 break;
             }
@@ -355,7 +363,11 @@ fn recovery_point_in_a_compaction_gap_loses_no_records() {
     let expected = all(&log);
     for point in (0..=log.end().0).map(Offset) {
         let (recovered, _) = open(&dir, TOPIC, Recover::From(point)).unwrap();
-        assert_eq!(all(&recovered), expected, "recovery point {point}");
+        assert_eq!(
+            all(&recovered),
+            expected,
+            "recovery from offset {point} must keep every batch"
+        );
     }
 }
 
@@ -370,13 +382,17 @@ fn compacted_log_recovers_during_and_after_a_truncation() {
             log.truncate_to(Offset(end)).unwrap();
             let expected = all(&log);
             (log, _) = open(&dir, TOPIC, Recover::From(point)).unwrap();
-            assert_eq!(all(&log), expected, "truncation to {target}");
+            assert_eq!(
+                all(&log),
+                expected,
+                "recovery must keep the batches that remain after truncation to {target}"
+            );
         }
     }
 }
 
 #[test]
-fn swap_interrupted_in_apache_kafka_is_completed_or_discarded() {
+fn recovery_completes_or_discards_a_compaction_segment_swap_left_by_apache_kafka() {
     let name = |base: i64, suffix: &str| format!("{base:020}.{suffix}");
     for (index_suffix, expected) in [
         ("index.swap", &[(1, 1)][..]),
@@ -401,7 +417,7 @@ fn swap_interrupted_in_apache_kafka_is_completed_or_discarded() {
 }
 
 #[test]
-fn tombstones_and_markers_remain_until_their_delete_horizon() {
+fn compaction_keeps_tombstones_and_transaction_markers_until_their_delete_horizon() {
     let mut fixture = Fixture::new();
     fixture.write(None, Compression::None, &[(1, Some(1))]);
     fixture.write(None, Compression::None, &[(1, None)]);

@@ -58,17 +58,21 @@ fn recovery_of_a_segment_torn_at_any_byte_keeps_all_complete_batches() {
             assert_eq!(
                 all(&opened),
                 log.batches[..whole],
-                "segment truncated to {len} bytes"
+                "recovery must keep every complete batch of a segment truncated to {len} bytes"
             );
             let kept = whole.checked_sub(1).map_or(0, |last| ends[last]);
             let cut = recovery.cut.map_or(0, |cut| cut.bytes as usize);
-            assert_eq!(cut, len - kept, "segment truncated to {len} bytes");
+            assert_eq!(
+                cut,
+                len - kept,
+                "recovery must discard only the partial batch of a segment truncated to {len} bytes"
+            );
         }
     }
 }
 
 #[test]
-fn recovery_truncates_trailing_zeros() {
+fn log_recovery_truncates_trailing_zeros_from_the_segment() {
     let log = written(4);
     let bytes = log.bytes();
     for options in BOTH {
@@ -204,15 +208,27 @@ fn flip_all(log: &Written, known: Known, options: LogOptions) {
                         !may_be && is_last && known < Known::Flushed,
                         "{case}: only a corrupt, unflushed last batch may be truncated"
                     );
-                    assert_eq!(all(&opened), good, "{case}");
+                    assert_eq!(
+                        all(&opened),
+                        good,
+                        "{case}: recovery must keep every batch before the corrupt one"
+                    );
                 }
                 Ok((opened, Recovery { unsure_from, .. })) => {
                     assert!(may_be, "{case}: recovery missed a detectable bit flip");
-                    assert_eq!(*all(&opened)[place].header(), header, "{case}");
+                    assert_eq!(
+                        *all(&opened)[place].header(),
+                        header,
+                        "{case}: recovery must keep a batch with an undetectable bit flip"
+                    );
                     // Who may have it from a leader is told.
                     let was = log.batches[place].header().base_offset;
                     let has_moved = header.base_offset != was;
-                    assert_eq!(unsure_from, has_moved.then_some(was), "{case}");
+                    assert_eq!(
+                        unsure_from,
+                        has_moved.then_some(was),
+                        "{case}: recovery must flag the offset as uncertain only if it changed"
+                    );
                 }
                 Err(e) => panic!("{case}: expected a corruption error, got {e}"),
             }

@@ -93,7 +93,11 @@ fn fails(operation: Operation, after: usize, error: io::ErrorKind, case: &str) -
     );
     let there = all(&log);
     let known = there.len().min(batches.len());
-    assert_eq!(there[..known], batches[..known], "{case}");
+    assert_eq!(
+        there[..known],
+        batches[..known],
+        "{case}: recovered batches must equal the appended ones"
+    );
     happened
 }
 
@@ -117,7 +121,7 @@ fn log_rejects_flushes_and_appends_after_a_failed_fsync() {
 }
 
 #[test]
-fn full_disk_fails_only_the_current_append() {
+fn log_stays_writable_after_an_append_fails_on_a_full_disk() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
     let first = batch(0, 0, 1, 10, 0);
@@ -166,7 +170,7 @@ fn opening_a_fully_flushed_log_does_not_fsync() {
         }
         assert!(
             dir.fault_is_pending(),
-            "unexpected {operation:?} on a flushed log of {count} batches"
+            "opening a flushed log must not fsync, but did {operation:?} with {count} batches"
         );
     }
 }

@@ -57,7 +57,7 @@ fn valid_indexes_are_reused_after_a_clean_shutdown() {
     let before = index_files(&dir);
     assert!(
         before.iter().all(|(_, bytes)| bytes.len() > 16),
-        "every index must exceed 16 bytes: {before:?}"
+        "test setup must produce index files larger than 16 bytes: {before:?}"
     );
     let (log, recovery) = open(&dir, SMALL, Recover::Closed(None)).unwrap();
     assert!(

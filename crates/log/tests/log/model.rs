@@ -92,7 +92,9 @@ impl History {
     }
 
     fn log(&mut self) -> &mut Log {
-        self.log.as_mut().expect("log should be open between steps")
+        self.log
+            .as_mut()
+            .expect("log should be open between random operations")
     }
 
     fn new_batch(&mut self) -> RecordBatch {

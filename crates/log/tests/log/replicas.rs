@@ -34,7 +34,7 @@ fn new_leader_epoch_is_checkpointed_before_its_first_batch() {
 }
 
 #[test]
-fn lazily_started_leader_epoch_is_checkpointed_with_its_first_batch() {
+fn begin_epoch_lazily_defers_the_leader_epoch_checkpoint_until_the_first_append() {
     let dir = MemDir::default();
     let checkpoint = || String::from_utf8(dir.bytes("leader-epoch-checkpoint").unwrap()).unwrap();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
@@ -63,7 +63,7 @@ fn log_rejects_appends_after_a_failed_leader_epoch_checkpoint_write() {
     let refused = log.append(batch(0, 1, 1, 10, 0).into_bytes(), 0);
     assert!(
         matches!(refused, Err(LogError::Failed { .. })),
-        "a failed log must reject appends, got {refused:?}"
+        "log must reject appends after an I/O error, got {refused:?}"
     );
 }
 
@@ -84,7 +84,7 @@ fn log_of_epochs(dir: &MemDir) {
 }
 
 #[test]
-fn voter_log_that_lost_all_its_batches_fails_to_open() {
+fn metadata_log_fails_to_open_if_its_segments_are_lost_but_its_epoch_checkpoint_remains() {
     let is_segment = |name: &String| name.ends_with(".log");
     let told = |dir: &MemDir, recover| match open(dir, VOTER, recover).map(|_| ()) {
         Err(refused @ LogError::Emptied { .. }) => refused.to_string(),
@@ -104,7 +104,10 @@ fn voter_log_that_lost_all_its_batches_fails_to_open() {
         // Also the second time: the first has not changed what tells of it.
         for _ in 0..2 {
             let refused = told(&dir, Recover::All);
-            assert!(refused.contains(text), "unexpected error: {refused}");
+            assert!(
+                refused.contains(text),
+                "error must report that the log's records were lost: {refused}"
+            );
         }
         // Records may have followed the snapshot, in its own epoch too.
         for snapshot_end in 1..=3 {
@@ -128,7 +131,7 @@ fn voter_log_that_lost_all_its_batches_fails_to_open() {
 }
 
 #[test]
-fn new_or_fully_truncated_voter_log_opens_successfully() {
+fn new_or_fully_truncated_metadata_log_opens_without_a_data_loss_error() {
     let dir = MemDir::default();
     for _ in 0..2 {
         let (log, _) = open(&dir, VOTER, Recover::All).unwrap();
@@ -155,7 +158,7 @@ fn write_and_cut(dir: &MemDir) -> Result<(), LogError> {
 }
 
 #[test]
-fn crash_during_append_or_truncation_is_not_reported_as_an_emptied_log() {
+fn crash_during_append_or_truncation_is_not_reported_as_loss_of_the_whole_log() {
     let mut rng = fastrand::Rng::with_seed(1);
     let operations = [
         Operation::Write,
@@ -174,7 +177,11 @@ fn crash_during_append_or_truncation_is_not_reported_as_an_emptied_log() {
             });
             // Where it stops, the crash comes.
             let acted = write_and_cut(&dir);
-            assert_eq!(acted.is_ok(), dir.fault_is_pending(), "{acted:?}");
+            assert_eq!(
+                acted.is_ok(),
+                dir.fault_is_pending(),
+                "append and truncation must fail only on an injected I/O error: {acted:?}"
+            );
             dir.crash(crash, |below| rng.usize(0..below));
             if let Err(error @ LogError::Emptied { .. }) = open(&dir, VOTER, Recover::All) {
                 panic!("{operation:?} {after}, {crash:?}: false report of data loss: {error}");
@@ -198,7 +205,7 @@ fn offsets(log: &klamm_log::Log) -> Vec<i64> {
 }
 
 #[test]
-fn producer_snapshots_are_deleted_with_their_records() {
+fn log_truncation_and_record_deletion_remove_out_of_range_producer_snapshots() {
     let dir = MemDir::default();
     let mut log = log_of_ten(&dir);
     for offset in [2, 4, 6, 8, 10] {

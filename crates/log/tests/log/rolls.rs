@@ -71,21 +71,25 @@ fn crash_during_segment_rolls_leaves_a_log_prefix_with_every_flushed_record() {
                 written.starts_with(&recovered) && log.end() >= flushed,
                 "seed {seed}: recovered log must be a prefix with every flushed record"
             );
-            assert_eq!(log.end().0, recovered.len() as i64, "seed {seed}");
+            assert_eq!(
+                log.end().0,
+                recovered.len() as i64,
+                "seed {seed}: log end offset must equal the number of recovered records"
+            );
             assert!(
                 crash != Crash::Process || recovered == written,
                 "seed {seed}: a process crash must lose no records"
             );
             assert!(
                 !dir.names().unwrap().concat().contains("pending"),
-                "seed {seed}: recovery must leave no pending files"
+                "seed {seed}: recovery must leave no temporary files of unfinished segment rolls"
             );
         }
     }
 }
 
 #[test]
-fn changed_index_interval_applies_to_later_batches() {
+fn changed_index_interval_bytes_applies_to_later_appends() {
     let dir = MemDir::default();
     let mut log = deferring(&dir, Recover::All);
     (0..2).for_each(|_| append(&mut log, 0));

@@ -90,7 +90,7 @@ fn sendfile_stops_at_the_end_of_an_externally_truncated_segment() {
 }
 
 #[test]
-fn stale_log_slice_never_returns_records_appended_after_a_truncation() {
+fn log_slice_taken_before_a_truncation_never_returns_the_records_appended_after_it() {
     for (to, is_reset) in [(2, false), (0, false), (4, true)] {
         let root = tempfile::tempdir().unwrap();
         let mut log = on_disk(root.path());
@@ -128,8 +128,16 @@ fn log_slice_below_the_truncation_offset_stays_readable() {
         let more = batch(log.end().0, 0, 1, 500, 10);
         log.append(more.into_bytes(), 0).unwrap();
         log.truncate_to(Offset(cut)).unwrap();
-        assert_eq!(sent(&first), (wanted.to_vec(), true), "truncation to {cut}");
-        assert_eq!(sent(&slice).1, cut == 10, "truncation to {cut}");
+        assert_eq!(
+            sent(&first),
+            (wanted.to_vec(), true),
+            "earlier read of offsets 0 to 2 must stay valid after truncation to {cut}"
+        );
+        assert_eq!(
+            sent(&slice).1,
+            cut == 10,
+            "truncation to {cut} must invalidate an earlier read only if it removes its records"
+        );
     }
     log.truncate_to(Offset(2)).unwrap();
     assert!(!sent(&first).1 && first.bytes().is_err());

@@ -205,7 +205,7 @@ fn quorum_state_file_is_replaced_atomically() {
 }
 
 #[test]
-fn lock_excludes_this_process_by_any_path_and_other_processes() {
+fn directory_lock_excludes_other_processes_and_a_second_lock_in_the_same_process() {
     const DIR_VARIABLE: &str = "KLAMM_TEST_LOCKED_DIR";
     let assert_held = |dir: &std::path::Path| {
         let error = DirLock::acquire(dir).unwrap_err();

@@ -89,7 +89,7 @@ pub(crate) fn whole(bytes: Bytes) -> Vec<RecordBatch> {
             batch
         }
         klamm_protocol::records::Batch::Legacy(_) => {
-            unreachable!("the test writes no legacy batches")
+            unreachable!("log must contain only v2 record batches")
         }
     });
     let batches: Vec<RecordBatch> = batches.collect();

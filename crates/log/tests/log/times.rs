@@ -36,7 +36,7 @@ fn timestamp_lookup_finds_the_first_record_at_or_after_the_timestamp() {
             assert_eq!(
                 found.map(|found| found.offset.0 as usize),
                 expected,
-                "{wanted}"
+                "wrong offset found for timestamp {wanted}"
             );
         }
     };

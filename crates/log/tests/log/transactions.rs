@@ -38,7 +38,7 @@ fn assert_complete(log: &Log) {
         assert_eq!(
             lookup(log, offset).unwrap(),
             Vec::from_iter(expected),
-            "offset {offset}"
+            "wrong aborted transactions for a read at offset {offset}"
         );
     }
 }

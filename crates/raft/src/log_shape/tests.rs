@@ -28,12 +28,16 @@ fn epoch_end_offset_is_the_start_offset_of_the_next_epoch() {
         (6, at(6, 6)),
         (9, at(6, 6)),
     ] {
-        assert_eq!(log.end_of(LeaderEpoch(epoch)), end, "epoch {epoch}");
+        assert_eq!(
+            log.end_of(LeaderEpoch(epoch)),
+            end,
+            "wrong end offset for leader epoch {epoch}"
+        );
     }
 }
 
 #[test]
-fn empty_log_after_a_snapshot_uses_the_snapshot_epoch() {
+fn last_epoch_of_an_empty_log_is_the_epoch_of_its_snapshot() {
     let mut log = LogShape::new(Offset(10));
     log.add_snapshot(at(4, 10), 7);
     assert_eq!(log.tip(), at(4, 10));
@@ -48,7 +52,7 @@ fn empty_log_after_a_snapshot_uses_the_snapshot_epoch() {
 /// Two Raft logs share a prefix and have no epoch in common after it. A follower must find the
 /// divergence point, however many rounds that takes.
 #[test]
-fn repeated_truncation_finds_the_divergence_point() {
+fn repeated_follower_truncation_stops_where_its_log_diverges_from_the_leaders() {
     let logs: &[&[i32]] = &[
         &[],
         &[1],
@@ -78,7 +82,7 @@ fn repeated_truncation_finds_the_divergence_point() {
             }
             assert!(
                 cut.end() >= common,
-                "truncated too far: {leader:?} {follower:?}"
+                "follower truncated below the divergence point: {leader:?} {follower:?}"
             );
             assert!(cut.end() <= leader.end());
         }
@@ -115,7 +119,11 @@ fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
         let mut trimmed = whole.clone();
         trimmed.add_snapshot(id, 7);
         trimmed.trim(id);
-        assert_eq!(trimmed.tip(), whole.tip(), "{id}");
+        assert_eq!(
+            trimmed.tip(),
+            whole.tip(),
+            "deleting the log before snapshot {id} must keep the log end offset and epoch"
+        );
         assert_eq!(trimmed.start(), id.offset);
         for place in [(1, 1), (1, 2), (3, 3), (3, 4), (3, 5), (6, 6)].map(|(e, o)| at(e, o)) {
             let expected = match place < id {
@@ -125,7 +133,7 @@ fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
             assert_eq!(
                 trimmed.locate(place),
                 expected,
-                "fetch position {place} with snapshot {id}"
+                "fetch position {place} must be redirected to snapshot {id} only if it is earlier"
             );
         }
     }

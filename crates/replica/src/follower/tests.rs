@@ -112,7 +112,11 @@ fn follower_truncates_a_diverging_log() {
             end: Offset(end),
         });
         let fetched = give(&mut replica, diverging).unwrap();
-        assert_eq!(replica.log().end(), Offset(cut), "{epoch} {end}");
+        assert_eq!(
+            replica.log().end(),
+            Offset(cut),
+            "wrong truncation offset for diverging epoch {epoch} with end offset {end}"
+        );
         match fetched {
             Fetched::Retry(_) => assert_eq!(cut, 10),
             Fetched::Cut {
@@ -125,7 +129,7 @@ fn follower_truncates_a_diverging_log() {
 }
 
 #[test]
-fn follower_requests_the_leaders_offsets_after_offset_out_of_range() {
+fn follower_requests_the_leaders_start_and_end_offsets_after_offset_out_of_range() {
     let cases = [
         (0, 8, 8, Some(Output::Truncate(Offset(8)))),
         (20, 30, 20, Some(Output::Restart(Offset(20)))),
@@ -200,7 +204,7 @@ fn follower_fetches_from_the_batch_start_after_truncating_inside_a_batch() {
 }
 
 #[test]
-fn retention_during_a_fetch_does_not_lose_the_high_watermark() {
+fn follower_updates_its_high_watermark_even_if_retention_runs_during_the_fetch() {
     let mut replica = follower();
     let request = replica.next_fetch().unwrap();
     replica.log_start_moved(Offset(3));
@@ -239,7 +243,7 @@ fn divergence_below_the_log_start_offset_fully_truncates_the_log() {
 }
 
 #[test]
-fn follower_refetches_everything_if_the_leader_log_ends_below_its_start_offset() {
+fn follower_truncates_fully_if_its_log_start_offset_exceeds_the_leaders_log_end_offset() {
     let mut replica = follower();
     replica.log_start_moved(Offset(6));
     out_of_range(&mut replica, 1, 3);
@@ -248,7 +252,7 @@ fn follower_refetches_everything_if_the_leader_log_ends_below_its_start_offset()
 }
 
 #[test]
-fn empty_log_outside_the_isr_restarts_at_the_leaders_log_start_offset() {
+fn empty_follower_outside_the_isr_truncates_fully_to_the_leaders_log_start_offset() {
     for leader_start in [0, 10, 100, 110] {
         let mut replica = follower_with(empty_log(100), &[1], &[]);
         outputs(&mut replica);

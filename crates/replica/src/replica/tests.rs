@@ -116,7 +116,7 @@ fn produce_is_acknowledged_once_the_whole_isr_has_replicated_it() {
 }
 
 #[test]
-fn high_watermark_does_not_advance_below_min_isr() {
+fn high_watermark_does_not_advance_while_the_isr_is_smaller_than_min_isr() {
     let mut replica = leader(&[0]);
     let refused = replica.admit(&header(), Acks::All);
     let error = ProduceError::NotEnoughReplicas {
@@ -237,7 +237,7 @@ fn follower_that_keeps_fetching_an_idle_partition_stays_in_the_isr_after_an_appe
 /// The directory of a follower fails while its broker lives on: who waits for a record is answered when
 /// the controller has taken it out of the ISR.
 #[test]
-fn follower_removed_from_the_isr_holds_back_the_high_watermark_only_on_rejoining() {
+fn high_watermark_ignores_a_follower_removed_from_the_isr_until_it_catches_up_again() {
     let mut replica = leader(&[0, 1, 2]);
     append(&mut replica);
     for id in [1, 2] {
@@ -261,7 +261,7 @@ fn follower_removed_from_the_isr_holds_back_the_high_watermark_only_on_rejoining
 
 /// Who waits for a record is answered also where nothing comes any more but the time.
 #[test]
-fn idle_follower_outside_the_isr_stops_holding_back_the_high_watermark() {
+fn follower_outside_the_isr_holds_back_the_high_watermark_only_for_replica_lag_time_max() {
     let mut replica = leader(&[0, 1]);
     fetch(&mut replica, 2, 0).unwrap();
     let refused = Err(ErrorCode::INELIGIBLE_REPLICA);
@@ -291,7 +291,7 @@ fn idle_follower_outside_the_isr_stops_holding_back_the_high_watermark() {
 }
 
 #[test]
-fn lowering_min_isr_advances_the_high_watermark_on_the_next_tick() {
+fn lowering_min_isr_advances_the_high_watermark_without_a_new_fetch_or_produce() {
     let mut replica = leader(&[0]);
     let end = append(&mut replica);
     replica.set_settings(Settings::default());
@@ -300,7 +300,7 @@ fn lowering_min_isr_advances_the_high_watermark_on_the_next_tick() {
 }
 
 #[test]
-fn fetch_validates_the_leader_epoch_and_replica_state() {
+fn fetch_fails_with_a_wrong_leader_epoch_or_on_a_follower_or_offline_replica() {
     let mut replica = leader(&[0, 1]);
     let consumer = |isolation| Reader::Consumer {
         isolation,

@@ -85,7 +85,7 @@ fn pending_isr_change_survives_a_redundant_metadata_update() {
 
 /// Broker 0 never sees the epoch in which broker 2 led and broker 1 truncated the record.
 #[test]
-fn leader_that_skips_an_epoch_resets_its_follower_offsets() {
+fn reelected_leader_that_missed_an_epoch_discards_its_stale_follower_fetch_offsets() {
     let mut world = World::new();
     for step in [
         Step::Produce(0, true),

@@ -238,7 +238,7 @@ impl World {
                 Output::HighWatermark(to) => {
                     assert!(
                         to > node.high_watermark,
-                        "a high watermark update must increase it"
+                        "the high watermark must increase with every update"
                     );
                     node.high_watermark = to;
                 }

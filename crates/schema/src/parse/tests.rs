@@ -103,7 +103,7 @@ fn invalid_schema_error_includes_the_field_path() {
 }
 
 #[test]
-fn recursive_struct_is_rejected() {
+fn message_schema_with_a_recursive_struct_is_rejected() {
     assert_eq!(
         error(
             r#"{"name": "A", "type": "Loop", "versions": "0+", "fields": [

@@ -137,7 +137,10 @@ fn failed_aws_credential_source_does_not_fall_back_to_another_identity() {
             KEY,
             &[("never matches", "")],
         );
-        assert!(error.contains(expected), "unexpected error: {error}");
+        assert!(
+            error.contains(expected),
+            "error must explain why the AWS profile failed: {error}"
+        );
     }
     assert!(resolve(&[], &[], &[]).contains("instance metadata: disabled"));
 }
@@ -158,7 +161,7 @@ fn section(header: &str, key_id: &str) -> String {
 }
 
 #[test]
-fn aws_profile_files_are_found_and_parsed_as_in_java() {
+fn aws_profile_files_are_located_and_parsed_as_in_the_java_sdk() {
     let credentials = section("reader", "READER") + &section("profile reader", "PREFIXED");
     let config = section("profile default", "DEFAULT")
         + "s3 =\n  aws_access_key_id = NESTED\n"
@@ -186,7 +189,7 @@ fn aws_profile_files_are_found_and_parsed_as_in_java() {
         assert_eq!(
             resolve(&[], &[base[0], base[1], variable], &[]),
             expected,
-            "{variable:?}"
+            "wrong AWS access key ID with {variable:?}"
         );
     }
 }
@@ -272,13 +275,13 @@ fn aws_region_in_the_broker_host_name_takes_precedence() {
         assert_eq!(
             provider.region(host, is_bearer).as_deref(),
             Ok(region),
-            "{host}"
+            "wrong AWS region for broker host {host}"
         );
     }
 }
 
 #[test]
-fn aws_region_sources_that_java_ignores_have_the_lowest_precedence() {
+fn active_aws_profile_region_overrides_aws_default_region_and_the_jaas_profile() {
     let home = home(&[(
         ".aws/config",
         "[default]\nregion=a\n[profile jaas]\nregion=b",
@@ -302,7 +305,7 @@ fn sigv4_timestamps_handle_leap_years() {
 fn endless_credential_process_output_is_an_error() {
     let error = super::provider::run_process("yes")
         .err()
-        .expect("endless output should be rejected");
+        .expect("endless credential_process output should be rejected");
     assert!(
         error.contains("larger than 8 MiB"),
         "expected a size limit error, got {error}"

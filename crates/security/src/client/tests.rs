@@ -11,7 +11,7 @@ pub(crate) fn load(text: &str) -> Result<(ClientSecurity, Vec<Warning>), String>
 }
 
 #[test]
-fn debug_output_contains_no_secret() {
+fn client_security_debug_output_omits_the_sasl_password() {
     let loaded = format!(
         "{:?}",
         load(PLAIN).expect("security config should be valid")
@@ -23,7 +23,7 @@ fn debug_output_contains_no_secret() {
 }
 
 #[test]
-fn every_unused_setting_gets_a_warning() {
+fn unused_ssl_sasl_and_jaas_settings_each_cause_a_warning() {
     let text = PLAIN.replace(';', " debug=true;") + "ssl.key.password=hunter2\nsasl.mechanisms=x";
     let (_, warnings) = load(&text).expect("security config should be valid");
     assert_eq!(
@@ -79,7 +79,7 @@ const OAUTH: &str = "sasl.mechanism=OAUTHBEARER\n\
     sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 
 #[test]
-fn msk_iam_sends_a_signed_request_with_aws_msk_iam_and_oauthbearer() {
+fn msk_iam_login_sends_a_signed_request_with_both_sasl_mechanisms() {
     let payload = first_message(
         "sasl.mechanism=AWS_MSK_IAM\n\
          sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;\n\
@@ -168,6 +168,6 @@ fn jaas_file_may_have_several_login_modules() {
 
 #[cfg(not(feature = "tls"))]
 #[test]
-fn tls_is_rejected_without_the_feature() {
+fn ssl_security_protocol_is_rejected_in_a_build_without_the_tls_feature() {
     assert!(load("security.protocol=SSL").is_err_and(|error| error.contains("no TLS support")));
 }

@@ -151,12 +151,16 @@ mod tests {
                 ("HTTP_PROXY", VARIABLE.1),
                 ("KAFKA_OPTS", options),
             ];
-            assert_eq!(route(url, &variables), expected, "{url} {options}");
+            assert_eq!(
+                route(url, &variables),
+                expected,
+                "wrong proxy for {url} with JVM options {options}"
+            );
         }
     }
 
     #[test]
-    fn excluded_and_local_hosts_bypass_the_proxy() {
+    fn local_hosts_and_hosts_in_no_proxy_or_non_proxy_hosts_bypass_the_proxy() {
         let variables = [
             VARIABLE,
             ("no_proxy", "a.test, .b.test,c.test:8443,192.0.2.0/25,"),
@@ -168,7 +172,7 @@ mod tests {
             assert_eq!(
                 route(&format!("https://{host}"), &variables),
                 "direct",
-                "{host}"
+                "{host} must bypass the proxy"
             );
         }
         for host in [
@@ -182,7 +186,7 @@ mod tests {
             assert_eq!(
                 route(&format!("https://{host}"), &variables),
                 "env.test:3128",
-                "{host}"
+                "{host} must use the proxy"
             );
         }
         assert_eq!(

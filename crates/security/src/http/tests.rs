@@ -68,7 +68,11 @@ fn redirect_to_the_same_origin_repeats_the_request() {
             format!("307 X\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n")
         });
         let body = post(&format!("{url}/a/old?b=/"), &Options::default(), &[]);
-        assert_eq!(body.as_deref(), Ok("hello"), "{location}");
+        assert_eq!(
+            body.as_deref(),
+            Ok("hello"),
+            "client must follow the redirect to {location}"
+        );
         let last = requests
             .try_iter()
             .last()
@@ -81,7 +85,7 @@ fn redirect_to_the_same_origin_repeats_the_request() {
 }
 
 #[test]
-fn cross_origin_302_and_looping_redirects_are_rejected() {
+fn http_client_rejects_cross_origin_redirects_302_redirects_and_redirect_loops() {
     let (other, leaked) = serve(|_| "200 OK\r\n\r\n".to_owned());
     for (status, location, expected_requests) in [
         (307, other.clone(), 1),
@@ -163,7 +167,7 @@ fn malformed_urls_are_rejected() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn https_is_tunnelled_through_the_proxy_and_verified() {
+fn https_request_is_tunnelled_through_the_proxy_and_verifies_the_server_host_name() {
     let (acceptor, trusted) = tls_acceptor();
     let (sender, tunnels) = mpsc::channel();
     // The proxy also plays the endpoint. It ends the body without a length or close_notify.
@@ -288,13 +292,21 @@ fn only_the_strimzi_option_disables_token_endpoint_hostname_verification() {
         let properties = klamm_config::Properties::parse("f", &text).unwrap();
         let (security, warnings) = crate::ClientSecurity::load(&properties, &env).unwrap();
         let error = security.sasl().unwrap().start("broker").err().unwrap();
-        assert_eq!(requests.try_recv().is_ok(), is_sent, "{handler} {prefix}");
+        assert_eq!(
+            requests.try_recv().is_ok(),
+            is_sent,
+            "wrong hostname verification result for handler {handler} with option prefix {prefix}"
+        );
         assert!(
             !error.to_string().contains("skip"),
             "error must not suggest skipping verification: {error}"
         );
         let is_ignored = |it: &klamm_config::Warning| it.what.contains("identification");
-        assert_eq!(warnings.iter().any(is_ignored), !is_sent, "{warnings:?}");
+        assert_eq!(
+            warnings.iter().any(is_ignored),
+            !is_sent,
+            "hostname verification option must cause a warning only if ignored: {warnings:?}"
+        );
     }
 }
 

@@ -19,12 +19,16 @@ fn sasl_plain_accepts_only_a_configured_user_with_the_correct_password() {
         ("\0alice\0a\0", Err(Rejection::Malformed)),
         ("", Err(Rejection::Malformed)),
     ] {
-        assert_eq!(users.verify(message.as_bytes()), expected, "{message:?}");
+        assert_eq!(
+            users.verify(message.as_bytes()),
+            expected,
+            "wrong SASL/PLAIN authentication result for {message:?}"
+        );
     }
 }
 
 #[test]
-fn sasl_plain_accepts_non_ascii_credentials_as_java_decodes_them() {
+fn sasl_plain_accepts_non_ascii_credentials_read_as_utf8_or_as_latin1() {
     let users = PlainUsers::new([("ops", "a§"), ("é", "b"), ("ö", "c"), ("Ã¶", "d")]);
     for (message, is_accepted) in [
         ("\0ops\0a§", true),
@@ -36,7 +40,7 @@ fn sasl_plain_accepts_non_ascii_credentials_as_java_decodes_them() {
         assert_eq!(
             users.verify(message.as_bytes()).is_ok(),
             is_accepted,
-            "{message:?}"
+            "wrong SASL/PLAIN authentication result for {message:?}"
         );
     }
 }
@@ -135,7 +139,7 @@ fn ssl_principal_mapping_rules_match_apache_kafka() {
                 .apply(SUBJECT)
                 .as_deref(),
             expected,
-            "{rules}"
+            "wrong principal for mapping rules {rules}"
         );
     }
     for rules in [
@@ -157,7 +161,7 @@ fn ssl_principal_mapping_rules_match_apache_kafka() {
 
 /// The encoding and the expected name come from Java's `X500Principal`.
 #[test]
-fn certificate_subject_is_formatted_as_in_java() {
+fn certificate_subject_is_formatted_like_javas_x500_principal() {
     let der = BASE64_STANDARD.decode("MEsxETAPBgoJkiaJk/IsZAEZFgF4MSIwDwYDVQQDDAggw6ksTz0jIDAPBgoJkiaJk/IsZAEBEwF1MRIwEAYJKoZIhvcNAQkBFgNhQGI=").unwrap();
     assert_eq!(
         distinguished_name(&der).unwrap(),
@@ -211,7 +215,7 @@ fn most_specific_listener_config_applies_and_unused_keys_are_reported() {
 }
 
 #[test]
-fn listener_section_of_the_jaas_file_takes_precedence() {
+fn listener_prefixed_jaas_section_takes_precedence_over_the_kafka_server_section() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let opts = format!(
         "-Djava.security.auth.login.config={}",

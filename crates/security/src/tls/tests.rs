@@ -211,7 +211,7 @@ fn connect(
 }
 
 #[test]
-fn pkcs12_key_store_sends_only_the_chain_of_its_key() {
+fn tls_handshake_omits_pkcs12_key_store_certificates_outside_the_keys_chain() {
     let root = ca().issue("root", None);
     let issuer = ca().issue("issuer", Some(&root));
     let namesake = ca().issue("issuer", Some(&root));
@@ -265,7 +265,10 @@ fn pkcs12_trust_store_trusts_only_trusted_entries_and_key_entry_leaf_certificate
             let client = client([presenting(peer), trusting(&[&root])]);
             connect(&client, HOST, &server).is_ok()
         });
-        assert_eq!(admitted, expected, "case {index}");
+        assert_eq!(
+            admitted, expected,
+            "trust store {index} accepted the wrong set of client certificates"
+        );
     }
 }
 
@@ -336,13 +339,13 @@ fn tls_handshake_error_explains_why_the_certificate_was_rejected() {
         );
         assert!(
             errors.client.contains(reported_to_client),
-            "client error must explain why the server rejected it: {errors:?}"
+            "client error must explain why the server rejected its certificate: {errors:?}"
         );
     }
 }
 
 #[test]
-fn unsupported_wildcard_error_shows_the_pattern_and_does_not_suggest_skipping() {
+fn unsupported_wildcard_san_error_shows_the_san_and_does_not_suggest_skipping_verification() {
     for (pattern, host) in [("*.headless", "b0.headless"), ("*.*.ns.svc", "a.b.ns.svc")] {
         let mut template = leaf();
         template.dns_name = Some(pattern);
@@ -358,7 +361,7 @@ fn unsupported_wildcard_error_shows_the_pattern_and_does_not_suggest_skipping() 
 }
 
 #[test]
-fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
+fn tls_version_and_cipher_suite_are_negotiated_as_in_java() {
     const WITH_UNSUPPORTED: &str = "TLS_ECDH_RSA_WITH_AES_256_GCM_SHA384,\
         TLS_EMPTY_RENEGOTIATION_INFO_SCSV,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     let mut template = leaf();
@@ -386,7 +389,7 @@ fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
 }
 
 #[test]
-fn dhe_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
+fn dhe_cipher_suite_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
     const DHE: &str = "TLS_DHE_RSA_WITH_AES_128_GCM_SHA256";
     let mut template = leaf();
     template.is_rsa = true;
@@ -415,7 +418,7 @@ fn dhe_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
 }
 
 #[test]
-fn unsupported_cipher_suites_cause_a_warning_but_default_class_names_do_not() {
+fn client_warns_of_unsupported_cipher_suites_but_not_of_default_ssl_and_login_classes() {
     let (_, warnings) = load(
         "security.protocol=SASL_SSL
         ssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_TYPO,TLS_EMPTY_RENEGOTIATION_INFO_SCSV
@@ -477,7 +480,7 @@ fn key_store_and_trust_store_reload_independently_if_one_is_invalid() {
 }
 
 #[test]
-fn invalid_tls_store_override_does_not_stop_reloading_of_the_current_files() {
+fn key_and_trust_stores_keep_reloading_after_a_dynamic_config_sets_an_invalid_path() {
     let nodes = ["a", "b", "c"].map(|name| leaf().issue(name, None));
     // The file serves as both stores, so the listener admits only the node that it presents.
     let write = |file: &NamedTempFile, node| {

@@ -13,7 +13,7 @@ fn control_of(append: &Append) -> Vec<(Offset, ControlRecord)> {
         .unwrap();
     match batch {
         Batch::V2(batch) => ControlRecord::read(&batch).unwrap(),
-        Batch::Legacy(batch) => panic!("unexpected legacy batch: {batch:?}"),
+        Batch::Legacy(batch) => panic!("expected a v2 record batch, got {batch:?}"),
     }
 }
 
@@ -40,7 +40,7 @@ fn single_voter_elects_itself_immediately() {
     );
     // The epoch starts with a leader change, then the bootstrap snapshot's control records.
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("last output must be an append: {outputs:?}");
+        panic!("new leader must append its control records to the log: {outputs:?}");
     };
     assert_eq!((append.base, append.end), (Offset(0), Offset(3)));
     let control = control_of(append);
@@ -76,7 +76,7 @@ fn new_leader_does_not_rewrite_a_voter_set_that_is_already_in_the_log() {
     let mut world = World::start(settings(1), start);
     let outputs = world.outputs();
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("last output must be an append: {outputs:?}");
+        panic!("new leader must append its control records to the log: {outputs:?}");
     };
     assert_eq!((append.base, append.end), (Offset(3), Offset(4)));
     assert_eq!(
@@ -99,7 +99,7 @@ fn new_leader_writes_its_changed_endpoint_to_the_voter_set() {
     let mut world = World::start(settings(1), start);
     let outputs = world.outputs();
     let Some(Output::Append(append)) = outputs.last() else {
-        panic!("last output must be an append: {outputs:?}");
+        panic!("new leader must append its control records to the log: {outputs:?}");
     };
     assert_eq!(append.end, Offset(6));
     assert_eq!(world.raft.voters().voter(BrokerId(1)), Some(&voter(1)));
@@ -117,7 +117,7 @@ fn single_voter_commits_records_once_they_are_flushed() {
     let outputs = world.outputs();
     assert!(
         matches!(outputs[..], [Output::Append(_)]),
-        "expected only an append: {outputs:?}"
+        "leader must only append the batch, and not commit it before the flush: {outputs:?}"
     );
     assert_eq!(world.raft.high_watermark(), Some(Offset(3)));
     world.flush(&outputs);
@@ -125,7 +125,7 @@ fn single_voter_commits_records_once_they_are_flushed() {
 }
 
 #[test]
-fn append_requires_leadership_and_valid_batches() {
+fn raft_append_rejects_a_wrong_leader_epoch_and_invalid_batches() {
     let mut world = World::new([1]);
     world.elected();
     let now = world.now;
@@ -179,7 +179,7 @@ const APACHE_KAFKAS_FIRST_BATCH: &str = "\
     302e317461000000000100000000";
 
 #[test]
-fn first_batch_matches_apache_kafka_byte_for_byte() {
+fn first_metadata_log_batch_matches_apache_kafka_byte_for_byte() {
     let directory = "h4242cEUTfOBDOL9Y9rwPQ".parse().unwrap();
     let endpoint = Endpoint {
         host: "127.0.0.1".into(),

@@ -67,7 +67,7 @@ fn follower_flushes_before_the_next_fetch() {
     both.extend_from_slice(&batch(12, 4)[..50]);
     let outputs = world.respond(id, records(4, both.freeze(), 11));
     let Output::Append(append) = &outputs[0] else {
-        panic!("first output must be an append: {outputs:?}");
+        panic!("follower must first append the fetched records: {outputs:?}");
     };
     // The partial batch is dropped and fetched again.
     assert_eq!((append.base, append.end), (Offset(10), Offset(12)));
@@ -131,7 +131,7 @@ fn diverging_follower_truncates_and_resumes_fetching() {
 }
 
 #[test]
-fn committed_records_are_never_truncated() {
+fn follower_refuses_to_truncate_below_its_high_watermark() {
     let (mut world, id) = follower();
     let outputs = world.respond(id, records(4, Bytes::new(), 10));
     let (id, _) = sent_fetch(&outputs);
@@ -230,16 +230,20 @@ fn preferred_successor_starts_an_election_immediately_on_end_quorum_epoch() {
     assert_eq!(
         votes(&second.wait(501)),
         2,
-        "the second successor must start an election after its backoff"
+        "the second preferred successor must start an election after its backoff"
     );
 }
 
 #[test]
-fn only_negative_placeholder_node_ids_resolve_to_bootstrap_servers() {
+fn bootstrap_servers_have_negative_node_ids_starting_at_minus_2() {
     let raft = World::new(1..=3).raft;
     assert_eq!(raft.bootstrap_server(BrokerId(-2)), Some(&endpoint(1)));
     assert_eq!(raft.bootstrap_server(BrokerId(-4)), Some(&endpoint(3)));
     for id in [i32::MIN, -5, -1, 0, 1, i32::MAX] {
-        assert_eq!(raft.bootstrap_server(BrokerId(id)), None, "{id}");
+        assert_eq!(
+            raft.bootstrap_server(BrokerId(id)),
+            None,
+            "node ID {id} must not resolve to a bootstrap server"
+        );
     }
 }

@@ -7,7 +7,7 @@ use super::support::*;
 use crate::*;
 
 #[test]
-fn quorum_bumps_its_epoch_past_an_observer_stuck_in_a_future_epoch() {
+fn leader_bumps_its_epoch_so_that_an_observer_with_a_higher_epoch_can_fetch() {
     for count in [1, 3] {
         let mut network = Network::dynamic(count);
         let start = Start {
@@ -32,7 +32,7 @@ fn quorum_bumps_its_epoch_past_an_observer_stuck_in_a_future_epoch() {
 }
 
 #[test]
-fn fetch_with_unknown_records_or_a_corrupt_future_epoch_causes_no_epoch_bump() {
+fn leader_does_not_bump_its_epoch_for_a_replica_with_a_longer_log_or_a_near_max_epoch() {
     for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
         let mut world = World::new([1]);
         world.elected();
@@ -49,13 +49,17 @@ fn fetch_with_unknown_records_or_a_corrupt_future_epoch_causes_no_epoch_bump() {
                 (round >= 2).then_some(expected)
             );
         }
-        assert_eq!(world.raft.epoch(), LeaderEpoch(1), "{epoch} {tip:?}");
+        assert_eq!(
+            world.raft.epoch(),
+            LeaderEpoch(1),
+            "Fetch with epoch {epoch} and log end {tip:?} must not bump the leader's epoch"
+        );
     }
 }
 
 /// The leader was reformatted or restored, and node 5 has the last copy of the metadata.
 #[test]
-fn replica_with_newer_records_blocks_an_epoch_bump_for_other_replicas() {
+fn leader_never_bumps_its_epoch_for_an_observer_if_another_replica_has_newer_records() {
     let mut world = World::new([1]);
     world.elected();
     world.request(17, Request::Fetch(fetch(5, 15, (14, 900))));
@@ -67,18 +71,22 @@ fn replica_with_newer_records_blocks_an_epoch_bump_for_other_replicas() {
 }
 
 #[test]
-fn epoch_bump_delay_restarts_after_a_gap_in_future_epoch_fetches() {
+fn leader_bumps_its_epoch_only_after_sustained_fetches_with_a_higher_epoch() {
     let mut world = World::new([1]);
     world.elected();
     for (pause, epoch) in [(0, 1), (60_000, 1), (4_000, 1), (4_000, 1_016)] {
         world.wait(pause);
         world.request(17, Request::Fetch(fetch(5, 15, (0, 0))));
-        assert_eq!(world.raft.epoch(), LeaderEpoch(epoch), "after {pause} ms");
+        assert_eq!(
+            world.raft.epoch(),
+            LeaderEpoch(epoch),
+            "wrong leader epoch after a gap of {pause} ms between Fetch requests"
+        );
     }
 }
 
 #[test]
-fn partitioned_leader_does_not_bump_its_epoch_past_its_successor() {
+fn network_partitioned_leader_does_not_bump_its_epoch_past_its_successor() {
     let mut network = Network::dynamic(3);
     let old = network.leader().unwrap();
     let epoch = network.node(old).epoch().0;

@@ -141,6 +141,6 @@ fn raft_invariants_hold_under_random_peer_messages() {
     }
     assert!(
         led.min(stalled).min(installed) > 100,
-        "too little coverage: {led} leader steps, {stalled} stalled steps, {installed} snapshots"
+        "test covers too few cases: {led} as leader, {stalled} disk stalls, {installed} snapshots"
     );
 }

@@ -44,7 +44,7 @@ fn fetch_returns_records_from_the_fetch_offset() {
 }
 
 #[test]
-fn voter_whose_log_end_offset_regressed_is_reported() {
+fn leader_reports_a_voter_whose_log_end_offset_decreased() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let mut fetch_from = |replica, offset| {
@@ -92,7 +92,11 @@ fn fetch_returns_the_leader_endpoint_for_the_request_listener() {
             .iter()
             .map(|node| &*node.host)
             .collect();
-        assert_eq!(hosts, Vec::from_iter(host), "{listener} {version}");
+        assert_eq!(
+            hosts,
+            Vec::from_iter(host),
+            "wrong leader endpoint on listener {listener} in Fetch v{version}"
+        );
         let leader = &response.responses[0].partitions[0].current_leader;
         assert_eq!((leader.leader_id, leader.leader_epoch), (1, 1));
     }
@@ -132,7 +136,7 @@ fn invalid_fetch_requests_return_the_same_errors_as_apache_kafka() {
         assert_eq!(
             fetched(&mut world, request.clone()),
             (error, None),
-            "{request:?}"
+            "wrong Fetch error for {request:?}"
         );
     }
     let mut follower = World::new([1, 2, 3]);
@@ -201,7 +205,11 @@ fn observer_fetch_waits_for_committed_records() {
     // A new observer Fetch does not receive uncommitted records either.
     assert!(answers(world.request(17, waiting)).is_empty());
     let answers = answers(world.flush(&appended));
-    assert_eq!(answers.len(), 2, "{answers:?}");
+    assert_eq!(
+        answers.len(),
+        2,
+        "both observer Fetch requests must complete on commit: {answers:?}"
+    );
     for answer in answers {
         let (response, read) = expect_fetch_response(vec![Output::Answer(answer)]);
         assert!(matches!(
@@ -216,7 +224,7 @@ fn observer_fetch_waits_for_committed_records() {
 }
 
 #[test]
-fn expired_observer_fetch_returns_available_records() {
+fn observer_fetch_returns_uncommitted_records_once_max_wait_expires() {
     let mut world = leader();
     world
         .raft
@@ -296,7 +304,7 @@ fn described(
 }
 
 #[test]
-fn describe_quorum_reports_caught_up_times() {
+fn describe_quorum_reports_last_fetch_and_last_caught_up_timestamps() {
     let mut world = leader();
     let start = world.now.timestamp_ms;
     world.request(17, Request::Fetch(fetch(5, 1, (0, 0))));
@@ -349,7 +357,7 @@ fn describe_quorum_fails_on_a_follower_or_for_another_topic() {
 }
 
 #[test]
-fn commit_requires_a_majority() {
+fn high_watermark_advances_only_once_a_majority_of_voters_has_the_records() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     assert_eq!(world.raft.high_watermark(), None);

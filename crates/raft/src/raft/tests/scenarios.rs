@@ -46,7 +46,7 @@ fn assert_failover(limit: u64, fail: fn(&mut Network, i32)) {
 }
 
 #[test]
-fn killed_leader_is_replaced_after_one_fetch_retry() {
+fn killed_leader_is_replaced_without_waiting_for_the_fetch_timeout() {
     assert_failover(50, Network::kill);
 }
 
@@ -60,14 +60,14 @@ fn resigned_leader_is_replaced_immediately() {
 
 /// KAFKA-20514: the observer must not stay with the unreachable leader.
 #[test]
-fn frozen_leader_is_replaced_after_the_fetch_timeout() {
+fn unresponsive_leader_is_replaced_after_the_fetch_timeout() {
     assert_failover(2_050, |network, id| {
         network.frozen.insert(id);
     });
 }
 
 #[test]
-fn follower_that_cannot_reach_a_healthy_leader_does_not_depose_it() {
+fn follower_that_cannot_reach_a_healthy_leader_causes_no_leader_change() {
     for count in [3, 5] {
         let mut network = Network::dynamic(count);
         let leader = network.leader().unwrap();
@@ -103,7 +103,7 @@ fn elections_back_off_while_leaders_advertise_unreachable_addresses() {
 }
 
 #[test]
-fn successive_failovers_do_not_back_off() {
+fn successive_leader_failovers_are_not_delayed_by_election_backoff() {
     let mut network = Network::dynamic(3);
     for _ in 0..6 {
         let (old, now) = (network.leader().unwrap(), network.now);
@@ -120,7 +120,7 @@ fn successive_failovers_do_not_back_off() {
 
 /// KAFKA-15489, and KAFKA-19605 for the busy loop.
 #[test]
-fn leader_without_a_majority_resigns_and_retries_back_off() {
+fn leader_without_a_majority_resigns_and_nodes_retry_requests_with_backoff() {
     let mut network = Network::dynamic(2);
     network.start(9, settings(9), Start::default());
     network.kill(3 - network.leader().unwrap());
@@ -215,7 +215,7 @@ fn removed_leader_commits_its_removal_and_becomes_an_observer() {
 }
 
 #[test]
-fn leader_whose_removal_is_uncommitted_can_be_elected_again() {
+fn removal_of_the_leader_from_the_voter_set_completes_even_if_it_resigns_before_commit() {
     let mut network = Network::dynamic(2);
     let leader = network.leader().unwrap();
     network.frozen.insert(3 - leader);
@@ -242,7 +242,7 @@ fn auto_join_does_not_add_a_removed_voter_again() {
 }
 
 #[test]
-fn auto_join_replaces_a_voter_only_after_it_has_stopped() {
+fn auto_join_replaces_a_voter_with_the_same_node_id_only_after_that_voter_stops() {
     // One of the three is the leader.
     for id in 1..=3 {
         let mut network = Network::dynamic(3);

@@ -170,7 +170,11 @@ fn invalid_fetch_snapshot_requests_return_the_same_errors_as_apache_kafka() {
             Some(topic) => topic.partitions[0].error_code,
             None => response.error_code,
         };
-        assert_eq!((ErrorCode(code), read), (error, None), "{request:?}");
+        assert_eq!(
+            (ErrorCode(code), read),
+            (error, None),
+            "wrong FetchSnapshot error for {request:?}"
+        );
     }
 }
 
@@ -258,7 +262,7 @@ fn snapshot_is_fetched_in_chunks_and_replaces_the_log() {
 }
 
 #[test]
-fn fetch_resumes_at_the_snapshot_end() {
+fn follower_fetches_from_the_snapshot_end_offset_after_installing_a_snapshot() {
     let (mut world, request) = redirected();
     world.respond(request, part(ErrorCode::NONE, 0, b"all of it "));
     world.raft.snapshot_installed(id(3, 20), 10, &[], world.now);

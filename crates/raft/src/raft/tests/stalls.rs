@@ -36,7 +36,7 @@ fn waiting_for_flush() -> World {
 }
 
 #[test]
-fn stalled_leader_is_replaced_and_rejoins_as_a_follower() {
+fn leader_with_a_stalled_disk_is_replaced_and_rejoins_as_a_follower() {
     for count in [3, 5] {
         let mut network = Network::dynamic(count);
         let old = network.leader().unwrap();
@@ -86,7 +86,7 @@ fn leader_with_a_stalled_disk_does_not_resign_if_the_others_lack_a_majority() {
         let raft = &network.nodes[&leader];
         assert!(
             raft.is_leader() && raft.is_disk_stalled(),
-            "{count} voters: the leader must detect the stall and remain leader"
+            "{count} voters: the leader must detect its disk stall and remain leader"
         );
         let mut progress = raft.voter_progress(network.now).into_iter();
         assert!(progress.any(|voter| voter.id == BrokerId(leader) && !voter.is_caught_up));
@@ -107,7 +107,7 @@ fn disk_stall_on_every_voter_does_not_bump_the_epoch() {
 }
 
 #[test]
-fn disks_that_are_all_slower_than_the_fetch_timeout_cause_no_election() {
+fn no_election_starts_if_every_voter_flushes_slower_than_the_fetch_timeout() {
     let mut network = Network::dynamic(3);
     let before = epochs(&network);
     network.flush_ms.extend((1..=3).map(|id| (id, 2_400)));
@@ -116,7 +116,7 @@ fn disks_that_are_all_slower_than_the_fetch_timeout_cause_no_election() {
 }
 
 #[test]
-fn slow_disk_causes_at_most_one_election() {
+fn slow_disk_on_the_leader_causes_at_most_one_election() {
     for (flush_ms, elections) in [(2_500, 0), (3_500, 1), (8_000, 1)] {
         let mut network = Network::dynamic(3);
         let leader = network.leader().unwrap();
@@ -154,20 +154,24 @@ fn node_with_a_stalled_disk_rejects_votes_and_persists_nothing() {
         world.wait_for_deadline();
     }
     let outputs = world.request(2, Request::Vote(vote(9, (8, 99), false)));
-    assert_eq!(outputs.len(), 1, "{outputs:?}");
+    assert_eq!(
+        outputs.len(),
+        1,
+        "node with a stalled disk must respond without persisting anything: {outputs:?}"
+    );
     let error = ErrorCode(expect_vote_response(outputs).error_code);
     assert_eq!(error, ErrorCode::BROKER_NOT_AVAILABLE);
 }
 
 #[test]
-fn process_pause_is_not_a_disk_stall() {
+fn process_pause_during_a_flush_is_not_mistaken_for_a_stalled_disk() {
     let mut world = waiting_for_flush();
     world.wait(60_000);
     assert!(!world.raft.is_disk_stalled());
 }
 
 #[test]
-fn describe_quorum_shows_when_the_leader_was_last_caught_up() {
+fn leaders_last_caught_up_timestamp_in_describe_quorum_lags_while_its_flush_hangs() {
     let mut world = waiting_for_flush();
     let appended_ms = world.now.timestamp_ms;
     let request = Request::DescribeQuorum(DescribeQuorumRequest {

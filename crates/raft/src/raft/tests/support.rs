@@ -98,7 +98,10 @@ impl World {
 
     /// Advances the clock to the next deadline.
     pub(super) fn wait_for_deadline(&mut self) -> Vec<Output> {
-        let deadline = self.raft.deadline().expect("a timer should be pending");
+        let deadline = self
+            .raft
+            .deadline()
+            .expect("Raft node should have a pending timer");
         let wait = deadline.saturating_sub(self.now.elapsed);
         self.wait(wait.as_millis() as u64 + 1)
     }
@@ -191,7 +194,7 @@ pub(super) fn sent_fetch(outputs: &[Output]) -> (RequestId, FetchRequest) {
             Request::Fetch(request) => Some((id, request)),
             _ => None,
         });
-    fetch.unwrap_or_else(|| panic!("no Fetch in {outputs:?}"))
+    fetch.unwrap_or_else(|| panic!("expected a Fetch request, got {outputs:?}"))
 }
 
 /// The responses among the outputs.
@@ -205,7 +208,11 @@ pub(super) fn answers(outputs: Vec<Output>) -> Vec<Answer> {
 
 pub(super) fn expect_fetch_response(outputs: Vec<Output>) -> (FetchResponse, Option<Read>) {
     let mut answers = answers(outputs);
-    assert_eq!(answers.len(), 1, "{answers:?}");
+    assert_eq!(
+        answers.len(),
+        1,
+        "expected exactly one Fetch response: {answers:?}"
+    );
     let answer = answers.remove(0);
     match answer.response {
         Response::Fetch(response) => (response, answer.read),
@@ -215,7 +222,11 @@ pub(super) fn expect_fetch_response(outputs: Vec<Output>) -> (FetchResponse, Opt
 
 pub(super) fn expect_vote_response(outputs: Vec<Output>) -> VoteResponse {
     let mut answers = answers(outputs);
-    assert_eq!(answers.len(), 1, "{answers:?}");
+    assert_eq!(
+        answers.len(),
+        1,
+        "expected exactly one Vote response: {answers:?}"
+    );
     match answers.remove(0).response {
         Response::Vote(response) => response,
         response => panic!("expected a Vote response, got {response:?}"),

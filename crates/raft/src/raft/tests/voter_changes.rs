@@ -136,7 +136,7 @@ fn invalid_remove_raft_voter_requests_are_rejected() {
 }
 
 #[test]
-fn static_voters_cannot_change() {
+fn static_quorum_rejects_add_raft_voter_and_remove_raft_voter() {
     let mut world = World::start(settings(1), static_voters([1]));
     world.elected();
     let unsupported = ErrorCode::UNSUPPORTED_VERSION;
@@ -175,7 +175,7 @@ fn voter_changes_require_a_leader_that_has_committed_in_its_epoch() {
 }
 
 #[test]
-fn voter_update_completes_on_commit() {
+fn update_raft_voter_responds_only_after_the_new_voter_set_is_committed() {
     let mut world = leader();
     // An unchanged voter is not written again.
     let outputs = world.request(0, Request::UpdateRaftVoter(update(9093)));
@@ -201,7 +201,7 @@ fn voter_update_completes_on_commit() {
 }
 
 #[test]
-fn resignation_fails_a_pending_voter_update() {
+fn pending_update_raft_voter_request_fails_when_the_leader_resigns() {
     let mut world = leader();
     world.request(0, Request::UpdateRaftVoter(update(9)));
     world.raft.resign(LeaderEpoch(1), world.now);
@@ -211,7 +211,7 @@ fn resignation_fails_a_pending_voter_update() {
 }
 
 #[test]
-fn invalid_voter_updates_are_rejected() {
+fn invalid_update_raft_voter_requests_are_rejected() {
     let mut world = leader();
     let mut refused = |change: fn(&mut UpdateRaftVoterRequest)| {
         let mut request = update(9);

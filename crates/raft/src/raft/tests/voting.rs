@@ -60,7 +60,7 @@ fn vote_is_rejected_if_the_candidate_log_is_behind() {
         assert_eq!(
             granted(&mut world, vote(5, tip, false)),
             is_granted,
-            "{tip:?}"
+            "wrong vote for a candidate with last epoch and end offset {tip:?}"
         );
         assert_eq!(
             world.raft.epoch(),
@@ -113,7 +113,7 @@ fn invalid_vote_requests_return_the_same_errors_as_apache_kafka() {
             Some(topic) => topic.partitions[0].error_code,
             None => response.error_code,
         };
-        assert_eq!(ErrorCode(code), error, "{request:?}");
+        assert_eq!(ErrorCode(code), error, "wrong Vote error for {request:?}");
     }
     // Older versions do not identify the target voter.
     let mut world = voter_1();
@@ -135,7 +135,7 @@ fn pre_vote_changes_no_state_and_is_rejected_with_a_live_leader() {
 }
 
 #[test]
-fn pre_vote_precedes_the_epoch_bump() {
+fn voter_bumps_its_epoch_only_after_winning_the_pre_vote() {
     let mut world = voter_1();
     let outputs = world.wait(2_001);
     let pre_votes = sends(&outputs);

@@ -99,7 +99,7 @@ fn transaction_v2_verification_survives_the_previous_transactions_marker() {
 }
 
 #[test]
-fn new_producer_cannot_skip_a_sequence_during_transaction_verification() {
+fn new_producer_cannot_skip_a_sequence_number_during_transaction_verification() {
     for (version, first) in [(1, 4), (2, 0)] {
         let replica = &mut leader(&[0, 1]);
         verify(replica, 0, 4, version);
@@ -126,11 +126,15 @@ fn stale_transaction_markers_are_fenced() {
         assert_eq!(
             abort(replica, epoch, coordinator_epoch, version),
             expected,
-            "{case:?}"
+            "wrong error code for the abort marker in {case:?}"
         );
         fetch(replica, 1, replica.log().end().0).unwrap();
         let last_stable = if expected == ErrorCode::NONE { 3 } else { 1 };
-        assert_eq!(replica.last_stable(), Offset(last_stable), "{case:?}");
+        assert_eq!(
+            replica.last_stable(),
+            Offset(last_stable),
+            "wrong last stable offset after the abort marker in {case:?}"
+        );
     }
 }
 

@@ -37,7 +37,7 @@ fn self_signed(common_name: &str, alternative: &str) -> TestResult<(X509, PKey<P
 }
 
 #[test]
-fn host_name_is_verified_and_sent_as_sni() -> TestResult {
+fn tls_client_verifies_the_host_name_and_sends_it_as_sni() -> TestResult {
     for (common_name, alternative, host, is_valid) in [
         ("a.kafka.test", "", "a.kafka.test", true),
         ("a.kafka.test", "", "b.kafka.test", false),
@@ -69,7 +69,7 @@ fn host_name_is_verified_and_sent_as_sni() -> TestResult {
         assert_eq!(
             result.is_ok(),
             is_valid,
-            "{common_name} {alternative} {host}: {result:?}"
+            "wrong TLS result for CN {common_name}, SAN {alternative}, host {host}: {result:?}"
         );
         let accepted = server.join().expect("server thread should not panic");
         match result {
