@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn builder_applies_client_dns_lookup() {
+    fn client_dns_lookup_config_controls_canonical_resolution_of_bootstrap_servers() {
         let host = |value: &str| {
             let text = format!("bootstrap.servers=127.0.0.1:1\n{KEY}={value}");
             let properties = Properties::parse("f", &text).unwrap();

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connect_timeout_error_rounds_elapsed_time_up_to_a_nearby_deadline() {
+    async fn connect_timeout_error_reports_the_full_timeout_if_90_percent_of_it_elapsed() {
         let second = Duration::from_secs(1);
         let reported = |deadline: &Deadline, millis| {
             let cause = Cause::ConnectTimeout {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn request_timeout_ms_is_shorter_than_the_client_deadline() {
+    async fn timeout_ms_sent_to_the_broker_expires_before_the_client_deadline() {
         let after = |seconds| server_timeout_ms(Instant::now() + Duration::from_secs(seconds));
         assert_eq!(after(30), 29_000);
         assert_eq!(after(1), 900);

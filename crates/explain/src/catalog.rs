@@ -215,7 +215,11 @@ mod tests {
             "ElectLeadersRequest",
             "ELECTLEADERSRESPONSE",
         ] {
-            assert_eq!(find_api(text), Ok(ApiKey::ELECT_LEADERS), "{text}");
+            assert_eq!(
+                find_api(text),
+                Ok(ApiKey::ELECT_LEADERS),
+                "{text} must resolve to ElectLeaders"
+            );
         }
         let similar = |text: &str| find_api(text).unwrap_err().similar;
         assert_eq!(similar("ElectLeader"), ["ElectLeaders"]);

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_type_is_found_by_name() {
+    fn every_internal_topic_record_type_is_found_by_name() {
         let counts = Contents::TOPICS.map(|(contents, _)| contents.record_types().count());
         assert_eq!(counts, [27, 22, 1, 2, 4]);
         for kind in RecordType::all() {

@@ -125,7 +125,11 @@ mod tests {
             "\\x00\\x2b\\xff",
             "00:2b:ff\n",
         ] {
-            assert_eq!(hex(text), Ok(vec![0, 0x2b, 0xff]), "{text}");
+            assert_eq!(
+                hex(text),
+                Ok(vec![0, 0x2b, 0xff]),
+                "wrong bytes parsed from hex: {text}"
+            );
         }
         assert_eq!(hex(""), Ok(vec![]));
         assert_eq!(hex("0"), Err(InputError::Cut));
@@ -146,7 +150,11 @@ mod tests {
             ("__8=", &[0xff, 0xff]),
             ("//8", &[0xff, 0xff]),
         ] {
-            assert_eq!(base64(text).as_deref(), Ok(bytes), "{text}");
+            assert_eq!(
+                base64(text).as_deref(),
+                Ok(bytes),
+                "wrong bytes parsed from base64: {text}"
+            );
         }
         assert_eq!(base64("Z"), Err(InputError::Cut));
         assert!(base64("Zg==Zg").is_err());

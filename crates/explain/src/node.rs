@@ -323,7 +323,7 @@ mod tests {
 
     /// The node limit assumes this size, excluding heap-allocated names and notes.
     #[test]
-    fn tree_node_takes_at_most_320_bytes() {
+    fn decoded_tree_node_takes_at_most_320_bytes_of_memory() {
         assert!(
             size_of::<Node>() <= 320,
             "tree node is too large: {} bytes",

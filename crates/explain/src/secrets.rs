@@ -148,23 +148,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_secret_field_exists_in_its_schema() {
+    fn every_field_on_the_redaction_list_exists_in_its_message_schema() {
         for (message, owner, field) in SECRETS {
             let schema = crate::schema(message).unwrap();
             let found = [&schema.root]
                 .into_iter()
                 .chain(&schema.structs)
                 .find(|candidate| candidate.name == *owner)
-                .unwrap_or_else(|| panic!("unknown struct {message}.{owner}"));
+                .unwrap_or_else(|| {
+                    panic!("redaction list names an unknown struct {message}.{owner}")
+                });
             assert!(
                 found.fields.iter().any(|f| f.name == *field),
-                "unknown field {message}.{owner}.{field}"
+                "redaction list names an unknown field {message}.{owner}.{field}"
             );
         }
         for message in CONFIGS {
             assert!(
                 crate::schema(message).is_some(),
-                "unknown message {message}"
+                "redaction list names an unknown message {message}"
             );
         }
     }

@@ -70,7 +70,7 @@ mod tests {
     use klamm_protocol::records::RecordBatch;
 
     #[test]
-    fn empty_batch_constant_is_valid() {
+    fn empty_record_batch_constant_parses_and_has_a_valid_crc() {
         let batch = RecordBatch::parse(Bytes::from_static(&EMPTY_BATCH)).unwrap();
         batch.verify_crc().unwrap();
         let header = batch.header();

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn count_of_one_uses_the_singular() {
+    fn pluralization_uses_the_singular_only_for_a_count_of_one() {
         assert_eq!(count(1u64, "batch"), "1 batch");
         assert_eq!(count(0usize, "batch"), "0 batches");
         assert_eq!(count(2i64, "entry"), "2 entries");

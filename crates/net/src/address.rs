@@ -198,7 +198,10 @@ mod tests {
             ("'a:1,b:2'", "quotes"),
         ] {
             let error = ServerAddress::parse_list(text).unwrap_err().to_string();
-            assert!(error.contains(advice), "{error}");
+            assert!(
+                error.contains(advice),
+                "error must point out the separator or quotes: {error}"
+            );
         }
     }
 

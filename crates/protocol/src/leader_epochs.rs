@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn assigning_an_epoch_removes_conflicting_entries() {
+    fn leader_epoch_cache_removes_conflicting_entries_when_an_epoch_is_assigned() {
         let mut all = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert!(!all.assign(LeaderEpoch(7), Offset(35)));
         assert!(all.assign(LeaderEpoch(5), Offset(15)));

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorum_leader_with_an_old_caught_up_timestamp_is_not_caught_up() {
+    fn quorum_leader_is_reported_as_lagging_if_its_last_caught_up_timestamp_is_old() {
         let voter = |replica_id, last_caught_up_timestamp| ReplicaState {
             replica_id,
             last_fetch_timestamp: 9_000,

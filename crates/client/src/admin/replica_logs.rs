@@ -409,25 +409,25 @@ mod tests {
     }
 
     #[test]
-    fn leader_epoch_without_records_is_not_the_last_epoch_of_a_log() {
+    fn search_for_the_last_leader_epoch_of_a_log_skips_epochs_without_records() {
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
     }
 
     #[test]
-    fn log_without_records_has_no_last_epoch() {
+    fn empty_replica_log_has_no_last_leader_epoch() {
         assert_eq!(search(&[(4, 0)], 0..0, 5), (None, 0));
         assert_eq!(search(&[(4, 20)], 20..20, 5), (None, 0));
         assert_eq!(search(&[], 20..20, 5), (None, 0));
     }
 
     #[test]
-    fn last_epoch_is_found_after_earlier_epochs_are_deleted() {
+    fn last_leader_epoch_of_a_log_is_found_after_earlier_records_are_deleted() {
         assert_eq!(search(&[(900, 19)], 19..20, 1023), (Some(900), 10));
     }
 
     #[test]
-    fn last_epoch_is_found_without_the_current_leader_epoch() {
+    fn last_leader_epoch_of_a_log_is_found_if_the_current_leader_epoch_is_unknown() {
         assert_eq!(search(&[(0, 0), (3, 10)], 0..20, -1), (Some(3), 31));
     }
 }

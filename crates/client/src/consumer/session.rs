@@ -203,7 +203,7 @@ mod tests {
 
     /// Unless the old topic id is forgotten, the broker keeps returning an error for it.
     #[test]
-    fn recreated_topic_replaces_the_old_topic_id_in_the_session() {
+    fn recreated_topic_replaces_the_old_topic_id_in_the_fetch_session() {
         let mut session = Session::default();
         session.answered(SESSION, wanted(Some(1), &[0, 1]));
         let anew = session.next(wanted(Some(2), &[1]));

@@ -32,7 +32,7 @@ fn first(leaders: &Leaders) -> Leadership {
 }
 
 #[test]
-fn stale_leader_epochs_are_ignored() {
+fn leader_cache_ignores_updates_with_a_stale_leader_epoch() {
     let mut leaders = Leaders::default();
     learn(&mut leaders, told(1, &[(1, 5)]));
     learn(&mut leaders, told(1, &[(2, 4), (2, 0)]));

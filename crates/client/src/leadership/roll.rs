@@ -257,7 +257,7 @@ mod tests {
             assert_eq!(host(valid).as_deref(), Some(valid));
         }
         for invalid in ["", "-v", "-oOption=x", "a b", "a;b", "user@host", "x://a"] {
-            assert_eq!(host(invalid), None, "{invalid}");
+            assert_eq!(host(invalid), None, "host {invalid} must be rejected");
         }
     }
 }

@@ -97,7 +97,11 @@ mod tests {
             ),
             ("abc", 479_470_107),
         ] {
-            assert_eq!(murmur2(text.as_bytes()), hash, "{text}");
+            assert_eq!(
+                murmur2(text.as_bytes()),
+                hash,
+                "wrong murmur2 hash for {text}"
+            );
         }
     }
 

@@ -53,7 +53,7 @@ async fn bootstrap_error_lists_each_server_and_its_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bootstrap_error_for_a_single_server_is_not_a_list() {
+async fn bootstrap_failure_with_a_single_server_reports_only_that_servers_error() {
     let network = FakeNetwork::new();
     let error = connect(&network, "nowhere:9092").await.unwrap_err();
     expect![
@@ -77,7 +77,10 @@ async fn bootstrap_to_unresponsive_servers_fails_at_the_api_timeout() {
         "broker-1:9092: connection timed out after ",
         "broker-2:9092: no response to ApiVersions (18) version 5 within ",
     ] {
-        assert!(text.contains(said), "{text}");
+        assert!(
+            text.contains(said),
+            "error must report each server's timeout: {text}"
+        );
     }
     assert_eq!(start.elapsed().as_secs(), 60);
 }
@@ -103,7 +106,7 @@ async fn each_unresponsive_server_delays_bootstrap_by_one_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn zero_timeout_error_includes_the_server_address() {
+async fn bootstrap_with_a_zero_api_timeout_fails_with_the_server_address_in_the_error() {
     let network = FakeNetwork::new();
     network.swallow(&broker(1));
     let mut config = ClientConfig::new(Bootstrap::Brokers(vec![broker(1)]));

@@ -65,7 +65,11 @@ async fn consumer_reads_records_once_and_in_order_with_a_fetch_session() {
         assert_eq!(consumer.position(&partition("a", 0)), Some(Offset(3)));
         assert!(consumer.poll(2 * SECOND).await.unwrap().is_empty());
         log.append(&["3"], 0, None);
-        assert_eq!(values(&mut consumer).await.unwrap(), ["3"], "{version}");
+        assert_eq!(
+            values(&mut consumer).await.unwrap(),
+            ["3"],
+            "Fetch v{version}: consumer must return only the new record"
+        );
         consumer
             .seek(&partition("a", 0), SeekTo::Offset(Offset(1)))
             .unwrap();
@@ -260,7 +264,7 @@ async fn consumer_starts_a_new_fetch_session_after_a_session_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn out_of_range_offset_follows_the_reset_policy() {
+async fn consumer_applies_auto_offset_reset_after_offset_out_of_range() {
     for reset in [OffsetReset::None, OffsetReset::Earliest] {
         let (cluster, log) = two_brokers();
         log.append(&["0"], 0, None);
@@ -294,7 +298,7 @@ async fn out_of_range_offset_follows_the_reset_policy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn seek_resolves_timestamps_and_the_log_end() {
+async fn consumer_seeks_to_a_timestamp_or_to_the_log_end_offset() {
     let (cluster, log) = two_brokers();
     log.append(&["0", "1", "2"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;
@@ -306,7 +310,10 @@ async fn seek_resolves_timestamps_and_the_log_end() {
     assert!(consumer.poll(SECOND).await.unwrap().is_empty());
     assert_eq!(consumer.position(&partition("a", 0)), Some(Offset(3)));
     let error = consumer.seek(&partition("a", 1), SeekTo::End).unwrap_err();
-    assert!(matches!(error, ConsumeError::NotAssigned(_)), "{error}");
+    assert!(
+        matches!(error, ConsumeError::NotAssigned(_)),
+        "expected a NotAssigned error: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -323,7 +330,7 @@ async fn consumer_fails_over_from_an_unresponsive_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_that_is_assigned_twice_keeps_its_position() {
+async fn consumer_keeps_its_position_when_the_same_partition_is_assigned_again() {
     let (cluster, log) = two_brokers();
     log.append(&["0", "1"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;

@@ -184,7 +184,7 @@ async fn describe_topic_partitions_follows_the_pagination_cursor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pagination_stops_if_the_cursor_does_not_advance() {
+async fn describe_topic_partitions_stops_paginating_if_the_cursor_does_not_advance() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)

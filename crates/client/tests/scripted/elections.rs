@@ -20,7 +20,7 @@ const DONE: ErrorCode = ErrorCode::NONE;
 const NOT_NEEDED: ErrorCode = ErrorCode::ELECTION_NOT_NEEDED;
 
 #[tokio::test(start_paused = true)]
-async fn election_result_is_available_per_partition_and_in_aggregate() {
+async fn elect_leaders_result_is_available_per_partition_and_for_all_partitions() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -81,7 +81,7 @@ async fn election_result_is_available_per_partition_and_in_aggregate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partition_missing_from_the_response_is_an_error() {
+async fn partition_missing_from_the_elect_leaders_response_is_reported_as_failed() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -97,7 +97,7 @@ async fn partition_missing_from_the_response_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_partition_list_is_not_sent_as_null() {
+async fn elect_leaders_sends_an_empty_partition_list_as_empty_rather_than_null() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: ElectLeadersRequest| {
         assert_eq!(asked(&request), Some(Vec::new()));
@@ -108,7 +108,7 @@ async fn empty_partition_list_is_not_sent_as_null() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn authorization_failure_is_distinguished_from_partition_errors() {
+async fn cluster_authorization_failed_fails_the_whole_elect_leaders_call() {
     let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     let mut texts = String::new();
     for version in [0, 2] {
@@ -125,7 +125,7 @@ async fn authorization_failure_is_distinguished_from_partition_errors() {
         let error = elect(&admin, &[("a", 0)]).partitions().await.unwrap_err();
         assert!(
             matches!(error, ElectLeadersError::NotAuthorized { .. }),
-            "{error:?}"
+            "expected a NotAuthorized error: {error:?}"
         );
         texts += &format!("{error}\n");
     }
@@ -136,7 +136,7 @@ async fn authorization_failure_is_distinguished_from_partition_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_is_sent_to_the_connected_broker_for_forwarding() {
+async fn elect_leaders_is_sent_to_the_already_connected_broker_not_the_controller() {
     let cluster = Cluster::new(3);
     cluster.metadata().controller_id = 2;
     cluster
@@ -149,7 +149,7 @@ async fn election_is_sent_to_the_connected_broker_for_forwarding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_follows_the_controller_if_brokers_do_not_forward() {
+async fn elect_leaders_is_resent_to_the_current_controller_after_not_controller() {
     let cluster = Cluster::new(3);
     cluster.metadata().controller_id = 2;
     cluster
@@ -177,7 +177,7 @@ async fn election_follows_the_controller_if_brokers_do_not_forward() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn redirect_to_the_controller_does_not_count_as_a_retry() {
+async fn request_is_resent_to_the_controller_after_not_controller_even_with_zero_retries() {
     let cluster = Cluster::new(2);
     cluster.metadata().controller_id = 2;
     cluster
@@ -193,7 +193,7 @@ async fn redirect_to_the_controller_does_not_count_as_a_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_waits_for_an_active_controller() {
+async fn elect_leaders_is_retried_until_there_is_an_active_controller() {
     let cluster = Cluster::new(1);
     let known = cluster.clone();
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -264,7 +264,7 @@ async fn active_controller_is_discovered_through_bootstrap_controllers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_is_retried_after_a_lost_response() {
+async fn elect_leaders_is_retried_after_a_disconnect_mid_response() {
     let cluster = Cluster::new(1);
     let mut asked = 0;
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -281,7 +281,7 @@ async fn election_is_retried_after_a_lost_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_keeps_partition_results_received_before_a_controller_timeout() {
+async fn elect_leaders_keeps_successful_partition_results_after_request_timed_out() {
     let timed_out = ErrorCode::REQUEST_TIMED_OUT;
     let cluster = Cluster::new(1);
     let mut asked = 0;
@@ -324,7 +324,7 @@ async fn election_keeps_partition_results_received_before_a_controller_timeout()
 }
 
 #[tokio::test(start_paused = true)]
-async fn election_fails_at_its_deadline() {
+async fn elect_leaders_times_out_if_the_broker_does_not_respond() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: ElectLeadersRequest| {
         assert_eq!(request.timeout_ms, 4_500);
@@ -355,7 +355,7 @@ async fn election_fails_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn top_level_controller_error_is_returned() {
+async fn elect_leaders_returns_the_top_level_error_code_of_the_response() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)

@@ -49,7 +49,7 @@ fn refusing(cluster: &Cluster, mut needing: usize) -> Arc<Mutex<Vec<Vec<TopicPar
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_cluster_wide_election_is_split_into_several_requests() {
+async fn elect_leaders_for_all_partitions_is_split_into_batches_after_policy_violation() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [2; 7_000]);
     cluster.add_topic("b", [2; 5_001]);
@@ -73,7 +73,7 @@ async fn oversized_cluster_wide_election_is_split_into_several_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn split_unclean_election_lists_only_leaderless_partitions() {
+async fn unclean_election_split_into_batches_requests_only_leaderless_partitions() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [2, -1, 1, -1]);
     let batches = refusing(&cluster, 10_001);
@@ -89,7 +89,7 @@ async fn split_unclean_election_lists_only_leaderless_partitions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_partition_list_is_split_into_several_requests() {
+async fn elect_leaders_splits_a_long_partition_list_into_several_requests() {
     let cluster = Cluster::new(1);
     let batches = refusing(&cluster, 10_001);
     let admin = cluster.admin().await;
@@ -103,7 +103,7 @@ async fn long_partition_list_is_split_into_several_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn split_election_keeps_earlier_results_when_a_later_request_fails() {
+async fn batched_elect_leaders_keeps_earlier_results_when_a_later_request_fails() {
     let text = second_part_refused(ErrorCode::UNKNOWN_SERVER_ERROR).await;
     expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1); 5000 partitions had already been processed"].assert_eq(&text);
     let text = second_part_refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
@@ -137,7 +137,7 @@ async fn second_part_refused(code: ErrorCode) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn policy_violation_unrelated_to_request_size_is_returned() {
+async fn elect_leaders_returns_a_policy_violation_that_is_unrelated_to_request_size() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -155,7 +155,7 @@ async fn policy_violation_unrelated_to_request_size_is_returned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_election_cannot_be_split_with_bootstrap_controllers() {
+async fn elect_leaders_for_too_many_partitions_fails_with_bootstrap_controllers() {
     let network = FakeNetwork::new();
     let controller = FakeServer::offering(&modern());
     controller.on(|_, _: DescribeClusterRequest| {

@@ -36,7 +36,7 @@ async fn client_uses_the_latest_api_version_that_both_sides_support() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn newer_server_gets_the_latest_version_that_the_client_supports() {
+async fn client_uses_its_own_latest_api_version_with_a_newer_broker() {
     let mut offers = modern_but(ApiKey::METADATA, VersionRange::new(2, 99));
     offers.push((ApiKey(999), VersionRange::new(0, 5)));
     let cluster = Cluster::offering(1, &offers);
@@ -122,7 +122,7 @@ async fn api_versions_falls_back_to_v0_after_a_disconnect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unclean_election_is_not_downgraded_to_preferred_on_v0() {
+async fn unclean_election_fails_if_the_broker_supports_only_elect_leaders_v0() {
     let offers = modern_but(ApiKey::ELECT_LEADERS, VersionRange::new(0, 0));
     let cluster = Cluster::offering(1, &offers);
     cluster
@@ -154,7 +154,7 @@ async fn unsupported_elect_leaders_api_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bootstrap_to_the_wrong_endpoint_type_is_reported() {
+async fn bootstrap_fails_if_the_server_lacks_the_required_broker_or_controller_api() {
     let cluster = Cluster::new(1);
     let controller = modern_but(ApiKey::METADATA, VersionRange::NONE);
     cluster

@@ -36,7 +36,7 @@ async fn sent(
 /// A leader can return these errors after appending a batch, if replication fails or it loses
 /// leadership.
 #[tokio::test(start_paused = true)]
-async fn error_after_a_possible_append_reports_an_unknown_outcome() {
+async fn producer_reports_an_unknown_outcome_if_the_leader_may_have_appended_the_batch() {
     for code in [
         ErrorCode::REQUEST_TIMED_OUT,
         ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND,
@@ -65,7 +65,7 @@ async fn error_after_a_possible_append_reports_an_unknown_outcome() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rejected_retry_keeps_the_unknown_outcome_of_an_earlier_attempt() {
+async fn produce_outcome_stays_unknown_if_the_retry_after_a_lost_response_is_rejected() {
     let (error, is_there) = sent(|count, logs, request| {
         if count > 1 {
             return Reply::Answer(refusal(request, ErrorCode::TOPIC_AUTHORIZATION_FAILED));
@@ -75,12 +75,15 @@ async fn rejected_retry_keeps_the_unknown_outcome_of_an_earlier_attempt() {
     })
     .await;
     assert!(is_there);
-    assert!(error.is_outcome_unknown(), "{error}");
+    assert!(
+        error.is_outcome_unknown(),
+        "produce outcome must be unknown: {error}"
+    );
     assert_eq!(error.code(), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
 }
 
 #[tokio::test(start_paused = true)]
-async fn error_before_append_reports_a_definite_failure() {
+async fn producer_reports_a_record_as_not_written_if_it_was_rejected_before_the_append() {
     for code in [
         ErrorCode::NOT_ENOUGH_REPLICAS,
         ErrorCode::CORRUPT_MESSAGE,
@@ -90,7 +93,7 @@ async fn error_before_append_reports_a_definite_failure() {
             sent(move |_, _, request| Reply::Answer(refusal(request, code))).await;
         assert!(
             !is_there && !error.is_outcome_unknown(),
-            "{code}: expected a definite failure with nothing appended: {error}"
+            "{code}: the record must be reported as not written, and not be in the log: {error}"
         );
     }
 }

@@ -77,7 +77,7 @@ async fn producer_batches_records_and_writes_them_once_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_after_a_lost_response_reuses_sequence_numbers() {
+async fn produce_retry_after_a_lost_response_reuses_sequence_numbers() {
     let (cluster, logs) = two_brokers();
     let (log, mut tries) = (logs.clone(), 0);
     cluster.broker(1).on(move |_, request: ProduceRequest| {
@@ -98,7 +98,7 @@ async fn retry_after_a_lost_response_reuses_sequence_numbers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicate_sequence_number_error_counts_as_success() {
+async fn producer_treats_duplicate_sequence_number_as_success() {
     let (cluster, _logs) = two_brokers();
     cluster.broker(1).on(|_, request: ProduceRequest| {
         Reply::Answer(refusal(&request, ErrorCode::DUPLICATE_SEQUENCE_NUMBER))
@@ -253,7 +253,10 @@ async fn send_fails_after_max_block_ms_when_the_buffer_is_full() {
     let producer = producer(&cluster, options).await;
     let large = ProducerRecord::new("a").value(vec![b'x'; 10_000]);
     let error = producer.send(large).await.unwrap_err();
-    assert!(matches!(error, ProduceError::TooLarge { .. }), "{error}");
+    assert!(
+        matches!(error, ProduceError::TooLarge { .. }),
+        "expected a TooLarge error: {error}"
+    );
     let mut fit = 0;
     let error = loop {
         let record = ProducerRecord::new("a").value(vec![b'x'; 936]);
@@ -272,7 +275,7 @@ async fn send_fails_after_max_block_ms_when_the_buffer_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_timeout_reports_an_unknown_outcome() {
+async fn producer_reports_an_unknown_outcome_if_a_sent_record_reaches_delivery_timeout_ms() {
     let (cluster, _logs) = two_brokers();
     cluster.broker(1).on(|_, _: ProduceRequest| Reply::Silence);
     cluster.broker(2).on(|_, _: ProduceRequest| Reply::Silence);
@@ -293,7 +296,7 @@ async fn delivery_timeout_reports_an_unknown_outcome() {
         error
             .to_string()
             .starts_with("a-0: not acknowledged within 45 s"),
-        "{error}"
+        "expected a delivery timeout error: {error}"
     );
     producer.close().await;
 }
@@ -361,7 +364,7 @@ async fn producer_supports_old_broker_versions() {
         error
             .to_string()
             .contains("does not support InitProducerId"),
-        "{error}"
+        "error must name the unsupported API: {error}"
     );
     let options = ProducerOptions {
         idempotence: false,
@@ -378,7 +381,10 @@ async fn send_fails_for_unknown_topics_and_partitions() {
     cluster.metadata().topics[1].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
     let producer = producer(&cluster, ProducerOptions::default()).await;
     let error = producer.send(ProducerRecord::new("b")).await.unwrap_err();
-    assert!(matches!(error, ProduceError::NotReady { .. }), "{error}");
+    assert!(
+        matches!(error, ProduceError::NotReady { .. }),
+        "expected a NotReady error: {error}"
+    );
     let error = producer.send(record("1").partition(1)).await.unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -386,11 +392,14 @@ async fn send_fails_for_unknown_topics_and_partitions() {
     );
     producer.clone().close().await;
     let error = producer.send(record("1")).await.unwrap_err();
-    assert!(matches!(error, ProduceError::Closed), "{error}");
+    assert!(
+        matches!(error, ProduceError::Closed),
+        "expected a Closed error: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn steady_load_recovers_from_an_outage_longer_than_the_delivery_timeout() {
+async fn producer_under_load_recovers_from_an_outage_longer_than_the_delivery_timeout() {
     const REPLICATION_MS: i32 = 20;
     for outage in [|| Reply::Close, || Reply::Silence] {
         let (cluster, logs) = two_brokers();

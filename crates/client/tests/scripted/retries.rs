@@ -99,7 +99,7 @@ async fn non_idempotent_request_is_not_retried_if_its_outcome_is_unknown() {
             .unwrap_err();
         assert!(
             matches!(error, ClientError::OutcomeUnknown { .. }),
-            "{error:?}"
+            "expected an OutcomeUnknown error: {error:?}"
         );
         assert_eq!(
             cluster.broker(1).versions_of(ApiKey::CREATE_TOPICS).len(),
@@ -120,7 +120,7 @@ async fn non_idempotent_request_is_not_retried_if_its_outcome_is_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn malformed_election_response_reports_an_unknown_outcome() {
+async fn elect_leaders_reports_an_unknown_outcome_after_a_malformed_response() {
     for reply in [
         Reply::WrongId(ElectLeadersResponse::default()),
         Reply::Raw(Bytes::from_static(b"\0\0\0\x05\0\0\0\x02\0")),
@@ -131,12 +131,15 @@ async fn malformed_election_response_reports_an_unknown_outcome() {
             .on(move |_, _: ElectLeadersRequest| reply.clone());
         let admin = cluster.admin().await;
         let text = outcome(&elect(&admin, &[("a", 0)])).await;
-        assert!(text.contains("was applied is unknown"), "{text}");
+        assert!(
+            text.contains("was applied is unknown"),
+            "error must report an unknown outcome: {text}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_handshake_does_not_report_an_unknown_outcome() {
+async fn admin_call_is_reported_as_not_applied_if_the_api_versions_handshake_fails() {
     for reply in [Reply::Close, Reply::Silence] {
         let cluster = Cluster::new(2);
         cluster.metadata().controller_id = 2;
@@ -148,8 +151,14 @@ async fn failed_handshake_does_not_report_an_unknown_outcome() {
         broker.on(|_, _: CreateTopicsRequest| Reply::Answer(created(ErrorCode::NOT_CONTROLLER)));
         let admin = cluster.admin().await;
         let text = outcome(&elect(&admin, &[("a", 0)])).await;
-        assert!(text.contains("gave up after"), "{text}");
-        assert!(!text.contains("unknown"), "{text}");
+        assert!(
+            text.contains("gave up after"),
+            "error must report that retries were exhausted: {text}"
+        );
+        assert!(
+            !text.contains("unknown"),
+            "error must not report an unknown outcome: {text}"
+        );
         let options = CreateTopicsOptions::default();
         let error = admin
             .create_topics(&[NewTopic::new("a", 1, 1)], options)
@@ -163,7 +172,7 @@ async fn failed_handshake_does_not_report_an_unknown_outcome() {
                     ..
                 }
             ),
-            "{error:?}"
+            "expected a GaveUp error with a known outcome: {error:?}"
         );
     }
 }
@@ -200,7 +209,7 @@ async fn non_idempotent_request_is_retried_if_it_was_not_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttle_time_applies_to_later_calls() {
+async fn throttle_time_ms_in_a_response_delays_later_admin_calls() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, _: ElectLeadersRequest| {
         Reply::Answer(ElectLeadersResponse {
@@ -213,7 +222,7 @@ async fn throttle_time_applies_to_later_calls() {
     elect(&admin, &[("a", 0)]).all().await.unwrap();
     assert!(
         start.elapsed() < SECOND,
-        "throttling must not delay the response that announces it"
+        "a response with throttle_time_ms must be returned without delay"
     );
 
     // A call with a shorter timeout fails, rather than bypassing the throttle on a new connection.
@@ -237,7 +246,7 @@ async fn throttle_time_applies_to_later_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_reconnects_after_a_broker_restart() {
+async fn admin_client_reconnects_after_the_broker_closes_the_connection() {
     let cluster = Cluster::new(1);
     let mut asked = 0;
     cluster.broker(1).on(move |_, _: ElectLeadersRequest| {
@@ -285,7 +294,7 @@ async fn client_reconnects_and_retries_after_the_request_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_calls_share_a_connection() {
+async fn concurrent_admin_calls_share_one_broker_connection() {
     let cluster = Cluster::new(2);
     cluster.metadata().controller_id = 2;
     cluster

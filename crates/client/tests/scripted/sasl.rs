@@ -86,7 +86,7 @@ async fn describe(admin: &Admin) -> Result<(), ClientError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reauthentication_happens_once_even_if_the_triggering_call_is_cancelled() {
+async fn sasl_reauthentication_happens_once_even_if_the_triggering_call_is_cancelled() {
     let cluster = cluster(2);
     let admin = connect(&cluster).await.unwrap();
     sleep(80 * SECOND).await;
@@ -111,7 +111,7 @@ async fn reauthentication_happens_once_even_if_the_triggering_call_is_cancelled(
 }
 
 #[tokio::test(start_paused = true)]
-async fn rejected_credentials_are_not_retried() {
+async fn sasl_authentication_failure_is_not_retried() {
     for logins in [0, 1] {
         let cluster = cluster(logins);
         let session = async {
@@ -120,7 +120,10 @@ async fn rejected_credentials_are_not_retried() {
             describe(&admin).await
         };
         let error = session.await.unwrap_err().to_string();
-        assert!(error.contains("rejected the PLAIN credentials"), "{error}");
+        assert!(
+            error.contains("rejected the PLAIN credentials"),
+            "expected a SASL authentication error: {error}"
+        );
         assert_eq!(cluster.broker(1).connections(), 1);
     }
 }
@@ -136,13 +139,13 @@ async fn missing_sasl_configuration_is_reported_within_a_second() {
         .to_string();
     assert!(
         error.contains("requires SASL") && error.ends_with("PLAIN"),
-        "{error}"
+        "error must say that SASL is required and list the mechanism: {error}"
     );
     assert!(start.elapsed() < SECOND);
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumer_reports_credentials_that_are_rejected_later() {
+async fn consumer_poll_fails_if_sasl_reauthentication_is_rejected() {
     let cluster = cluster(1);
     cluster.add_topic("a", [1]);
     let (config, connector) = secured(&cluster);
@@ -151,11 +154,14 @@ async fn consumer_reports_credentials_that_are_rejected_later() {
     sleep(100 * SECOND).await;
     consumer.assign([partition("a", 0)]);
     let error = consumer.poll(60 * SECOND).await.unwrap_err().to_string();
-    assert!(error.contains("rejected the PLAIN credentials"), "{error}");
+    assert!(
+        error.contains("rejected the PLAIN credentials"),
+        "expected a SASL authentication error: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn rejected_non_ascii_password_is_retried_decoded_as_latin_1() {
+async fn sasl_login_retries_a_rejected_non_ascii_password_decoded_as_latin_1() {
     let (utf8, latin1) = ("a§", "aÂ§");
     for (stored, expected) in [
         (utf8, &[utf8, utf8][..]),
@@ -220,6 +226,6 @@ async fn describe_quorum_does_not_require_the_cluster_alter_permission() {
     let error = follower_only.unwrap_err().to_string();
     assert!(
         error.contains("must include the active controller"),
-        "{error}"
+        "error must ask for the active controller's address: {error}"
     );
 }

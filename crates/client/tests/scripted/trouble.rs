@@ -11,7 +11,7 @@ use crate::support::*;
 
 /// No sequence of transient failures may lose, duplicate or reorder records.
 #[tokio::test(start_paused = true)]
-async fn random_transient_failures_neither_lose_nor_duplicate_records() {
+async fn producer_neither_loses_nor_duplicates_records_under_random_transient_failures() {
     for seed in 0..30 {
         let cluster = Cluster::new(3);
         cluster.add_topic("a", [1, 2, 3]);

@@ -251,7 +251,7 @@ async fn health_check_request_count_is_independent_of_partition_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn newer_metadata_overrides_a_stale_bootstrap_broker() {
+async fn newer_metadata_from_other_brokers_overrides_the_bootstrap_brokers_stale_metadata() {
     for offers in [modern(), zookeeper_mode()] {
         let cluster = healthy(&offers, 1);
         freeze_metadata(&cluster, 1, 3_600 * SECOND);
@@ -283,7 +283,7 @@ async fn transient_metadata_disagreement_does_not_fail_the_health_check() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn continuous_elections_do_not_mark_a_broker_stale() {
+async fn health_check_passes_while_leader_epochs_change_between_metadata_requests() {
     let cluster = healthy(&modern(), 1);
     for id in 1..=3 {
         let shared = cluster.clone();
@@ -296,7 +296,7 @@ async fn continuous_elections_do_not_mark_a_broker_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_that_was_just_cut_off_from_the_controller_is_stale() {
+async fn health_check_reports_a_broker_as_stale_if_it_stops_fetching_the_metadata_log() {
     let cluster = healthy(&modern(), 1);
     set_quorum(&cluster, &[2]);
     assert_eq!(
@@ -306,7 +306,7 @@ async fn broker_that_was_just_cut_off_from_the_controller_is_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unresponsive_broker_is_classified_by_its_metadata_fetches() {
+async fn status_of_an_unresponsive_broker_depends_on_whether_it_fetches_the_metadata_log() {
     let refuse: fn(&Cluster) = |it| it.network.remove(&broker(2));
     let filter: fn(&Cluster) = |it| it.network.swallow(&broker(2));
     let hang: fn(&Cluster) = |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Silence);
@@ -341,7 +341,7 @@ async fn unresponsive_broker_is_classified_by_its_metadata_fetches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_a_broker_is_unsafe_while_a_restarted_broker_is_not_listening() {
+async fn stopping_a_leader_is_unsafe_while_its_only_follower_refuses_connections() {
     let cluster = healthy(&modern(), 1);
     cluster.network.remove(&broker(2));
     let fence = async {
@@ -355,7 +355,7 @@ async fn stopping_a_broker_is_unsafe_while_a_restarted_broker_is_not_listening()
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_metadata_responses_do_not_mark_another_broker_stale() {
+async fn slow_metadata_response_from_one_broker_does_not_mark_another_broker_as_stale() {
     let cluster = healthy(&modern(), 1);
     freeze_metadata(&cluster, 1, 8 * SECOND);
     elect_second_replica(&cluster);
@@ -368,7 +368,7 @@ async fn slow_metadata_responses_do_not_mark_another_broker_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_concurrency_limit_ignores_unresponsive_brokers() {
+async fn unresponsive_brokers_do_not_count_towards_the_concurrent_metadata_request_limit() {
     let cluster = Cluster::new(56);
     let arrivals = Arc::new(Mutex::new(Vec::new()));
     for (index, server) in cluster.brokers.iter().enumerate() {
@@ -398,7 +398,7 @@ async fn metadata_concurrency_limit_ignores_unresponsive_brokers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replica_on_a_broker_without_the_client_listener_is_unreadable_for_recovery() {
+async fn recovery_reports_a_replica_as_unreadable_if_its_live_broker_is_not_advertised() {
     let cluster = healthy(&modern(), 1);
     cluster.add_topic("offline", [-1]);
     cluster.metadata().brokers.remove(1);
@@ -430,7 +430,7 @@ async fn health_check_does_not_wait_for_the_api_timeout_on_a_frozen_bootstrap_br
 }
 
 #[tokio::test(start_paused = true)]
-async fn advertised_addresses_of_another_cluster_are_not_used() {
+async fn health_check_ignores_metadata_from_brokers_with_a_different_cluster_id() {
     let (cluster, other) = (healthy(&modern(), 1), healthy(&modern(), 1));
     other.metadata().cluster_id = Some("other".into());
     // Only the bootstrap address leads to the right cluster.
@@ -447,7 +447,7 @@ async fn advertised_addresses_of_another_cluster_are_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_is_healthy_only_if_it_reaches_a_previous_leader_end_offset() {
+async fn health_check_reports_a_follower_as_hung_or_slow_if_it_does_not_catch_up() {
     let cluster = healthy(&modern(), 1);
     set_end_offset(&cluster, 1, || 1_000);
     let hung = view(&cluster).await;
@@ -470,7 +470,7 @@ async fn follower_is_healthy_only_if_it_reaches_a_previous_leader_end_offset() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_log_truncation_does_not_mark_its_follower_hung() {
+async fn health_check_passes_if_the_leaders_log_is_truncated_during_the_check() {
     let cluster = healthy(&modern(), 1);
     let mut ends = [20].into_iter();
     set_end_offset(&cluster, 1, move || ends.next().unwrap_or(10));
@@ -478,7 +478,7 @@ async fn leader_log_truncation_does_not_mark_its_follower_hung() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_unauthorized_topics_are_reported_as_hidden() {
+async fn stopping_a_broker_is_unsafe_if_it_hosts_a_topic_without_a_describe_acl() {
     let cluster = healthy(&modern(), 1);
     set_logs(&cluster, 3, &["deleted", "secret"]);
     for server in &cluster.brokers {
@@ -513,7 +513,7 @@ async fn only_unauthorized_topics_are_reported_as_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_stop_check_is_unverified_after_an_empty_describe_log_dirs_response() {
+async fn safety_of_stopping_a_broker_is_unverified_if_describe_log_dirs_returns_nothing() {
     let cluster = healthy(&modern(), 1);
     let denied = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
     cluster.broker(1).on(denied);
@@ -521,7 +521,7 @@ async fn broker_stop_check_is_unverified_after_an_empty_describe_log_dirs_respon
 }
 
 #[tokio::test(start_paused = true)]
-async fn min_isr_follows_each_brokers_configuration_and_version() {
+async fn min_isr_check_depends_on_each_brokers_min_insync_replicas_and_kafka_version() {
     let cluster = healthy(&modern(), 1);
     set_min_isr(&cluster, 2, Ok("2"));
     let mixed = view(&cluster).await;
@@ -539,18 +539,18 @@ async fn min_isr_follows_each_brokers_configuration_and_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unauthorized_min_isr_lookup_reports_the_missing_permission() {
+async fn health_check_reports_a_missing_describe_configs_acl_for_min_insync_replicas() {
     let cluster = healthy(&modern(), 1);
     set_min_isr(&cluster, 1, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
     let problems = view(&cluster).await.check_health().problems;
     assert!(
         problems[0].1.detail.contains("DESCRIBE_CONFIGS"),
-        "{problems:?}"
+        "health check must name the missing ACL: {problems:?}"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn recently_stopped_voter_does_not_count_towards_the_majority() {
+async fn recently_stopped_kraft_voter_does_not_count_towards_the_quorum_majority() {
     let cluster = healthy(&modern(), 1);
     set_quorum(&cluster, &[9]);
     let view = view(&cluster).await;
@@ -568,7 +568,7 @@ async fn recently_stopped_voter_does_not_count_towards_the_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_view_lists_brokers_and_partitions_when_the_quorum_is_unavailable() {
+async fn health_check_lists_brokers_and_partitions_if_describe_quorum_times_out() {
     let cluster = healthy(&modern(), 1);
     for server in &cluster.brokers {
         server.on(|_, _: DescribeQuorumRequest| Reply::Silence);

@@ -118,12 +118,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn approximate_median_has_bounded_error() {
+    fn latency_histogram_median_has_a_bounded_relative_error() {
         for nanos in [0, 1, 63, 64, 65, 1_000, 123_456_789, u64::MAX / 3, u64::MAX] {
             let close = middle(bucket(nanos));
             assert!(
                 close.abs_diff(nanos) <= nanos / 64,
-                "approximation of {nanos} is too inaccurate: {close}"
+                "histogram value {close} must be within 1/64 of the latency {nanos}"
             );
         }
         let mut latency = Latency::default();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn histogram_buckets_are_monotonic() {
+    fn latency_histogram_bucket_index_never_decreases_as_latency_grows() {
         let mut last = 0;
         for exponent in 0..64 {
             for nanos in [1u64 << exponent, (1 << exponent) + (1 << exponent >> 1)] {

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn capture_format_is_detected_by_magic_number() {
+    fn pcap_and_pcapng_formats_are_detected_by_magic_number() {
         for start in [
             [0xa1, 0xb2, 0xc3, 0xd4],
             [0xd4, 0xc3, 0xb2, 0xa1],
@@ -192,12 +192,16 @@ mod tests {
             ("capture.log", Form::Frames),
             ("request.bin", Form::Frames),
         ] {
-            assert_eq!(Form::tell(&[], Some(name)), form, "{name}");
+            assert_eq!(
+                Form::tell(&[], Some(name)),
+                form,
+                "wrong file format detected for {name}"
+            );
         }
     }
 
     #[test]
-    fn record_batches_are_distinguished_from_frames() {
+    fn input_format_detection_distinguishes_record_batches_from_protocol_frames() {
         let batch = crate::EMPTY_BATCH;
         assert_eq!(Form::tell(&batch, None), Form::Log);
         assert_eq!(Form::tell(&batch[..16], None), Form::Frames);
@@ -209,7 +213,11 @@ mod tests {
                 let api = klamm_protocol::ApiVersion { key, version };
                 for direction in crate::Direction::BOTH {
                     let frame = crate::smallest_frame(api, direction).unwrap();
-                    assert_eq!(Form::tell(&frame, None), Form::Frames, "{api}");
+                    assert_eq!(
+                        Form::tell(&frame, None),
+                        Form::Frames,
+                        "{api}: frame was detected as another input format"
+                    );
                 }
             }
         }

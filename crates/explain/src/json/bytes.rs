@@ -115,15 +115,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunked_hex_and_base64_match_the_input() {
+    fn hex_and_base64_encodings_are_correct_across_chunk_boundaries() {
         let bytes: Vec<u8> = (0..=255).cycle().take(2 * STEP + 2).collect();
         for len in (0..10).chain(STEP - 2..STEP + 3).chain([2 * STEP + 2]) {
             let bytes = &bytes[..len];
-            assert_eq!(Hex::of(bytes).to_string(), hex(bytes), "{len}");
+            assert_eq!(
+                Hex::of(bytes).to_string(),
+                hex(bytes),
+                "wrong hex encoding of {len} bytes"
+            );
             let base64 = Base64(bytes).to_string();
-            assert_eq!(base64.len(), len.div_ceil(3) * 4, "{len}");
-            assert_eq!(crate::input::base64(&base64).as_deref(), Ok(bytes), "{len}");
-            assert_eq!(base64.matches('=').count(), (3 - len % 3) % 3, "{len}");
+            assert_eq!(
+                base64.len(),
+                len.div_ceil(3) * 4,
+                "wrong base64 length for {len} bytes"
+            );
+            assert_eq!(
+                crate::input::base64(&base64).as_deref(),
+                Ok(bytes),
+                "base64 of {len} bytes must round-trip"
+            );
+            assert_eq!(
+                base64.matches('=').count(),
+                (3 - len % 3) % 3,
+                "wrong base64 padding for {len} bytes"
+            );
         }
         let hidden = vec![0..1, 2..3];
         assert_eq!(Hex::without(b"abc", hidden).to_string(), "**62**");

@@ -202,19 +202,23 @@ mod tests {
     }
 
     #[test]
-    fn batch_splitting_is_independent_of_chunk_size() {
+    fn log_segment_is_split_into_the_same_batches_for_any_read_size() {
         let segment = EMPTY_BATCH.repeat(3);
         for step in [1, 7, 61, 62, 1000] {
             let (pieces, tail) = cut(&segment, step);
             let places: Vec<u64> = pieces.iter().map(|piece| piece.at).collect();
-            assert_eq!(places, [0, 61, 122], "{step}");
+            assert_eq!(
+                places,
+                [0, 61, 122],
+                "wrong batch positions with read size {step}"
+            );
             assert!(pieces.iter().all(|piece| piece.bytes[..] == EMPTY_BATCH));
             assert_eq!(tail, None);
         }
     }
 
     #[test]
-    fn truncated_zeroed_and_corrupt_tails_are_classified() {
+    fn incomplete_log_segment_tail_is_classified_as_truncated_zeroed_or_corrupt() {
         for step in [1, 1000] {
             for len in 1..EMPTY_BATCH.len() {
                 let segment = [&EMPTY_BATCH[..], &EMPTY_BATCH[..len]].concat();
@@ -235,7 +239,11 @@ mod tests {
                         needed: (len >= MAGIC_END).then_some(61),
                     }
                 };
-                assert_eq!(tail, Some(expected), "{len}");
+                assert_eq!(
+                    tail,
+                    Some(expected),
+                    "batch truncated to {len} bytes was misclassified"
+                );
             }
             let zeros = [&EMPTY_BATCH[..], &[0; 100]].concat();
             assert_eq!(cut(&zeros, step).1, Some(Tail::Zeros { at: 61, len: 100 }));
@@ -253,7 +261,10 @@ mod tests {
             let Some(Tail::Broken { why, .. }) = cut(&broken, step).1 else {
                 panic!("expected a 2 GB batch length to be reported as corrupt")
             };
-            assert!(why.ends_with("the limit is 268435456"), "{why}");
+            assert!(
+                why.ends_with("the limit is 268435456"),
+                "error must state the batch size limit: {why}"
+            );
         }
     }
 }

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn index_entries_end_at_zero_padding() {
+    fn offset_index_parsing_stops_at_the_zero_padding() {
         let mut bytes = vec![0, 0, 0, 5, 0, 0, 1, 0, 0, 0, 0, 9, 0, 0, 2, 0];
         bytes.extend([0; 24]);
         let mut entries = IndexEntries::new(IndexKind::Offset, 100, bytes.into());

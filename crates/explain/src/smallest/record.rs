@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn smallest_record_of_every_type_and_version_decodes() {
+    fn minimal_internal_topic_record_of_every_type_and_version_decodes() {
         let mut count = 0;
         for kind in RecordType::all() {
             assert!(kind.code < 128 && kind.value.valid_versions.max < 128);
@@ -60,17 +60,21 @@ mod tests {
                 let record = smallest_record(kind, version).unwrap();
                 let place = format!("{} v{version}", kind.name);
                 for tree in record.key.iter().chain([&record.value]) {
-                    assert!(tree.problems.is_empty(), "{place}: {:?}", tree.problems);
+                    assert!(
+                        tree.problems.is_empty(),
+                        "{place}: unexpected decode errors: {:?}",
+                        tree.problems
+                    );
                 }
                 assert_eq!(
                     record.value.subject.message,
                     Some(&*kind.value.name),
-                    "{place}"
+                    "{place}: wrong record type decoded"
                 );
                 assert_eq!(
                     record.value.subject.message_version,
                     Some(version),
-                    "{place}"
+                    "{place}: wrong record version decoded"
                 );
                 count += 1;
             }

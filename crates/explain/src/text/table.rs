@@ -273,7 +273,7 @@ mod tests {
         let text = table().render(look);
         assert!(
             text.lines().all(|line| line.chars().count() <= 44),
-            "{text}"
+            "table must fit the terminal width: {text}"
         );
         expect![[r#"
             PARTITION            LEADS  ERROR
@@ -319,7 +319,10 @@ mod tests {
                 colour: false,
                 width,
             });
-            assert!(text.lines().all(|line| line.width() == expected), "{text}");
+            assert!(
+                text.lines().all(|line| line.width() == expected),
+                "table rows must have the same display width: {text}"
+            );
         }
     }
 }

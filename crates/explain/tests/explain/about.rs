@@ -56,12 +56,18 @@ fn every_description_refers_to_an_existing_field_or_message() {
     }
     let rows = include_str!("../../about/fields.tsv").lines().skip(1);
     for key in rows.map(|row| row.split('\t').next().unwrap()) {
-        assert!(known.contains(key), "unknown field {key}");
+        assert!(
+            known.contains(key),
+            "fields.tsv describes an unknown field {key}"
+        );
     }
     let messages = include_str!("../../about/messages.tsv").lines().skip(1);
     for name in messages.map(|row| row.split('\t').next().unwrap()) {
         let is_api =
             klamm_protocol::ApiKey::from_name(name).is_some_and(|key| key.name() == Some(name));
-        assert!(is_api || schema(name).is_some(), "unknown message {name}");
+        assert!(
+            is_api || schema(name).is_some(),
+            "messages.tsv describes an unknown message {name}"
+        );
     }
 }

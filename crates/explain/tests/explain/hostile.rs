@@ -12,7 +12,7 @@ fn explain(frame: Bytes, api: ApiVersion, direction: Direction) -> klamm_explain
 }
 
 #[test]
-fn truncated_frames_are_partially_decoded() {
+fn truncated_requests_and_responses_are_partially_decoded_and_reported() {
     for key in apis() {
         let version = key.coded_versions().max;
         let api = ApiVersion { key, version };
@@ -25,7 +25,7 @@ fn truncated_frames_are_partially_decoded() {
                 assert!(!tree.is_sound(), "{place}: truncation was not detected");
                 assert!(
                     tree.problems.iter().all(|p| p.offset <= len),
-                    "{place}: {:?}",
+                    "{place}: error offset is beyond the end of the input: {:?}",
                     tree.problems
                 );
             }
@@ -34,7 +34,7 @@ fn truncated_frames_are_partially_decoded() {
 }
 
 #[test]
-fn corrupt_frames_never_panic() {
+fn decoding_corrupted_messages_of_any_schema_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {
@@ -59,7 +59,7 @@ fn corrupt_frames_never_panic() {
 }
 
 #[test]
-fn random_bytes_never_panic() {
+fn decoding_random_bytes_as_a_request_or_record_batch_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for round in 0..2_000 {
@@ -83,7 +83,7 @@ fn random_bytes_never_panic() {
 }
 
 #[test]
-fn decoding_stops_at_the_node_limit() {
+fn decoding_stops_when_the_field_tree_reaches_its_size_limit() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 13,
@@ -107,18 +107,21 @@ fn decoding_stops_at_the_node_limit() {
         // The limit excludes the root and the node for the undecoded bytes.
         assert!(
             count <= nodes + 2,
-            "{count} nodes exceed the limit of {nodes}"
+            "decoded tree has {count} nodes, above the limit of {nodes}"
         );
         if nodes + 1 < needed {
             let problem = tree.problems.last().unwrap();
             assert_eq!(problem.severity, Severity::Stopped);
-            assert!(problem.what.contains("limit"), "{problem}");
+            assert!(
+                problem.what.contains("limit"),
+                "error must mention the limit: {problem}"
+            );
         }
     }
 }
 
 #[test]
-fn impossible_array_length_is_reported_with_its_field() {
+fn array_length_beyond_the_frame_size_is_reported_with_the_field_path() {
     // ElectLeaders v0 with 2^31 - 1 topics.
     let mut frame = vec![0, 0, 0, 15, 0, 43, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
     frame.extend([0x7f, 0xff, 0xff, 0xff, 0]);

@@ -55,14 +55,17 @@ fn every_internal_topic_record_type_is_decoded() {
     for compression in [Compression::None, Compression::Zstd] {
         for (contents, topic) in Contents::TOPICS {
             let (found, tail) = entries(&segment(contents, compression), contents);
-            assert_eq!(tail, None, "{topic}");
+            assert_eq!(
+                tail, None,
+                "{topic}: log segment must end with a complete batch"
+            );
             let kinds: Vec<_> = contents.record_types().map(|kind| kind.name).collect();
             let seen: Vec<_> = found.iter().map(|(_, entry)| entry.kind.as_str()).collect();
-            assert_eq!(seen, kinds, "{topic}");
+            assert_eq!(seen, kinds, "{topic}: wrong record types decoded");
             for (batch, entry) in &found {
                 assert!(
                     entry.problems().is_empty(),
-                    "{topic}: {:?}",
+                    "{topic}: unexpected decode errors: {:?}",
                     entry.problems()
                 );
                 assert!(
@@ -72,7 +75,10 @@ fn every_internal_topic_record_type_is_decoded() {
                 );
                 let line: serde_json::Value =
                     serde_json::from_str(&json::log_entry(batch, entry, 0).to_string()).unwrap();
-                assert!(line["value"]["fields"].is_object(), "{line}");
+                assert!(
+                    line["value"]["fields"].is_object(),
+                    "JSON must contain the record's fields: {line}"
+                );
             }
         }
     }
@@ -101,7 +107,7 @@ fn each_record_renders_as_one_text_or_json_line() {
 }
 
 #[test]
-fn truncated_segments_are_partially_decoded() {
+fn truncated_log_segments_are_decoded_up_to_the_truncation_point() {
     let whole = segment(Contents::Transactions, Compression::None).repeat(2);
     let first = whole.len() / 2;
     for len in 0..=whole.len() {
@@ -110,11 +116,15 @@ fn truncated_segments_are_partially_decoded() {
             found.len(),
             usize::from(len >= first) + usize::from(len == whole.len())
         );
-        assert_eq!(tail.is_none(), len % first == 0, "{len}");
+        assert_eq!(
+            tail.is_none(),
+            len % first == 0,
+            "segment truncated to {len} bytes: only a partial batch must be reported as incomplete"
+        );
         if let Some(tail) = tail {
             assert!(
                 log_tail(&tail, Look::default()).contains("byte"),
-                "{tail:?}"
+                "description of the incomplete batch must mention bytes: {tail:?}"
             );
             if let Tail::Cut { piece, .. } = tail {
                 let tree = decode::records(
@@ -137,7 +147,7 @@ fn truncated_segments_are_partially_decoded() {
 }
 
 #[test]
-fn corrupt_segments_never_panic() {
+fn decoding_corrupted_internal_topic_log_segments_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for (contents, topic) in Contents::TOPICS {
@@ -200,7 +210,11 @@ fn consumer_subscription_in_join_group_is_decoded() {
     ]
     .concat();
     let (topics, problems) = request("consumer", &later);
-    assert_eq!(topics.len(), 1, "{problems:?}");
+    assert_eq!(
+        topics.len(),
+        1,
+        "subscription with a newer version must still be decoded: {problems:?}"
+    );
     assert_eq!(problems[0].what, "version 9 is read as 3, the latest known");
 }
 
@@ -225,7 +239,11 @@ fn envelope_response_is_decoded_only_if_its_request_is_known() {
     };
     let tree = decode::response_with(frame.clone(), envelope, Some(api), &Options::default());
     assert_tiles(&tree, "envelope");
-    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert!(
+        tree.problems.is_empty(),
+        "unexpected decode errors: {:?}",
+        tree.problems
+    );
     assert!(tree.hidden().is_empty());
     let tree = decode::response(frame, envelope, &Options::default());
     assert_eq!(tree.hidden().len(), 1);

@@ -42,14 +42,17 @@ impl Markup {
             for index in &open {
                 markup.elements[*index].text.push_str(&text);
             }
-            let end = at + rest[at..].find('>').expect("tag should be closed");
+            let end = at + rest[at..].find('>').expect("HTML tag should end with >");
             let tag = &rest[at + 1..end];
             rest = &rest[end + 1..];
             if let Some(name) = tag.strip_prefix('/') {
                 let index = open
                     .pop()
                     .unwrap_or_else(|| panic!("{place}: </{name}> has no opening tag"));
-                assert_eq!(markup.elements[index].tag, name, "{place}");
+                assert_eq!(
+                    markup.elements[index].tag, name,
+                    "{place}: closing tag does not match the open element"
+                );
                 continue;
             }
             let element = element(tag, open.len(), place);

@@ -24,7 +24,7 @@ fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
                 let place = format!("{} v{version}, KLAMM_SEED={seed}", subject.codec.name);
                 // The generated codec must encode the same bytes.
                 let again = subject.codec.transcode(&bytes, version).unwrap();
-                assert_eq!(again.bytes, bytes, "{place}");
+                assert_eq!(again.bytes, bytes, "{place}: re-encoded bytes differ");
                 let tree = decode::message(bytes, subject.schema, version, &options());
                 assert_tiles(&tree, &place);
                 assert_struct(
@@ -46,7 +46,7 @@ fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
                     ]
                     .iter()
                     .any(|field| problem.path.contains(field));
-                    assert!(is_opened, "{place}: unexpected problem: {problem}");
+                    assert!(is_opened, "{place}: unexpected decode error: {problem}");
                 }
             }
         }
@@ -54,7 +54,7 @@ fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
 }
 
 #[test]
-fn smallest_frames_match_the_generated_codec() {
+fn minimal_frame_of_every_api_version_round_trips_through_the_generated_codec() {
     let mut count = 0;
     let subjects = subjects();
     for key in apis() {
@@ -68,10 +68,26 @@ fn smallest_frames_match_the_generated_codec() {
                     Direction::Response => decode::response(frame.clone(), api, &options()),
                 };
                 assert_tiles(&tree, &place);
-                assert!(tree.problems.is_empty(), "{place}: {:?}", tree.problems);
-                assert_eq!(tree.subject.api, Some(api), "{place}");
-                assert_eq!(tree.subject.correlation_id, Some(0), "{place}");
-                assert_eq!(tree.subject.direction, Some(direction), "{place}");
+                assert!(
+                    tree.problems.is_empty(),
+                    "{place}: unexpected decode errors: {:?}",
+                    tree.problems
+                );
+                assert_eq!(
+                    tree.subject.api,
+                    Some(api),
+                    "{place}: wrong API key or version"
+                );
+                assert_eq!(
+                    tree.subject.correlation_id,
+                    Some(0),
+                    "{place}: wrong correlation id"
+                );
+                assert_eq!(
+                    tree.subject.direction,
+                    Some(direction),
+                    "{place}: request and response were confused"
+                );
                 let body = tree
                     .root
                     .children
@@ -86,7 +102,11 @@ fn smallest_frames_match_the_generated_codec() {
                     .unwrap()
                     .codec;
                 let again = codec.transcode(&body, version).unwrap();
-                assert_eq!((again.bytes, again.left), (body, 0), "{place}");
+                assert_eq!(
+                    (again.bytes, again.left),
+                    (body, 0),
+                    "{place}: re-encoded body differs"
+                );
                 count += 1;
             }
         }
@@ -95,19 +115,23 @@ fn smallest_frames_match_the_generated_codec() {
 }
 
 #[test]
-fn body_is_decoded_without_size_prefix_and_header() {
+fn response_body_is_decoded_without_a_size_prefix_or_header() {
     let key = klamm_protocol::ApiKey::ELECT_LEADERS;
     let api = ApiVersion { key, version: 2 };
     let frame = smallest_frame(api, Direction::Response).unwrap();
     let tree = decode::body(frame.slice(9..), api, Direction::Response, &options());
     assert_tiles(&tree, "body");
-    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert!(
+        tree.problems.is_empty(),
+        "unexpected decode errors: {:?}",
+        tree.problems
+    );
     assert_eq!(tree.subject.header_version, None);
     assert_eq!(tree.root.part, Part::Body);
 }
 
 #[test]
-fn a_stream_is_split_into_frames() {
+fn byte_stream_is_split_into_size_prefixed_frames() {
     let key = klamm_protocol::ApiKey::ELECT_LEADERS;
     let frame = smallest_frame(ApiVersion { key, version: 2 }, Direction::Request).unwrap();
     let stream: Bytes = [&frame[..], &frame[..], &frame[..10]].concat().into();
@@ -128,7 +152,7 @@ fn a_stream_is_split_into_frames() {
 }
 
 #[test]
-fn json_values_match_the_schema_model() {
+fn json_output_of_random_messages_contains_the_encoded_field_values() {
     let mut rng = fastrand::Rng::with_seed(7);
     for subject in subjects() {
         for version in subject.codec.versions.iter() {
@@ -140,7 +164,7 @@ fn json_values_match_the_schema_model() {
             let expected = klamm_schema::value::to_json(subject.schema, version, &value);
             assert_eq!(
                 json["values"], expected,
-                "{} v{version}",
+                "{} v{version}: JSON field values differ from the encoded values",
                 subject.codec.name
             );
             assert_eq!(json["size"], tree.bytes.len());

@@ -26,7 +26,7 @@ fn dumps(directory: &str) -> Vec<String> {
 
 fn bytes(text: &str) -> Vec<u8> {
     parse(text)
-        .unwrap_or_else(|error| panic!("{error}\n{text}"))
+        .unwrap_or_else(|error| panic!("failed to parse the text as bytes: {error}\n{text}"))
         .bytes
 }
 
@@ -41,7 +41,11 @@ fn hex_dump_tool_output_is_parsed() {
             dump.lines().map(squeeze).collect(),
             dump,
         ] {
-            assert_eq!(bytes(&text), SAMPLE, "{text}");
+            assert_eq!(
+                bytes(&text),
+                SAMPLE,
+                "wrong bytes parsed from the hex dump: {text}"
+            );
         }
     }
 }
@@ -64,7 +68,7 @@ fn hex_dump_with_a_missing_row_is_rejected() {
 }
 
 #[test]
-fn explain_output_is_accepted_as_input() {
+fn hex_dump_printed_by_explain_parses_back_to_the_original_bytes() {
     let options = Options {
         show_secrets: true,
         ..Options::default()
@@ -76,12 +80,16 @@ fn explain_output_is_accepted_as_input() {
             .map(|_| *random.choice(alphabet).unwrap())
             .collect();
         let page = text::decoded(&decode::request(data.clone(), &options), Default::default());
-        assert_eq!(bytes(&page), data, "{page}");
+        assert_eq!(
+            bytes(&page),
+            data,
+            "output must parse back to the input bytes: {page}"
+        );
     }
 }
 
 #[test]
-fn packet_dumps_are_parsed_as_a_capture_or_a_payload() {
+fn tcpdump_hex_output_is_parsed_as_a_packet_capture_or_a_single_tcp_payload() {
     for dump in dumps("packets") {
         let mut messages = Vec::new();
         let sink = |event| {
@@ -92,7 +100,11 @@ fn packet_dumps_are_parsed_as_a_capture_or_a_payload() {
         Capture::new(Default::default())
             .push(&bytes(&dump), sink)
             .unwrap();
-        assert_eq!(messages, [(55, 142_268_000)], "{dump}");
+        assert_eq!(
+            messages,
+            [(55, 142_268_000)],
+            "wrong message size or timestamp parsed from the packet dump: {dump}"
+        );
         let payload = bytes(&dump[dump.rfind("0x0000:").unwrap()..]);
         assert_eq!(payload.len(), 55);
         assert!(decode::request(payload.into(), &Options::default()).is_sound());
@@ -124,12 +136,16 @@ fn byte_array_literals_of_common_programming_languages_are_parsed() {
         r"bytearray(b'\x00\n' b'\'\xc8')",
         r#"write(3, "\0\n'\310", 4) = 4"#,
     ] {
-        assert_eq!(bytes(text), [0, 10, 39, 200], "{text}");
+        assert_eq!(
+            bytes(text),
+            [0, 10, 39, 200],
+            "wrong bytes parsed from the literal: {text}"
+        );
     }
 }
 
 #[test]
-fn hex_grouped_by_field_is_not_mistaken_for_a_dump() {
+fn leading_group_of_plain_hex_input_is_not_mistaken_for_a_hex_dump_offset() {
     for text in [
         "00000010  00 12 00 00",
         "00000000 0000\n00000002 0005",
@@ -140,13 +156,13 @@ fn hex_grouped_by_field_is_not_mistaken_for_a_dump() {
         assert_eq!(
             bytes(text),
             klamm_explain::input::hex(text).unwrap(),
-            "{text}"
+            "input must be parsed as plain hex: {text}"
         );
     }
 }
 
 #[test]
-fn invalid_or_ambiguous_text_input_is_rejected() {
+fn invalid_or_ambiguous_hex_dumps_and_byte_array_literals_are_rejected() {
     for (text, reason) in [
         ("0000: 00 0g 00", "line 1"),
         ("0000: 6261  ab", "same bytes as text"),
@@ -169,12 +185,15 @@ fn invalid_or_ambiguous_text_input_is_rejected() {
         ("000g", "'g'"),
     ] {
         let error = parse_or_base64(text).unwrap_err().to_string();
-        assert!(error.contains(reason), "{text}: {error}");
+        assert!(
+            error.contains(reason),
+            "wrong parse error for {text}: {error}"
+        );
     }
 }
 
 #[test]
-fn bytes_parsed_from_random_text_are_no_longer_than_the_text() {
+fn parsing_random_text_as_hex_or_base64_yields_no_more_bytes_than_the_input() {
     let pieces: Vec<_> = "0000~0~00~a~x~: ~  ~\n~*~|~é~\\~\"~'~[~]~,~-~/~b~="
         .split('~')
         .collect();
@@ -193,7 +212,7 @@ fn bytes_parsed_from_random_text_are_no_longer_than_the_text() {
 }
 
 #[test]
-fn missing_size_prefix_is_distinguished_from_truncation() {
+fn request_without_a_size_prefix_is_decoded_but_a_truncated_request_is_an_error() {
     let first = |bytes| {
         Stream::new(bytes, None, &Options::default())
             .next()
@@ -209,7 +228,11 @@ fn missing_size_prefix_is_distinguished_from_truncation() {
                 "{api}: binary frame was mistaken for text"
             );
             if first(frame.clone()).is_sound() {
-                assert_eq!(first(frame.slice(4..)).bytes, frame, "{api}");
+                assert_eq!(
+                    first(frame.slice(4..)).bytes,
+                    frame,
+                    "{api}: missing size prefix must be restored"
+                );
             }
             for len in 1..frame.len() {
                 assert!(
@@ -232,7 +255,7 @@ fn json_escapes_control_and_bidirectional_characters() {
     ] {
         assert!(
             !line.contains(|c: char| id.contains(c) && !c.is_ascii_graphic()),
-            "{line}"
+            "JSON contains an unescaped control or bidirectional character: {line}"
         );
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert_eq!(value.pointer(pointer).unwrap(), id);

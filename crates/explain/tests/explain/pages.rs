@@ -40,7 +40,11 @@ fn html_pages_are_well_formed_and_all_links_resolve() {
                 }
             }
             let headings = markup.find("h1", "");
-            assert_eq!(headings.len(), 1, "{path}");
+            assert_eq!(
+                headings.len(),
+                1,
+                "{path}: page must have exactly one h1 heading"
+            );
         }
         let apis = pages.keys().filter(|path| path.starts_with("apis/"));
         assert_eq!(apis.count(), 91);
@@ -111,14 +115,19 @@ fn every_html_page_is_within_the_size_limit() {
 fn html_page_rendering_is_deterministic() {
     let site = Site::default();
     for page in site.pages() {
-        assert_eq!(site.render(page), site.render(page), "{}", page.path());
+        assert_eq!(
+            site.render(page),
+            site.render(page),
+            "{}: page differs between two renderings",
+            page.path()
+        );
     }
 }
 
 /// In every version of every API, the hex table matches the frame, the leaf fields cover it in
 /// order, and each byte has the CSS class of its field.
 #[test]
-fn hex_table_and_field_table_agree_in_every_version() {
+fn html_hex_dump_and_field_table_match_the_frame_in_every_api_version() {
     let mut count = 0;
     for key in apis() {
         let version = key.stable_versions().max;
@@ -137,7 +146,11 @@ fn hex_table_and_field_table_agree_in_every_version() {
             let place = api.to_string();
             let markup = Markup::read(panel, &place);
             let messages = markup.find("div", "msg");
-            assert_eq!(messages.len(), 2, "{place}");
+            assert_eq!(
+                messages.len(),
+                2,
+                "{place}: page must show one request and one response"
+            );
             for (message, direction) in messages.into_iter().zip(Direction::BOTH) {
                 let frame = smallest_frame(api, direction).unwrap();
                 assert_covers(&markup, message, &frame, &place);
@@ -174,7 +187,7 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
         })
         .collect();
     let bytes: Vec<u8> = cells.iter().map(|(byte, _)| *byte).collect();
-    assert_eq!(bytes, frame, "{place}");
+    assert_eq!(bytes, frame, "{place}: hex table differs from the frame");
     let rows: Vec<(usize, usize, usize, &str)> = markup
         .below(message)
         .filter(|(_, element)| element.tag == "tr" && !element.attribute("class").is_empty())
@@ -195,7 +208,10 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
         if next.is_some_and(|(next, ..)| next > depth) {
             continue;
         }
-        assert_eq!(at, *offset, "{place}");
+        assert_eq!(
+            at, *offset,
+            "{place}: field must start where the previous one ends"
+        );
         for (_, class) in &cells[at..at + length] {
             assert_eq!(
                 class, part,
@@ -204,11 +220,15 @@ fn assert_covers(markup: &Markup, message: usize, frame: &[u8], place: &str) {
         }
         at += length;
     }
-    assert_eq!(at, frame.len(), "{place}");
+    assert_eq!(
+        at,
+        frame.len(),
+        "{place}: field table must cover the whole frame"
+    );
 }
 
 #[test]
-fn standalone_page_has_no_external_links() {
+fn standalone_html_api_page_has_no_external_links() {
     let api = ApiVersion {
         key: ApiKey::ELECT_LEADERS,
         version: 1,

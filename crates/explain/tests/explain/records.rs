@@ -49,7 +49,7 @@ fn batches_are_decoded_with_every_compression_codec() {
         let tree = explain([batch(compression, 3), batch(compression, 1)].concat());
         assert!(
             tree.problems.is_empty(),
-            "{compression}: {:?}",
+            "{compression}: unexpected decode errors: {:?}",
             tree.problems
         );
         let values: Vec<_> = nodes(&tree, "Value")
@@ -60,7 +60,7 @@ fn batches_are_decoded_with_every_compression_codec() {
         assert_eq!(
             values,
             vec![Value::Bytes(Bytes::from_static(b"value")); 3],
-            "{compression}"
+            "{compression}: wrong record values"
         );
         assert_eq!(nodes(&tree, "Crc").len(), 2);
         let mut records = Vec::new();
@@ -78,7 +78,7 @@ fn batches_are_decoded_with_every_compression_codec() {
                 "offset 102, 2023-11-14T22:13:20.002Z",
                 "offset 100, 2023-11-14T22:13:20.000Z",
             ],
-            "{compression}"
+            "{compression}: wrong record offsets or timestamps"
         );
         let inside = nodes(&tree, "records")
             .into_iter()
@@ -101,9 +101,22 @@ fn truncated_trailing_batch_is_reported_as_a_notice_not_an_error() {
         let whole = batch(compression, 2);
         for len in 1..whole.len() {
             let tree = explain([&whole[..], &whole[..len]].concat());
-            assert_eq!(tree.problems.len(), 1, "{len}: {:?}", tree.problems);
-            assert_eq!(tree.problems[0].severity, Severity::Notice, "{len}");
-            assert_eq!(tree.problems[0].offset, whole.len(), "{len}");
+            assert_eq!(
+                tree.problems.len(),
+                1,
+                "batch truncated to {len} bytes must be reported exactly once: {:?}",
+                tree.problems
+            );
+            assert_eq!(
+                tree.problems[0].severity,
+                Severity::Notice,
+                "batch truncated to {len} bytes must be a notice, not an error"
+            );
+            assert_eq!(
+                tree.problems[0].offset,
+                whole.len(),
+                "batch truncated to {len} bytes must be reported at its start position"
+            );
         }
     }
 }
@@ -126,7 +139,7 @@ fn every_corrupted_batch_byte_is_detected() {
 }
 
 #[test]
-fn decompressed_size_is_limited() {
+fn batch_that_exceeds_the_decompression_limit_is_reported() {
     let mut options = Options::default();
     options.limits.decompressed_bytes = 10;
     let tree = decode::records(
@@ -137,7 +150,7 @@ fn decompressed_size_is_limited() {
     assert_tiles(&tree, "limit");
     assert!(
         tree.problems[0].what.contains("limit of 10 bytes"),
-        "{}",
+        "error must state the decompression limit: {}",
         tree.problems[0]
     );
 }
@@ -158,7 +171,11 @@ fn control_records_are_decoded() {
     let crc = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     let tree = explain(bytes);
-    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert!(
+        tree.problems.is_empty(),
+        "unexpected decode errors: {:?}",
+        tree.problems
+    );
     assert_eq!(nodes(&tree, "Key")[0].note.as_deref(), Some("COMMIT"));
     assert_eq!(nodes(&tree, "CoordinatorEpoch")[0].value, Value::Int(5));
 }
@@ -181,7 +198,11 @@ fn legacy_v0_and_v1_messages_are_decoded() {
     };
     for magic in [0, 1] {
         let tree = explain(message(magic));
-        assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+        assert!(
+            tree.problems.is_empty(),
+            "unexpected decode errors: {:?}",
+            tree.problems
+        );
         assert_eq!(nodes(&tree, "Key")[0].value, Value::Null);
         assert_eq!(
             nodes(&tree, "Value")[0].value,
@@ -210,12 +231,16 @@ fn metadata_log_records_are_decoded() {
         &Options::default(),
     );
     assert_tiles(&tree, "metadata");
-    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert!(
+        tree.problems.is_empty(),
+        "unexpected decode errors: {:?}",
+        tree.problems
+    );
     assert_eq!(nodes(&tree, "Name")[0].value, Value::Text("t".into()));
 }
 
 #[test]
-fn remote_log_metadata_starts_with_a_frame_version() {
+fn remote_log_metadata_record_is_decoded_after_its_frame_version_prefix() {
     // RemotePartitionDeleteMetadataRecord v0: "t", and zeros in all other fields.
     let value = [&[1, 2, 0, 2, b't'][..], &[0; 35]].concat();
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -230,6 +255,10 @@ fn remote_log_metadata_starts_with_a_frame_version() {
         klamm_explain::Contents::RemoteLog,
         &Options::default(),
     );
-    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert!(
+        tree.problems.is_empty(),
+        "unexpected decode errors: {:?}",
+        tree.problems
+    );
     assert_eq!(nodes(&tree, "Name")[0].value, Value::Text("t".into()));
 }

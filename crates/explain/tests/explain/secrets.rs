@@ -48,7 +48,7 @@ fn sasl_tokens_are_redacted_by_default() {
 }
 
 #[test]
-fn truncated_secret_is_still_redacted() {
+fn password_in_a_truncated_sasl_authenticate_request_is_redacted() {
     let whole = sasl();
     for len in 0..whole.len() {
         for size in [len, whole.len(), whole.len() + 3] {
@@ -91,7 +91,7 @@ fn values_of_unknown_broker_configs_are_masked() {
         assert_eq!(
             !text_of(&tree.root).contains("hunter2"),
             is_masked,
-            "{name}"
+            "config {name}: value must be redacted only for unknown broker configs"
         );
     }
 }
@@ -122,7 +122,7 @@ fn password_config_values_are_redacted() {
     let text = text_of(&tree.root);
     assert!(
         !text.contains("hunter2") && text.contains("60000"),
-        "{text}"
+        "only the password must be redacted: {text}"
     );
     // The value is also redacted when a broker forwards the request in an Envelope.
     let envelope = klamm_protocol::messages::envelope::EnvelopeRequest {
@@ -134,7 +134,10 @@ fn password_config_values_are_redacted() {
         .into_bytes();
     let tree = decode::request(frame, &Options::default());
     let text = text_of(&tree.root);
-    assert!(text.contains("log.retention.ms"), "{text}");
+    assert!(
+        text.contains("log.retention.ms"),
+        "config name inside the Envelope must be shown: {text}"
+    );
     let mut hidden = 0;
     tree.root
         .leaves(&mut |node| hidden += usize::from(matches!(node.value, Value::Hidden(7))));

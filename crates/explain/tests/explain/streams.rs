@@ -20,7 +20,11 @@ fn token(content: &[u8]) -> Bytes {
 fn titles(stream: Stream) -> Vec<String> {
     stream
         .map(|(_, tree)| {
-            assert!(tree.is_sound(), "{:?}", tree.problems);
+            assert!(
+                tree.is_sound(),
+                "unexpected decode errors: {:?}",
+                tree.problems
+            );
             let text = decoded(&tree, Default::default());
             text.lines().next().unwrap_or_default().to_owned()
         })
@@ -45,17 +49,29 @@ fn frames_after_a_v0_sasl_handshake_request_are_redacted_as_sasl_tokens() {
     let titles = titles(Stream::new(bytes.clone(), None, &Options::default()));
     assert!(
         titles[1].starts_with("SaslHandshakeRequest v0"),
-        "{titles:?}"
+        "expected a SaslHandshake request: {titles:?}"
     );
-    assert!(titles[2].starts_with("request: 15 bytes"), "{titles:?}");
-    assert!(titles[5].starts_with("MetadataRequest v12"), "{titles:?}");
+    assert!(
+        titles[2].starts_with("request: 15 bytes"),
+        "expected a raw SASL token: {titles:?}"
+    );
+    assert!(
+        titles[5].starts_with("MetadataRequest v12"),
+        "expected a Metadata request after the SASL tokens: {titles:?}"
+    );
     let mut shown = html::decoded(bytes.clone(), &html::Ask::default()).html;
     for (place, tree) in Stream::new(bytes, None, &Options::default()) {
         shown += &decoded(&tree, Default::default());
         shown += &json::decoded(&tree, Some(place)).to_string();
     }
-    assert!(!shown.contains("hunter2"), "{shown}");
-    assert!(!shown.contains("68756e74"), "{shown}");
+    assert!(
+        !shown.contains("hunter2"),
+        "password leaked as text: {shown}"
+    );
+    assert!(
+        !shown.contains("68756e74"),
+        "password leaked as hex: {shown}"
+    );
     // Without a handshake, the same frame is an invalid request.
     let tree = decode::request(token(secret), &Options::default());
     assert!(!tree.is_sound());
@@ -72,9 +88,12 @@ fn frames_after_a_v0_sasl_handshake_response_are_decoded_as_sasl_tokens() {
     let titles = titles(stream);
     assert!(
         titles[0].starts_with("SaslHandshakeResponse v0"),
-        "{titles:?}"
+        "expected a SaslHandshake response: {titles:?}"
     );
-    assert!(titles[1].starts_with("response: 25 bytes"), "{titles:?}");
+    assert!(
+        titles[1].starts_with("response: 25 bytes"),
+        "expected a raw SASL token: {titles:?}"
+    );
 }
 
 /// A server responds to an unsupported ApiVersions version in version 0 (KIP-511), whether or not
@@ -95,9 +114,21 @@ fn unsupported_version_error_is_decoded_as_api_versions_v0() {
             decode::response(answer.clone(), api, &options),
             decode::body(answer.slice(8..), api, Direction::Response, &options),
         ] {
-            assert!(tree.is_sound(), "{version}: {:?}", tree.problems);
-            assert_eq!(tree.problems.len(), 1, "{version}");
-            assert_eq!(tree.subject.api, Some(v0), "{version}");
+            assert!(
+                tree.is_sound(),
+                "ApiVersions v{version}: unexpected decode errors: {:?}",
+                tree.problems
+            );
+            assert_eq!(
+                tree.problems.len(),
+                1,
+                "ApiVersions v{version}: expected exactly one notice"
+            );
+            assert_eq!(
+                tree.subject.api,
+                Some(v0),
+                "ApiVersions v{version}: response must be decoded as v0"
+            );
         }
     }
 }

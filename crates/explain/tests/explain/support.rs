@@ -53,15 +53,23 @@ pub(crate) fn assert_tiles(tree: &Tree, place: &str) {
     assert_eq!(
         (tree.root.offset, tree.root.len),
         (0, tree.bytes.len()),
-        "{place}"
+        "{place}: root of the decoded tree must span the whole input"
     );
     assert_covers(&tree.root, place);
     let mut at = 0;
     tree.root.leaves(&mut |leaf| {
-        assert_eq!(leaf.offset, at, "{place}: {} {leaf:?}", leaf.name);
+        assert_eq!(
+            leaf.offset, at,
+            "{place}: gap or overlap before field {} {leaf:?}",
+            leaf.name
+        );
         at = leaf.end();
     });
-    assert_eq!(at, tree.bytes.len(), "{place}");
+    assert_eq!(
+        at,
+        tree.bytes.len(),
+        "{place}: decoded fields must cover the whole input"
+    );
 }
 
 fn assert_covers(node: &Node, place: &str) {
@@ -70,7 +78,7 @@ fn assert_covers(node: &Node, place: &str) {
     }
     assert!(
         node.prefix <= node.len,
-        "{place}: length prefix is longer than its node: {node:?}"
+        "{place}: length prefix is longer than its field: {node:?}"
     );
     if let Some(region) = &node.inside {
         let Region { nodes, bytes, .. } = &**region;
@@ -81,11 +89,18 @@ fn assert_covers(node: &Node, place: &str) {
 fn assert_covered(start: usize, end: usize, nodes: &[Node], place: &str) {
     let mut at = start;
     for node in nodes {
-        assert_eq!(node.offset, at, "{place}: {}", node.name);
+        assert_eq!(
+            node.offset, at,
+            "{place}: gap or overlap before field {}",
+            node.name
+        );
         at = node.end();
         assert_covers(node, place);
     }
-    assert_eq!(at, end, "{place}");
+    assert_eq!(
+        at, end,
+        "{place}: child fields must end where their parent ends"
+    );
 }
 
 /// Asserts that the nodes have exactly the values of a struct.
@@ -115,7 +130,7 @@ pub(crate) fn assert_struct(
                     }
                 }
             }
-            _ => panic!("{place}: unexpected node {node:?}"),
+            _ => panic!("{place}: unexpected node in a decoded struct: {node:?}"),
         }
     }
     let (mut plain, mut tagged) = (plain.into_iter(), tagged.into_iter());
@@ -131,7 +146,7 @@ pub(crate) fn assert_struct(
         }
         let node = plain
             .next()
-            .unwrap_or_else(|| panic!("{place}: missing field {}", field.name));
+            .unwrap_or_else(|| panic!("{place}: decoded tree lacks the field {}", field.name));
         assert_field(schema, version, field, &field.ty, node, value, place);
     }
     assert!(
@@ -160,7 +175,7 @@ pub(crate) fn assert_struct(
         .iter()
         .map(|(tag, bytes)| (format!("tag {tag}"), bytes.clone()))
         .collect();
-    assert_eq!(unknown, expected, "{place}");
+    assert_eq!(unknown, expected, "{place}: unknown tagged fields differ");
 }
 
 fn assert_field(
@@ -174,18 +189,20 @@ fn assert_field(
 ) {
     let place = &format!("{place}.{}", node.name);
     if node.role == Role::Field {
-        assert_eq!(node.name, field.name, "{place}");
+        assert_eq!(node.name, field.name, "{place}: wrong field name");
     }
     match (value, &node.value) {
         (value::Value::Null, Value::Null) => {}
-        (value::Value::Bool(a), Value::Bool(b)) => assert_eq!(a, b, "{place}"),
-        (value::Value::Int(a), Value::Int(b)) => assert_eq!(a, b, "{place}"),
-        (value::Value::Float(a), Value::Float(b)) => assert_eq!(a, b, "{place}"),
-        (value::Value::Uuid(a), Value::Uuid(b)) => assert_eq!(a, b, "{place}"),
-        (value::Value::Text(a), Value::Text(b)) => assert_eq!(a, &**b, "{place}"),
-        (value::Value::Bytes(a), Value::Bytes(b) | Value::Opened(b)) => assert_eq!(a, b, "{place}"),
+        (value::Value::Bool(a), Value::Bool(b)) => assert_eq!(a, b, "{place}: wrong boolean"),
+        (value::Value::Int(a), Value::Int(b)) => assert_eq!(a, b, "{place}: wrong integer"),
+        (value::Value::Float(a), Value::Float(b)) => assert_eq!(a, b, "{place}: wrong float"),
+        (value::Value::Uuid(a), Value::Uuid(b)) => assert_eq!(a, b, "{place}: wrong UUID"),
+        (value::Value::Text(a), Value::Text(b)) => assert_eq!(a, &**b, "{place}: wrong string"),
+        (value::Value::Bytes(a), Value::Bytes(b) | Value::Opened(b)) => {
+            assert_eq!(a, b, "{place}: wrong bytes")
+        }
         (value::Value::Array(values), Value::Count(count)) => {
-            assert_eq!(values.len(), *count, "{place}");
+            assert_eq!(values.len(), *count, "{place}: wrong array length");
             let Type::Array(element) = ty else {
                 panic!("{place}: expected an array type, found {ty}")
             };

@@ -14,13 +14,13 @@ fn request() -> klamm_explain::Tree {
 }
 
 #[test]
-fn elect_leaders_page_matches_the_snapshot() {
+fn text_explanation_of_elect_leaders_matches_the_expected_output() {
     let page = text::page(ELECT_LEADERS, &Direction::BOTH, Look::default()).unwrap();
     expect_file!["../snapshots/elect-leaders.txt"].assert_eq(&page);
 }
 
 #[test]
-fn elect_leaders_json_matches_the_snapshot() {
+fn json_explanation_of_elect_leaders_matches_the_expected_output() {
     let lines: Vec<String> = Direction::BOTH
         .iter()
         .map(|direction| json::smallest(ELECT_LEADERS, *direction).unwrap())
@@ -40,7 +40,7 @@ fn elect_leaders_json_matches_the_snapshot() {
 }
 
 #[test]
-fn produce_page_decodes_the_record_batch() {
+fn text_explanation_of_a_produce_request_includes_the_record_batch_fields() {
     let api = ApiVersion {
         key: ApiKey::PRODUCE,
         version: 13,
@@ -50,7 +50,7 @@ fn produce_page_decodes_the_record_batch() {
 }
 
 #[test]
-fn version_diff_lists_schema_changes() {
+fn diff_between_two_api_versions_lists_the_schema_changes() {
     let text = text::changes(
         ApiKey::ELECT_LEADERS,
         (0, 2),
@@ -115,7 +115,7 @@ fn field_descriptions_wrap_on_narrow_terminals() {
 }
 
 #[test]
-fn truncated_frame_shows_where_decoding_stopped() {
+fn text_output_for_a_truncated_frame_shows_where_decoding_stopped() {
     let frame = smallest_frame(ELECT_LEADERS, Direction::Request).unwrap();
     let tree = decode::request(frame.slice(..20), &Options::default());
     let text = text::decoded(&tree, Look::default());
@@ -152,14 +152,14 @@ fn assert_singular(text: &str) {
     for pair in words.windows(2) {
         assert!(
             !(pair[0] == "1" && MANY.contains(&pair[1])),
-            "plural after a count of one: {text}"
+            "output has a plural noun after a count of one: {text}"
         );
     }
     for three in words.windows(3) {
         let is_one = three[0] == "1" && three[1] == "byte";
         assert!(
             !(is_one && matches!(three[2], "are" | "follow")),
-            "plural verb after a count of one: {text}"
+            "output has a plural verb after a count of one: {text}"
         );
     }
 }

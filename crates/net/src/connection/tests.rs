@@ -70,7 +70,7 @@ async fn call(connection: &Connection, topic: &str, within: Duration) -> Result<
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_pipelined() {
+async fn connection_sends_a_second_request_before_the_first_response_arrives() {
     let (near, far) = duplex(64 * 1024);
     let connection = Connection::on(Box::new(near), address(), ConnectionOptions::default());
     let serving = tokio::spawn(async move {
@@ -191,7 +191,7 @@ async fn dropping_the_last_handle_closes_the_connection() {
     let mut frames = FrameReader::new(far, 1_000);
     assert!(
         timeout(SECOND, frames.next()).await.is_err(),
-        "the connection must stay open while a clone exists"
+        "the connection must stay open while another handle to it exists"
     );
     drop(clone);
     assert_eq!(frames.next().await.unwrap(), None);
@@ -333,5 +333,8 @@ async fn tcp_connector_reports_refused_connections_and_unknown_hosts() {
     let text = error.to_string().replace(&port.to_string(), "PORT");
     expect!["127.0.0.1:PORT: connection refused; check the address, and that a Kafka server listens there"].assert_eq(&text);
     let error = open("no-such-host.invalid").await.unwrap_err();
-    assert!(matches!(error.cause, Cause::Resolve(_)), "{error}");
+    assert!(
+        matches!(error.cause, Cause::Resolve(_)),
+        "expected a DNS resolution error: {error}"
+    );
 }

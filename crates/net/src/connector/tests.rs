@@ -12,7 +12,7 @@ async fn listen() -> (TcpListener, SocketAddr) {
 }
 
 #[tokio::test]
-async fn connection_attempts_rotate_until_an_address_responds() {
+async fn connector_rotates_through_the_ip_addresses_of_a_host_until_one_responds() {
     let (_cancelled, a) = listen().await;
     let (closing, b) = listen().await;
     let (_hanging, c) = listen().await;

@@ -55,7 +55,7 @@ async fn cancelled_frame_read_loses_no_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn size_prefix_does_not_preallocate_the_frame() {
+async fn frame_reader_does_not_allocate_the_declared_frame_size_before_data_arrives() {
     let (near, mut far) = duplex(1 << 20);
     let mut frames = FrameReader::new(near, DEFAULT_MAX_FRAME_BYTES);
     far.write_all(&(DEFAULT_MAX_FRAME_BYTES as i32).to_be_bytes())
@@ -133,7 +133,7 @@ async fn buffer_segments_stay_in_order_across_partial_writes() {
 }
 
 #[tokio::test]
-async fn preallocated_frame_does_not_share_the_read_buffer() {
+async fn frame_read_with_preallocation_gets_its_own_buffer() {
     let long = vec![7; 100_000];
     for chunk in [5, 1_000, 1 << 20] {
         let mut frames = reader(framed(&[&long, b"next"]), chunk);

@@ -40,7 +40,7 @@ fn small_string_constructors_produce_equal_strings() {
 }
 
 #[test]
-fn small_string_set_short_ignores_bytes_beyond_the_given_length() {
+fn inline_small_string_copies_only_the_given_length_from_a_longer_buffer() {
     for text in texts() {
         for after in [
             &[][..],

@@ -66,19 +66,31 @@ mod tests {
                 for value in [value, value.wrapping_neg()] {
                     let mut out = Vec::new();
                     put_varlong(&mut out, value);
-                    assert_eq!(out.len(), varlong_len(value), "{value}");
+                    assert_eq!(
+                        out.len(),
+                        varlong_len(value),
+                        "wrong varlong length for {value}"
+                    );
                     let bytes = Bytes::from(out);
                     assert_eq!(Reader::new(&bytes).varlong(), Ok(value));
 
                     let mut out = Vec::new();
                     put_varint(&mut out, value as i32);
-                    assert_eq!(out.len(), varint_len(value as i32), "{value}");
+                    assert_eq!(
+                        out.len(),
+                        varint_len(value as i32),
+                        "wrong varint length for {value}"
+                    );
                     let bytes = Bytes::from(out);
                     assert_eq!(Reader::new(&bytes).varint(), Ok(value as i32));
 
                     let mut out = Vec::new();
                     put_unsigned(&mut out, u64::from(value as u32));
-                    assert_eq!(out.len(), unsigned_varint_len(value as u32), "{value}");
+                    assert_eq!(
+                        out.len(),
+                        unsigned_varint_len(value as u32),
+                        "wrong unsigned varint length for {value}"
+                    );
                     let bytes = Bytes::from(out);
                     assert_eq!(Reader::new(&bytes).unsigned_varint(), Ok(value as u32));
                 }

@@ -83,6 +83,6 @@ fn allocation_for_large_malicious_frames_is_bounded_by_the_frame_size() {
     // A lower peak means that no frame reached an array, which would make the test vacuous.
     assert!(
         peak > LEN as u64 * 8,
-        "peak allocation was only {peak} bytes, so no frame reached an array"
+        "test frames must trigger an array allocation, but the peak was only {peak} bytes"
     );
 }

@@ -13,7 +13,11 @@ fn api_keys_versions_and_listeners_match_apache_kafka() {
         assert_eq!(ApiKey::from_name(&row[1].to_lowercase()), Some(key));
         let (min, max) = row[2].split_once('-').unwrap();
         let coded = VersionRange::new(min.parse().unwrap(), max.parse().unwrap());
-        assert_eq!(key.coded_versions(), coded, "{key}");
+        assert_eq!(
+            key.coded_versions(),
+            coded,
+            "{key}: version range differs from Apache Kafka"
+        );
         let unstable = i16::from(row[3] == "true");
         if !coded.is_empty() {
             assert_eq!(
@@ -32,21 +36,25 @@ fn api_keys_versions_and_listeners_match_apache_kafka() {
         assert_eq!(
             ours(ApiKey::request_header_version),
             headers(&row[4]),
-            "{key}"
+            "{key}: request header versions differ from Apache Kafka"
         );
         assert_eq!(
             ours(ApiKey::response_header_version),
             headers(&row[5]),
-            "{key}"
+            "{key}: response header versions differ from Apache Kafka"
         );
         let listeners = key.listeners();
         assert_eq!(
             listeners.contains(&Listener::Broker),
             row[6].contains("BROKER"),
-            "{key}"
+            "{key}: availability on broker listeners differs from Apache Kafka"
         );
         let controller = listeners.contains(&Listener::Controller);
-        assert_eq!(controller, row[6].contains("CONTROLLER"), "{key}");
+        assert_eq!(
+            controller,
+            row[6].contains("CONTROLLER"),
+            "{key}: availability on controller listeners differs from Apache Kafka"
+        );
     }
 }
 
@@ -77,7 +85,15 @@ fn error_codes_match_apache_kafka() {
     for row in rows {
         let code = ErrorCode(row[0].parse().unwrap());
         assert_eq!(code.name(), Some(row[1].as_str()));
-        assert_eq!(code.is_retriable(), row[3] == "true", "{code}");
-        assert_eq!(code.is_invalid_metadata(), row[4] == "true", "{code}");
+        assert_eq!(
+            code.is_retriable(),
+            row[3] == "true",
+            "{code}: retriable flag differs from Apache Kafka"
+        );
+        assert_eq!(
+            code.is_invalid_metadata(),
+            row[4] == "true",
+            "{code}: invalid-metadata flag differs from Apache Kafka"
+        );
     }
 }

@@ -155,7 +155,7 @@ fn fetched(lens: &[Option<usize>]) -> FetchResponse {
 }
 
 #[test]
-fn fetch_response_with_records_spliced_in_matches_the_in_memory_encoding() {
+fn zero_copy_fetch_response_encoding_matches_the_in_memory_encoding() {
     let lens = [Some(0), Some(3), None, Some(1_500), Some(70_000), Some(127)];
     let response = fetched(&lens);
     for version in FetchRequest::VERSIONS.iter() {
@@ -187,14 +187,14 @@ fn fetch_response_with_records_spliced_in_matches_the_in_memory_encoding() {
             filled.extend_from_slice(&gapped.last.into_bytes());
             assert_eq!(
                 filled, whole,
-                "v{version}: encoding differs with external records {elsewhere:?}"
+                "v{version}: zero-copy encoding differs from in-memory encoding for {elsewhere:?}"
             );
         }
     }
 }
 
 #[test]
-fn external_record_lengths_must_match_the_number_of_records_fields() {
+fn zero_copy_fetch_response_encoding_rejects_a_wrong_number_of_record_lengths() {
     let response = fetched(&[Some(0), Some(0), None]);
     for said in [0, 1, 3] {
         let elsewhere = vec![Some(5); said];

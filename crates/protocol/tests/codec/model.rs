@@ -16,9 +16,11 @@ fn random_messages_decode_and_reencode_to_the_same_bytes() {
                 let transcoded = subject
                     .codec
                     .transcode(&bytes, version)
-                    .unwrap_or_else(|error| panic!("{place}: {error}\n{bytes:?}"));
-                assert_eq!(transcoded.left, 0, "{place}");
-                assert_eq!(transcoded.bytes, bytes, "{place}");
+                    .unwrap_or_else(|error| {
+                        panic!("{place}: failed to decode and re-encode: {error}\n{bytes:?}")
+                    });
+                assert_eq!(transcoded.left, 0, "{place}: decoding left trailing bytes");
+                assert_eq!(transcoded.bytes, bytes, "{place}: re-encoded bytes differ");
                 checked += 1;
             }
         }
@@ -30,7 +32,7 @@ fn random_messages_decode_and_reencode_to_the_same_bytes() {
 }
 
 #[test]
-fn trailing_bytes_after_a_message_are_counted() {
+fn decoder_reports_the_number_of_trailing_bytes_after_a_message() {
     let mut rng = fastrand::Rng::with_seed(1);
     for subject in subjects() {
         let version = subject.codec.versions.max;
@@ -40,7 +42,7 @@ fn trailing_bytes_after_a_message_are_counted() {
         assert_eq!(
             (transcoded.left, transcoded.bytes),
             (4, bytes),
-            "{}",
+            "{}: wrong trailing byte count or re-encoded bytes",
             subject.codec.name
         );
     }

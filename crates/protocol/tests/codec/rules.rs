@@ -8,7 +8,7 @@ use klamm_protocol::wire::TaggedFields;
 use klamm_protocol::{Bytes, EncodeError, decode, encode};
 
 #[test]
-fn unclean_election_type_cannot_be_encoded_in_v0() {
+fn unclean_election_type_cannot_be_encoded_in_elect_leaders_v0() {
     // Version 0 has no election type, so dropping the field would request a preferred election.
     let request = ElectLeadersRequest {
         election_type: 1,
@@ -30,7 +30,7 @@ fn unclean_election_type_cannot_be_encoded_in_v0() {
 }
 
 #[test]
-fn an_ignorable_field_is_dropped_where_a_version_lacks_it() {
+fn ignorable_field_is_omitted_when_encoding_a_version_that_lacks_it() {
     // RackId is ignorable and exists from version 11 on.
     let request = FetchRequest {
         rack_id: "r1".into(),
@@ -81,7 +81,7 @@ fn null_is_rejected_in_non_nullable_versions() {
 }
 
 #[test]
-fn null_and_empty_arrays_are_distinct() {
+fn null_and_empty_arrays_stay_distinct_after_encoding_and_decoding() {
     let reassignment = |replicas| AlterPartitionReassignmentsRequest {
         topics: vec![ReassignableTopic {
             name: "t".into(),

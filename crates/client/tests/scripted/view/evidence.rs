@@ -86,7 +86,7 @@ fn faulty(id: i32, status: BrokerStatus) -> Cause {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
+async fn health_check_attributes_stalled_replication_to_the_leader_or_the_follower() {
     let lagging = |id| Cause::ReplicasLagging(BrokerId(id));
     let stalled = Cause::ReplicationStalled {
         leader: BrokerId(1),
@@ -130,7 +130,7 @@ async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
         assert_eq!(
             causes(&view(&replicating(rows)).await),
             [cause],
-            "case {index}: wrong cause for the stalled replication"
+            "case {index}: health check reported the wrong cause of the stalled replication"
         );
     }
 
@@ -140,7 +140,7 @@ async fn stalled_replication_is_attributed_to_the_leader_or_follower() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttled_replicas_are_not_reported_as_hung() {
+async fn follower_stalled_by_a_replication_throttle_is_not_reported_as_hung() {
     let (throttled, hung) = (Cause::Throttled(BrokerId(2)), faulty(2, Hung));
     let (follower, leader) = (FOLLOWER_THROTTLE, LEADER_THROTTLE);
     for isr in [ALL, &[1, 3]] {
@@ -166,7 +166,7 @@ async fn throttled_replicas_are_not_reported_as_hung() {
             assert_eq!(
                 causes,
                 std::slice::from_ref(cause),
-                "{keys:?} {list} {rate}"
+                "wrong cause of the stalled replication with throttle {keys:?} {list} {rate}"
             );
         }
     }
@@ -183,7 +183,7 @@ async fn broker_that_hangs_on_describe_log_dirs_is_reported_as_slow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_whose_address_reaches_another_broker_is_reported_as_unverified() {
+async fn broker_is_reported_as_unverified_if_its_advertised_address_reaches_another_broker() {
     let alias: fn(&Cluster) = |it| it.network.add(&broker(2), it.broker(1));
     let shared: fn(&Cluster) = |it| it.metadata().brokers[1].host = broker(1).host().into();
     for (misdirect, may_describe, status) in [
@@ -209,7 +209,7 @@ async fn broker_whose_address_reaches_another_broker_is_reported_as_unverified()
 }
 
 #[tokio::test(start_paused = true)]
-async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery() {
+async fn unclean_recovery_is_blocked_while_a_fenced_broker_is_starting_up() {
     let two = BrokerId(2);
     for (stopped, cause) in [
         (&[][..], Cause::BrokerStarting(two)),
@@ -233,7 +233,7 @@ async fn fenced_broker_that_fetches_metadata_is_starting_and_blocks_a_recovery()
 }
 
 #[tokio::test(start_paused = true)]
-async fn zookeeper_mode_recovery_cannot_verify_that_no_fenced_broker_is_starting() {
+async fn unclean_recovery_in_zookeeper_mode_reports_that_it_cannot_detect_starting_brokers() {
     let cluster = healthy(&zookeeper_mode(), 1);
     cluster.metadata().brokers.remove(1);
     cluster.metadata().topics[0].partitions[0].leader_id = -1;

@@ -33,13 +33,13 @@ fn cluster(case: &str) -> Cluster {
             elect_second_replica(&cluster);
         }
         "is fenced while it loads its logs" => drop(cluster.metadata().brokers.remove(2)),
-        _ => panic!("no test for a broker that {case}"),
+        _ => panic!("the documented broker fault has no test case: {case}"),
     }
     cluster
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_states_match_the_manual() {
+async fn health_check_reports_the_documented_broker_state_for_each_fault() {
     let (_, table) = PAGE.split_once("| A running broker |").unwrap();
     let rows = Vec::from_iter(table.lines().skip(2).take_while(|line| !line.is_empty()));
     assert_eq!(rows.len(), 8);
@@ -52,6 +52,10 @@ async fn broker_states_match_the_manual() {
             None => "down",
         };
         let expected = ["responding", "responding", cells[2]];
-        assert_eq!([1, 2, 3].map(state), expected, "{row}");
+        assert_eq!(
+            [1, 2, 3].map(state),
+            expected,
+            "broker state differs from the documentation: {row}"
+        );
     }
 }

@@ -88,7 +88,7 @@ fn set_disk(cluster: &Cluster, disk: Disk) -> Arc<Mutex<usize>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disk_fault_stops_plan_execution_and_healthy_log_dirs_are_described_once() {
+async fn batched_leader_elections_stop_if_a_log_directory_with_replicas_fails_or_hangs() {
     for (disk, finding, elected) in [
         (Disk::Works, None, 3),
         (Disk::SpareFails, None, 3),
@@ -109,9 +109,16 @@ async fn disk_fault_stops_plan_execution_and_healthy_log_dirs_are_described_once
             Err(LeadershipError::Degraded(finding)) => Some(finding.kind),
             result => result.map(|()| None).unwrap(),
         };
-        assert_eq!(found, finding, "{disk:?}");
+        assert_eq!(
+            found, finding,
+            "{disk:?}: wrong reason for stopping the elections"
+        );
         let leaders = executor.finish().after.leader_counts();
-        assert_eq!(leaders[&BrokerId(1)], elected, "{disk:?}");
+        assert_eq!(
+            leaders[&BrokerId(1)],
+            elected,
+            "{disk:?}: wrong number of leaders elected"
+        );
         assert_eq!(*listings.lock().unwrap() == 1, disk != Disk::SpareFails);
     }
 }

@@ -11,14 +11,17 @@ fn one(connection: Connection) -> Read {
 }
 
 #[test]
-fn responses_are_paired_with_requests() {
+fn responses_in_a_packet_capture_are_paired_with_their_requests() {
     let shown = read(&pcap(&conversations(3, 20, 1448)));
     assert_eq!(shown.end, Ok(()));
     assert_eq!(shown.findings, []);
     assert_eq!(shown.messages.len(), 3 * 20 * 2);
     for message in &shown.messages {
         let tree = message.explain(&Default::default()).unwrap();
-        assert!(tree.is_sound(), "{tree:?}");
+        assert!(
+            tree.is_sound(),
+            "message must decode without errors: {tree:?}"
+        );
         assert_eq!(message.client_id.as_deref(), Some("me"));
         if message.direction() == Direction::Response {
             let request = &shown.messages[message.answers.unwrap() as usize - 1];
@@ -39,7 +42,7 @@ fn responses_are_paired_with_requests() {
 
 /// The summary's scanner must consume random instances of every message to their last byte.
 #[test]
-fn capture_scanner_consumes_every_message_type_to_its_last_byte() {
+fn random_messages_of_every_api_version_are_read_intact_from_a_packet_capture() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let all = subjects();
@@ -70,8 +73,15 @@ fn capture_scanner_consumes_every_message_type_to_its_last_byte() {
                     connection.send(direction == Direction::Request, &bytes, most);
                     let shown = one(connection);
                     let message = shown.messages.last().unwrap();
-                    assert_eq!(message.fault, None, "{place}");
-                    assert_eq!(message.bytes.as_deref(), Some(&bytes[..]), "{place}");
+                    assert_eq!(
+                        message.fault, None,
+                        "{place}: captured message must decode without errors"
+                    );
+                    assert_eq!(
+                        message.bytes.as_deref(),
+                        Some(&bytes[..]),
+                        "{place}: captured bytes differ from the sent frame"
+                    );
                 }
             }
         }
@@ -90,7 +100,7 @@ fn header_len(api: ApiVersion, direction: Direction) -> usize {
 }
 
 #[test]
-fn capture_decoding_is_independent_of_chunk_size() {
+fn pcap_file_decodes_to_the_same_result_for_any_read_size() {
     let file = pcap(&conversations(2, 6, 100));
     let whole = read(&file);
     for step in [1, 2, 7, 100, 1000] {
@@ -122,7 +132,7 @@ fn capture_that_starts_mid_connection_is_decoded() {
 }
 
 #[test]
-fn reused_ports_start_a_new_connection() {
+fn tcp_port_reuse_in_a_packet_capture_is_treated_as_a_new_connection() {
     let mut segments = Vec::new();
     for start in [[10, 20], [1 << 30, 1 << 31], [11, 21]] {
         let mut connection = Connection::open(40_000, start);
@@ -157,7 +167,7 @@ fn non_kafka_traffic_is_classified_and_ignored() {
 }
 
 #[test]
-fn sasl_tokens_count_towards_the_in_flight_limit() {
+fn capture_decoder_drops_the_oldest_unanswered_sasl_token_at_the_in_flight_limit() {
     let handshake = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
         version: 0,
@@ -216,12 +226,12 @@ fn raw_sasl_tokens_after_a_v0_handshake_are_decoded_and_redacted() {
     let text = klamm_explain::text::decoded(&token, Default::default());
     assert!(
         text.contains("(hidden, 8 bytes)") && !text.contains("pass"),
-        "{text}"
+        "SASL token must be redacted: {text}"
     );
 }
 
 #[test]
-fn missing_response_is_reported_unless_acks_is_0() {
+fn captured_request_without_a_response_is_reported_except_for_produce_with_acks_0() {
     let mut connection = Connection::open(40_000, [1, 2]);
     // The smallest Produce request has acks=0.
     connection.send(
@@ -247,7 +257,7 @@ fn missing_response_is_reported_unless_acks_is_0() {
 
 /// A FIN consumes a sequence number, which later responses acknowledge.
 #[test]
-fn responses_after_the_clients_fin_are_decoded() {
+fn responses_captured_after_the_clients_tcp_fin_are_decoded() {
     let api = latest(ApiKey::METADATA);
     let mut connection = Connection::open(40_000, [1, 2]);
     connection.send(true, &frame(api, Direction::Request, 1), 1448);
@@ -270,7 +280,7 @@ fn responses_after_the_clients_fin_are_decoded() {
 }
 
 #[test]
-fn capture_filters_select_messages() {
+fn captured_messages_are_filtered_by_api_direction_connection_client_id_or_time() {
     let file = pcap(&conversations(2, 12, 1448));
     let count = |filter: Filter| {
         let options = Options {
@@ -354,7 +364,7 @@ fn capture_filters_select_messages() {
 
 /// A stray RST does not belong to any connection.
 #[test]
-fn reset_of_an_unknown_connection_is_ignored() {
+fn captured_tcp_rst_for_an_unknown_connection_is_ignored() {
     let segment = Segment {
         flags: 0x04,
         ..conversations(1, 0, 1)[0].clone()

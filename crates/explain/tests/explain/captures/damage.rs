@@ -22,7 +22,7 @@ fn shuffled(segments: &[Segment], rng: &mut fastrand::Rng) -> Vec<Segment> {
 }
 
 #[test]
-fn reordered_and_retransmitted_segments_are_reassembled() {
+fn reordered_and_retransmitted_tcp_segments_are_reassembled() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for round in 0..10 * instances() {
@@ -45,15 +45,28 @@ fn reordered_and_retransmitted_segments_are_reassembled() {
             }
         }
         let changed = read(&pcap(&changed));
-        assert_eq!(changed.lost(), 0, "{place}: {:?}", changed.findings);
-        assert_eq!(changed.said(), original.said(), "{place}");
-        assert_eq!(changed.findings, [], "{place}");
+        assert_eq!(
+            changed.lost(),
+            0,
+            "{place}: no bytes must be reported as lost: {:?}",
+            changed.findings
+        );
+        assert_eq!(
+            changed.said(),
+            original.said(),
+            "{place}: messages differ after TCP reassembly"
+        );
+        assert_eq!(
+            changed.findings,
+            [],
+            "{place}: TCP reassembly must report no errors"
+        );
     }
 }
 
 /// Exactly the removed bytes are reported as lost, and unaffected messages are still decoded.
 #[test]
-fn missing_packets_are_reported() {
+fn packets_missing_from_a_capture_are_reported_as_lost_bytes() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for round in 0..10 * instances() {
@@ -71,7 +84,12 @@ fn missing_packets_are_reported() {
             }
         }
         let changed = read(&pcap(&shuffled(&segments, &mut rng)));
-        assert_eq!(changed.lost(), gone, "{place}: {:#?}", changed.findings);
+        assert_eq!(
+            changed.lost(),
+            gone,
+            "{place}: wrong total of lost bytes: {:#?}",
+            changed.findings
+        );
         let found: u64 = changed
             .findings
             .iter()
@@ -80,8 +98,15 @@ fn missing_packets_are_reported() {
                 _ => None,
             })
             .sum();
-        assert_eq!(found, gone, "{place}");
-        assert_eq!(changed.summary.is_sound(), gone == 0, "{place}");
+        assert_eq!(
+            found, gone,
+            "{place}: reported gaps must add up to the bytes removed"
+        );
+        assert_eq!(
+            changed.summary.is_sound(),
+            gone == 0,
+            "{place}: capture summary must report an error exactly if bytes were lost"
+        );
         // A lost segment breaks the messages that it overlaps. Resynchronization may also skip a
         // message that starts in the middle of a captured segment.
         let whole = changed
@@ -98,7 +123,7 @@ fn missing_packets_are_reported() {
         let broken_each = 2 + 2 * most / small as usize;
         assert!(
             whole + pieces * broken_each >= original.messages.len(),
-            "{place}: too few intact messages: {whole}"
+            "{place}: too few messages were decoded intact after packet loss: {whole}"
         );
     }
 }
@@ -106,7 +131,7 @@ fn missing_packets_are_reported() {
 /// After a gap, payload bytes can resemble the header of a response to any pending request, with
 /// any size. The real responses that follow must still be decoded.
 #[test]
-fn payload_resembling_a_header_after_packet_loss_does_not_hide_later_responses() {
+fn responses_after_packet_loss_are_decoded_despite_payload_that_resembles_a_header() {
     let metadata = latest(ApiKey::METADATA);
     let decoy = |size: u32, id: i32| {
         let mut bytes = vec![0; 60];
@@ -133,7 +158,11 @@ fn payload_resembling_a_header_after_packet_loss_does_not_hide_later_responses()
                 let read = read(&pcap(&connection.segments));
                 let answers = read.messages.iter().filter_map(|message| message.answers);
                 let place = format!("{decoys} of {size} bytes, id {id}: {:#?}", read.findings);
-                assert_eq!(answers.collect::<Vec<_>>(), [2, 3], "{place}");
+                assert_eq!(
+                    answers.collect::<Vec<_>>(),
+                    [2, 3],
+                    "{place}: responses after the packet loss must be decoded"
+                );
             }
         }
     }
@@ -141,7 +170,7 @@ fn payload_resembling_a_header_after_packet_loss_does_not_hide_later_responses()
 
 /// After a gap, a response that spans many segments is decoded, whichever bytes they start with.
 #[test]
-fn payload_resembling_a_header_does_not_interrupt_a_multi_segment_response() {
+fn response_that_spans_several_tcp_segments_is_reassembled_after_packet_loss() {
     let metadata = latest(ApiKey::METADATA);
     let response = frame(metadata, Direction::Response, 2);
     for most in 8..=response.len() {
@@ -158,15 +187,24 @@ fn payload_resembling_a_header_does_not_interrupt_a_multi_segment_response() {
             .messages
             .last()
             .expect("capture should contain messages");
-        assert_eq!(last.answers, Some(3), "{most}: {:#?}", read.findings);
-        assert_eq!(last.bytes.as_ref(), Some(&response), "{most}");
+        assert_eq!(
+            last.answers,
+            Some(3),
+            "TCP segment size {most}: response was not paired with its request: {:#?}",
+            read.findings
+        );
+        assert_eq!(
+            last.bytes.as_ref(),
+            Some(&response),
+            "TCP segment size {most}: response was reassembled incorrectly"
+        );
     }
 }
 
 /// The last bytes of a connection were not captured. A later ACK from either side shows that they
 /// were sent.
 #[test]
-fn loss_at_the_end_of_a_capture_is_detected_from_tcp_acks() {
+fn packet_loss_at_the_end_of_a_capture_is_detected_from_tcp_acks() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 12,
@@ -185,14 +223,18 @@ fn loss_at_the_end_of_a_capture_is_detected_from_tcp_acks() {
         assert_eq!(read(&pcap(&connection.segments)).lost(), 0);
         connection.acknowledge(is_from_client);
         let read = read(&pcap(&connection.segments));
-        assert_eq!(read.lost(), gone as u64, "{is_from_client}");
+        assert_eq!(
+            read.lost(),
+            gone as u64,
+            "wrong number of lost bytes (ACK sent by the client: {is_from_client})"
+        );
     }
 }
 
 /// The end of the last request is missing, and the server responds after the client's FIN. The
 /// FIN's sequence number must not count as a lost byte, nor a lost byte as a FIN.
 #[test]
-fn fin_sequence_number_is_not_counted_as_a_lost_byte() {
+fn tcp_fin_sequence_number_is_not_counted_as_a_lost_byte() {
     let api = ApiVersion {
         key: ApiKey::METADATA,
         version: 12,
@@ -209,7 +251,12 @@ fn fin_sequence_number_is_not_counted_as_a_lost_byte() {
         connection.send(false, &frame(api, Direction::Response, 7), 1000);
         connection.finish(false);
         let read = read(&pcap(&connection.segments));
-        assert_eq!(read.lost(), gone as u64, "{:#?}", read.findings);
+        assert_eq!(
+            read.lost(),
+            gone as u64,
+            "wrong number of lost bytes: {:#?}",
+            read.findings
+        );
     }
 }
 
@@ -227,23 +274,30 @@ fn truncated_pcap_is_reported_at_every_length() {
     for len in 0..file.len() {
         let cut = read(&file[..len]);
         if boundaries.contains(&len) {
-            assert_eq!(cut.end, Ok(()), "{len}");
+            assert_eq!(
+                cut.end,
+                Ok(()),
+                "pcap file that ends at packet boundary {len} must be valid"
+            );
         } else {
             assert!(
                 matches!(cut.end, Err(FileError::Cut { .. })),
-                "{len}: {:?}",
+                "truncation of the pcap file to {len} bytes was not reported: {:?}",
                 cut.end
             );
         }
         let complete = whole.messages.iter().take(cut.messages.len());
         for (message, expected) in cut.messages.iter().zip(complete) {
-            assert_eq!(message.bytes, expected.bytes, "{len}");
+            assert_eq!(
+                message.bytes, expected.bytes,
+                "message differs after truncating the pcap file to {len} bytes"
+            );
         }
     }
 }
 
 #[test]
-fn corrupt_capture_never_panics() {
+fn decoding_a_corrupt_pcap_file_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let file = pcap(&conversations(3, 8, 200));
@@ -262,7 +316,7 @@ fn corrupt_capture_never_panics() {
 
 /// Segments after a gap wait for bytes that may never arrive, so their buffer must be bounded.
 #[test]
-fn reassembly_buffer_is_bounded() {
+fn tcp_reassembly_reports_a_gap_as_lost_once_its_buffer_is_full() {
     let mut segments = conversations(1, 1, 1448);
     let gap = segments[0].clone();
     for index in 0..10_000u32 {

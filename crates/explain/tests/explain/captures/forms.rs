@@ -12,9 +12,17 @@ fn segments() -> Vec<Segment> {
 /// Asserts that the messages match the reference capture's, ignoring connection addresses.
 fn assert_same(shown: &Read, what: &str) {
     let expected = read(&pcap(&segments()));
-    assert_eq!(shown.end, Ok(()), "{what}");
+    assert_eq!(
+        shown.end,
+        Ok(()),
+        "{what}: capture file must be read without errors"
+    );
     let plain = |messages: &[Message]| messages.to_vec();
-    assert_eq!(plain(&shown.messages), plain(&expected.messages), "{what}");
+    assert_eq!(
+        plain(&shown.messages),
+        plain(&expected.messages),
+        "{what}: messages differ from the reference capture"
+    );
 }
 
 /// Asserts that a capture with this link layer decodes to the reference messages.
@@ -67,7 +75,7 @@ fn supported_link_layers_decode_to_the_same_messages() {
 
 /// Padding, an offloaded length, fragments, other protocols.
 #[test]
-fn capture_ignores_ip_padding_accepts_offloaded_lengths_and_counts_fragments() {
+fn capture_decoder_accepts_padded_and_tso_packets_and_counts_ip_fragments() {
     let mut file = pcap_header(101);
     for (index, segment) in segments().iter().enumerate() {
         let mut packet = segment.ipv4();
@@ -215,9 +223,15 @@ fn truncated_pcapng_is_reported_at_every_length() {
         match cut.end {
             Ok(()) => ends += 1,
             Err(FileError::Cut { needed, there, .. }) => assert!(there < needed),
-            Err(error) => panic!("{len}: {error}"),
+            Err(error) => {
+                panic!("unexpected error for a pcapng file truncated to {len} bytes: {error}")
+            }
         }
-        assert_eq!(cut.messages[..], whole[..cut.messages.len()], "{len}");
+        assert_eq!(
+            cut.messages[..],
+            whole[..cut.messages.len()],
+            "messages differ after truncating the pcapng file to {len} bytes"
+        );
     }
     // After the section, the interfaces, the unknown block, and each packet but the last.
     assert_eq!(ends, 4 + segments().len() - 1);

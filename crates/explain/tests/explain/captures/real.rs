@@ -38,7 +38,7 @@ fn explain(message: &Message, bytes: Bytes) -> Tree {
 }
 
 #[test]
-fn truncated_frames_are_partially_decoded() {
+fn truncated_frames_from_real_clients_are_partially_decoded_and_reported() {
     for (message, bytes) in messages() {
         for len in 0..bytes.len() {
             let place = format!("{:?} {:?} cut at {len}", message.api, message.kind);
@@ -50,7 +50,7 @@ fn truncated_frames_are_partially_decoded() {
 }
 
 #[test]
-fn corrupt_frames_never_panic() {
+fn decoding_corrupted_frames_from_real_clients_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for (message, bytes) in messages() {

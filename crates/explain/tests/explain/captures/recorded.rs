@@ -23,13 +23,16 @@ fn assert_known(shown: &Read) {
             .iter()
             .filter(|problem| problem.severity != Severity::Notice)
             .collect();
-        assert!(problems.is_empty(), "{problems:?}");
+        assert!(
+            problems.is_empty(),
+            "unexpected decode errors: {problems:?}"
+        );
         assert_eq!(message.fault, None);
     }
 }
 
 #[test]
-fn java_client_capture_matches_the_snapshot() {
+fn decoded_java_client_packet_capture_matches_the_expected_output() {
     let shown = recorded("java.pcap");
     assert_known(&shown);
     let summary = text::summary(&shown.summary, Default::default());
@@ -43,7 +46,7 @@ fn java_client_capture_matches_the_snapshot() {
 }
 
 #[test]
-fn librdkafka_capture_matches_the_snapshot() {
+fn decoded_librdkafka_packet_capture_matches_the_expected_output() {
     let shown = recorded("librdkafka.pcap");
     assert_known(&shown);
     let summary = text::summary(&shown.summary, Default::default());

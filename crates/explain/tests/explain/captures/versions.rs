@@ -12,7 +12,7 @@ fn one(connection: Connection) -> Read {
 
 /// The response to an ApiVersions request with an unsupported version uses version 0 (KIP-511).
 #[test]
-fn unsupported_api_versions_response_is_decoded_as_v0() {
+fn captured_api_versions_response_with_unsupported_version_error_is_decoded_as_v0() {
     let known = ApiKey::API_VERSIONS.coded_versions().max;
     for version in [known, known + 1, known + 4] {
         let mut request = smallest(latest(ApiKey::API_VERSIONS), Direction::Request, 7).to_vec();
@@ -28,18 +28,33 @@ fn unsupported_api_versions_response_is_decoded_as_v0() {
         connection.send(false, &response, 3);
         connection.exchange(latest(ApiKey::METADATA), 8, 1448);
         let shown = one(connection);
-        assert_eq!(shown.findings, [], "{version}");
+        assert_eq!(
+            shown.findings,
+            [],
+            "ApiVersions v{version}: capture must decode without errors"
+        );
         assert_eq!(shown.messages.len(), 4);
         let answer = &shown.messages[1];
-        assert_eq!(answer.errors, [(35, 1)], "{version}");
+        assert_eq!(
+            answer.errors,
+            [(35, 1)],
+            "ApiVersions v{version}: expected one UNSUPPORTED_VERSION error"
+        );
         assert_eq!(answer.answers, Some(1));
         let tree = answer.explain(&Default::default()).unwrap();
-        assert!(tree.is_sound(), "{:?}", tree.problems);
+        assert!(
+            tree.is_sound(),
+            "unexpected decode errors: {:?}",
+            tree.problems
+        );
         assert_eq!(tree.problems.len(), 1);
         assert_eq!(tree.problems[0].severity, Severity::Notice);
         assert_eq!(tree.subject.api, Some(v0));
         let text = decoded(&tree, Default::default());
-        assert!(text.contains("35 (UNSUPPORTED_VERSION)"), "{text}");
+        assert!(
+            text.contains("35 (UNSUPPORTED_VERSION)"),
+            "output must name the error code: {text}"
+        );
     }
 }
 
@@ -81,16 +96,27 @@ fn envelope_request_and_response_payloads_are_decoded() {
         let shown = one(connection);
         assert_eq!(shown.findings, []);
         for message in &shown.messages {
-            assert_eq!(message.inner, Some(inner), "{step}");
+            assert_eq!(
+                message.inner,
+                Some(inner),
+                "TCP segment size {step}: wrong API detected inside the Envelope"
+            );
             let tree = message.explain(&Default::default()).unwrap();
-            assert!(tree.is_sound(), "{:?}", tree.problems);
+            assert!(
+                tree.is_sound(),
+                "unexpected decode errors: {:?}",
+                tree.problems
+            );
             let direction = message.direction();
             let text = decoded(&tree, Default::default());
             let kind = match direction {
                 Direction::Request => "CreateDelegationTokenRequest",
                 Direction::Response => "CreateDelegationTokenResponse",
             };
-            assert!(text.contains(kind), "{text}");
+            assert!(
+                text.contains(kind),
+                "output must name the message inside the Envelope: {text}"
+            );
         }
     }
 }
@@ -116,7 +142,7 @@ fn connection_that_starts_with_a_removed_api_version_is_detected_as_kafka() {
             assert_eq!(
                 (capture.messages.len(), &capture.findings[..]),
                 (4, &[][..]),
-                "{api}"
+                "{api}: capture must decode to 4 messages without errors"
             );
             assert_eq!(capture.messages[1].api, Some(api));
             assert_eq!(capture.messages[1].client_id.as_deref(), Some("old"));

@@ -66,7 +66,12 @@ fn batches(file: &File) -> Vec<Bytes> {
     while let Some(piece) = cutter.next_batch() {
         batches.push(piece.bytes);
     }
-    assert_eq!(cutter.finish(), None, "{}", file.place);
+    assert_eq!(
+        cutter.finish(),
+        None,
+        "{}: log segment must end with a complete batch",
+        file.place
+    );
     batches
 }
 
@@ -83,15 +88,28 @@ fn records(bytes: Bytes, contents: Contents, is_cut: bool) -> Vec<Entry> {
 }
 
 #[test]
-fn every_recorded_record_decodes_without_problems() {
+fn every_record_in_log_segments_of_a_real_broker_decodes_without_errors() {
     let mut shown = String::new();
     for file in segments() {
         let (found, tail) = entries(&file.bytes, file.contents);
-        assert_eq!(tail, None, "{}", file.place);
+        assert_eq!(
+            tail, None,
+            "{}: log segment must end with a complete batch",
+            file.place
+        );
         writeln!(shown, "{}: {} records", file.place, found.len()).unwrap();
         for (batch, entry) in &found {
-            assert_eq!(batch.problem(), None, "{}", file.place);
-            assert!(entry.problems().is_empty(), "{}: {entry:?}", file.place);
+            assert_eq!(
+                batch.problem(),
+                None,
+                "{}: record batch must be valid",
+                file.place
+            );
+            assert!(
+                entry.problems().is_empty(),
+                "{}: record must decode without errors: {entry:?}",
+                file.place
+            );
         }
         for (batch, entry) in found.iter().take(12) {
             shown.push_str(&log_entry(batch, entry, Look::default()));
@@ -100,7 +118,7 @@ fn every_recorded_record_decodes_without_problems() {
         assert_tiles(&tree, &file.place);
         assert!(
             tree.problems.is_empty(),
-            "{}: records must decode without problems",
+            "{}: records must decode without errors",
             file.place
         );
     }
@@ -109,7 +127,7 @@ fn every_recorded_record_decodes_without_problems() {
 
 /// The records before the truncation point must match those of the complete batch.
 #[test]
-fn truncated_batches_are_partially_decoded() {
+fn records_before_the_truncation_point_of_a_batch_are_decoded() {
     for file in segments() {
         for whole in batches(&file) {
             let all = records(whole.clone(), file.contents, false);
@@ -138,9 +156,13 @@ fn truncated_batches_are_partially_decoded() {
                     assert_eq!(
                         (here.offset, &here.kind),
                         (whole.offset, &whole.kind),
-                        "{place}"
+                        "{place}: record offset or type differs from the complete batch"
                     );
-                    assert_eq!(here.says(), whole.says(), "{place}");
+                    assert_eq!(
+                        here.says(),
+                        whole.says(),
+                        "{place}: record content differs from the complete batch"
+                    );
                 }
             }
             assert!(
@@ -153,7 +175,7 @@ fn truncated_batches_are_partially_decoded() {
 }
 
 #[test]
-fn corrupt_segments_never_panic() {
+fn decoding_corrupted_log_segments_of_a_real_broker_never_panics() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for file in segments() {
@@ -189,7 +211,11 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
     {
         if form == Form::Producers {
             let tree = producers(bytes.clone(), &Options::default());
-            assert!(tree.problems.is_empty(), "{place}: {:?}", tree.problems);
+            assert!(
+                tree.problems.is_empty(),
+                "{place}: producer snapshot must decode without errors: {:?}",
+                tree.problems
+            );
             for len in 0..bytes.len() {
                 let mut changed = bytes[..=len].to_vec();
                 changed[rng.usize(..=len)] ^= 1 << rng.u8(..8);
@@ -199,7 +225,7 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
                     assert_tiles(&tree, &format!("{place}, {len}, KLAMM_SEED={seed}"));
                     assert!(
                         !tree.is_sound(),
-                        "{place}: damage at byte {len} was not detected, KLAMM_SEED={seed}"
+                        "{place}: corruption at byte {len} was not detected, KLAMM_SEED={seed}"
                     );
                 }
             }
@@ -207,12 +233,24 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
             for len in 0..=bytes.len() {
                 let mut entries = IndexEntries::new(kind, 0, bytes.slice(..len));
                 let read = entries.by_ref().count() * kind.entry_len();
-                assert_eq!(read + entries.rest().len(), len, "{place}");
+                assert_eq!(
+                    read + entries.rest().len(),
+                    len,
+                    "{place}: index entries and trailing bytes must add up to the file size"
+                );
                 // Trailing zeros are preallocated space; other trailing bytes are corruption.
                 let is_whole = entries.rest().is_empty();
                 let has_room = entries.rest().iter().all(|byte| *byte == 0);
-                assert_eq!(is_whole, len % kind.entry_len() == 0, "{place}: {len}");
-                assert_eq!(entries.is_sound(), has_room, "{place}: {len}");
+                assert_eq!(
+                    is_whole,
+                    len % kind.entry_len() == 0,
+                    "{place}: wrong trailing bytes in an index truncated to {len} bytes"
+                );
+                assert_eq!(
+                    entries.is_sound(),
+                    has_room,
+                    "{place}: index of {len} bytes must be valid only if trailing bytes are zero"
+                );
             }
         } else {
             continue;
@@ -227,21 +265,21 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
 
 /// If the topic is not specified, it is inferred from the segment's records.
 #[test]
-fn internal_topic_is_inferred_from_the_records() {
+fn internal_topic_of_a_log_segment_is_inferred_from_its_records() {
     let mut told = 0;
     for file in segments() {
         let guess = Contents::guess(&file.bytes);
         // A segment with only control records does not identify its topic.
         assert!(
             guess == file.contents || guess == Contents::Opaque,
-            "{}: wrong topic inferred: {guess:?}",
+            "{}: wrong internal topic inferred from the records: {guess:?}",
             file.place
         );
         told += usize::from(guess != Contents::Opaque);
     }
     assert!(
         told >= 5,
-        "topic was inferred for only {told} segments, expected at least 5"
+        "internal topic was inferred for only {told} log segments, expected at least 5"
     );
     assert_eq!(Contents::guess(b""), Contents::Opaque);
     assert_eq!(
@@ -265,7 +303,11 @@ fn every_log_directory_file_renders_as_html() {
             (file.bytes.len() - 1, file.form == Form::Text),
         ] {
             let page = klamm_explain::html::decoded(file.bytes.slice(..len), &ask);
-            assert_eq!(page.is_sound, is_sound, "{}: {}", file.place, page.html);
+            assert_eq!(
+                page.is_sound, is_sound,
+                "{}: HTML page misreports whether the file is valid: {}",
+                file.place, page.html
+            );
         }
     }
 }

@@ -145,8 +145,16 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
             ..Ask::default()
         };
         let tree = explain(bytes.clone(), &options);
-        assert!(tree.is_sound(), "{place}: {:?}", tree.problems);
-        assert_eq!(all_tell(bytes, &ask, &tree), [is_told; 3], "{place}");
+        assert!(
+            tree.is_sound(),
+            "{place}: unexpected decode errors: {:?}",
+            tree.problems
+        );
+        assert_eq!(
+            all_tell(bytes, &ask, &tree),
+            [is_told; 3],
+            "{place}: output must show the secret only if requested"
+        );
     }
     for len in 0..bytes.len() {
         let tree = explain(bytes.slice(..len), &DEFAULT);
@@ -173,14 +181,21 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
         let mut sink = |event| {
             if let Event::Message(message) = event {
                 let tree = message.explain(&options).unwrap();
-                assert!(tree.is_sound(), "{place}: {:?}", tree.problems);
+                assert!(
+                    tree.is_sound(),
+                    "{place}: unexpected decode errors: {:?}",
+                    tree.problems
+                );
                 told[0] |= tree_tells(&tree)[0];
                 told[1] |= tells(&json::captured(&message, &tree).to_string());
             }
         };
         capture.push(&file, &mut sink).unwrap();
         let (summary, _) = capture.finish(true, &mut sink);
-        assert_eq!(summary.messages, 2, "{place}");
+        assert_eq!(
+            summary.messages, 2,
+            "{place}: capture must contain a request and a response"
+        );
         let ask = Ask {
             options,
             ..Ask::default()
@@ -319,19 +334,31 @@ fn secrets_in_metadata_records_are_redacted() {
                 let bytes = batch(&value, compression);
                 let place = format!("{name} v{version}, {compression}");
                 for (options, is_told) in [(DEFAULT, false), (SHOW, true)] {
-                    assert_eq!(log_tells(&bytes, &options), [is_told; 4], "{place}");
+                    assert_eq!(
+                        log_tells(&bytes, &options),
+                        [is_told; 4],
+                        "{place}: log output must show the secret only if requested"
+                    );
                     let ask = Ask {
                         contents: Some(Contents::Metadata),
                         options,
                         ..Ask::default()
                     };
                     let html = page(bytes.clone(), &ask).html;
-                    assert_eq!(page_tells(&html), is_told, "{place}");
+                    assert_eq!(
+                        page_tells(&html),
+                        is_told,
+                        "{place}: HTML must show the secret only if requested"
+                    );
                 }
                 for len in 0..bytes.len() {
                     let cut = bytes.slice(..len);
                     let place = format!("{place}, cut at {len}");
-                    assert_eq!(log_tells(&cut, &DEFAULT), [false; 4], "{place}");
+                    assert_eq!(
+                        log_tells(&cut, &DEFAULT),
+                        [false; 4],
+                        "{place}: secret leaked from a truncated batch"
+                    );
                 }
             }
         }
@@ -352,7 +379,7 @@ fn legacy_message(magic: u8, attributes: u8, value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn compressed_legacy_message_is_masked() {
+fn secret_in_a_compressed_v0_or_v1_message_is_redacted() {
     const GZIP: u8 = 1;
     let schema = schema("ConfigRecord").unwrap();
     let mut record = vec![1, schema.api_key.unwrap() as u8, 0];

@@ -48,7 +48,7 @@ async fn result_of_a_slow_dns_lookup_is_cached_for_later_connection_attempts() {
 }
 
 #[tokio::test]
-async fn cached_addresses_survive_a_dns_failure_but_not_an_unknown_host() {
+async fn dns_cache_is_used_after_a_temporary_failure_but_cleared_if_the_host_is_not_found() {
     let (resolver, replies) = scripted(NEVER);
     let failure = || Err(io::Error::other("temporary failure"));
     for (reply, expected) in [
@@ -97,7 +97,7 @@ async fn resolver_threads_and_cached_hosts_are_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeout_during_a_lookup_is_reported_as_a_dns_timeout() {
+async fn connect_timeout_during_name_resolution_is_reported_as_a_dns_timeout() {
     let server = ServerAddress::new("hung.invalid", 9092);
     let (_pending, result) = watch::channel(None);
     let host = Host {

@@ -42,7 +42,11 @@ fn batch_iterator_stops_at_an_incomplete_tail_without_error() {
             [Batch::V2(one.clone()), Batch::V2(two.clone())],
         );
         let expected = usize::from(cut >= len_one) + usize::from(cut == field.len());
-        assert_eq!(whole, all[..expected], "{cut}");
+        assert_eq!(
+            whole,
+            all[..expected],
+            "wrong batches read from the first {cut} bytes"
+        );
         let position = [0, len_one, field.len()][expected];
         assert_eq!(batches.position(), position);
         let needed = (cut >= position + 17).then(|| all[expected].bytes().len());
@@ -54,7 +58,7 @@ fn batch_iterator_stops_at_an_incomplete_tail_without_error() {
         assert_eq!(
             batches.incomplete_tail(),
             (cut > position).then_some(tail),
-            "{cut}"
+            "wrong incomplete batch reported after truncation to {cut} bytes"
         );
         assert!(batches.next().is_none());
     }
@@ -70,7 +74,7 @@ fn record_batch_parse_requires_exactly_one_batch() {
         let error = RecordBatch::parse(bytes.slice(..wrong)).unwrap_err();
         assert!(
             matches!(error, RecordsError::NotOneBatch { len, .. } if len == wrong),
-            "{error}"
+            "expected a NotOneBatch error: {error}"
         );
     }
     let longer = Bytes::from([bytes, &b"x"[..]].concat());
@@ -117,7 +121,7 @@ fn invalid_batch_length_or_magic_is_reported_with_its_position() {
 }
 
 #[test]
-fn record_values_share_the_batch_buffer() {
+fn record_values_are_zero_copy_slices_of_the_batch_buffer() {
     let batch = built(options(), &[b"value"]);
     let records = batch.records(DecompressLimit::DEFAULT).unwrap();
     assert_eq!(records.declared_count(), Some(1));
@@ -148,7 +152,11 @@ fn rewriting_batch_offsets_and_timestamps_keeps_the_crc_valid() {
         };
         let (shared, bytes) = (batch.clone(), batch.bytes().clone());
         let stamped = shared.restamped(&moved);
-        assert_eq!(bytes, batch.bytes(), "a shared buffer must not be modified");
+        assert_eq!(
+            bytes,
+            batch.bytes(),
+            "rewriting the batch header must not modify a shared buffer"
+        );
         assert_eq!(
             stamped.header().crc,
             crc,

@@ -28,20 +28,29 @@ fn decompression_succeeds_at_the_size_limit_and_fails_above_it() {
         for sample in samples() {
             let compressed = compress((*compression).into(), &sample, 0).unwrap();
             let limit = |limit| decompress(*compression, 2, &compressed, DecompressLimit(limit));
-            assert_eq!(limit(sample.len()).as_ref(), Ok(&sample), "{compression}");
+            assert_eq!(
+                limit(sample.len()).as_ref(),
+                Ok(&sample),
+                "{compression}: decompression must succeed at exactly the size limit"
+            );
             if let Some(less) = sample.len().checked_sub(1) {
                 let error = RecordsError::Limit {
                     compression: *compression,
                     limit: less,
                 };
-                assert_eq!(limit(less), Err(error), "{compression} {}", sample.len());
+                assert_eq!(
+                    limit(less),
+                    Err(error),
+                    "{compression}: decompressing {} bytes must exceed the size limit",
+                    sample.len()
+                );
             }
         }
     }
 }
 
 #[test]
-fn compression_reserves_space_for_the_batch_header() {
+fn compressed_output_starts_with_zeroed_space_for_the_batch_header() {
     for compression in Compression::ALL {
         let out = compress(compression.into(), b"some bytes", 61).unwrap();
         assert_eq!(out[..61], [0; 61]);
@@ -82,7 +91,7 @@ fn snappy_block_with_an_impossible_length_is_rejected() {
     );
     assert!(
         matches!(result, Err(RecordsError::Decompress { .. })),
-        "{result:?}"
+        "expected a decompression error: {result:?}"
     );
 }
 

@@ -63,7 +63,7 @@ fn with_body(batch: &RecordBatch, body: &[u8]) -> Bytes {
 }
 
 #[test]
-fn truncated_batches_never_panic() {
+fn reading_truncated_record_batches_never_panics() {
     for field in fields() {
         for cut in 0..field.len() {
             read_anything(field.slice(..cut), LIMIT);
@@ -108,7 +108,7 @@ fn crc_detects_every_bit_flip() {
 }
 
 #[test]
-fn corrupt_body_with_a_valid_crc_is_read_in_bounded_memory() {
+fn corrupt_record_batch_with_a_valid_crc_is_read_in_bounded_memory() {
     for compression in CODECS {
         let batch = batch(compression);
         let body = batch.body();
@@ -224,7 +224,7 @@ fn decompression_bomb_stops_at_the_limit() {
 /// Memory use must not depend on a length that the gzip header declares.
 #[test]
 #[cfg(feature = "compression")]
-fn declared_gzip_extra_field_length_is_not_allocated() {
+fn gzip_decoder_does_not_allocate_the_extra_field_length_declared_in_the_header() {
     let batch = batch(Compression::Gzip);
     let mut body = batch.body().to_vec();
     // Declare an extra field of 65,535 bytes without including it.

@@ -118,7 +118,7 @@ fn legacy_message_crc_is_verified() {
 
 #[cfg(feature = "compression")]
 #[test]
-fn crc_of_each_inner_message_is_verified() {
+fn crc_of_each_message_inside_a_compressed_message_set_is_verified() {
     let mut inner = message(1, 0, 0, &Message::value(b"x"));
     inner.extend(message(1, 0, 1, &Message::value(b"y")));
     *inner.last_mut().unwrap() ^= 1;
@@ -136,14 +136,14 @@ fn crc_of_each_inner_message_is_verified() {
                 ..
             }
         ),
-        "{error}"
+        "expected a CRC error for the second inner message: {error}"
     );
     assert!(records.next().is_none());
 }
 
 #[cfg(feature = "compression")]
 #[test]
-fn inner_offsets_are_resolved_from_the_wrapper_offset() {
+fn offsets_in_a_compressed_v1_message_set_are_derived_from_the_wrapper_offset() {
     let inner = |offsets: &[i64]| -> Vec<u8> {
         offsets
             .iter()
@@ -177,7 +177,7 @@ fn inner_offsets_are_resolved_from_the_wrapper_offset() {
 
 #[cfg(feature = "compression")]
 #[test]
-fn malformed_wrapper_messages_are_rejected() {
+fn malformed_compressed_legacy_message_sets_are_rejected() {
     let x = message(1, 0, 0, &Message::value(b"x"));
     let none = Err(RecordsError::NoInnerMessage { offset: Offset(4) });
     assert_eq!(read_all(wrapper(1, 4, b"")), none);
@@ -215,7 +215,7 @@ fn malformed_wrapper_messages_are_rejected() {
 }
 
 #[test]
-fn inconsistent_key_and_value_lengths_are_rejected() {
+fn legacy_message_is_rejected_if_its_key_and_value_lengths_do_not_match_its_size() {
     let good = message(
         1,
         0,

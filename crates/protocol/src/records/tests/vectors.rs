@@ -87,7 +87,11 @@ fn java_client_batches_are_read_with_every_codec() {
             );
 
             let records = batch.records(DecompressLimit::DEFAULT).unwrap();
-            assert_eq!(owned(&records).unwrap(), v2_records(append_time), "{codec}");
+            assert_eq!(
+                owned(&records).unwrap(),
+                v2_records(append_time),
+                "{codec}: decoded records differ from those that the Java client wrote"
+            );
             let sequences: Vec<_> = records.iter().map(|r| r.unwrap().sequence()).collect();
             assert_eq!(sequences, [Some(41), Some(42), Some(43), Some(51)]);
         }
@@ -110,13 +114,13 @@ fn uncompressed_batches_match_the_java_client_byte_for_byte() {
         assert_eq!(
             builder.finish().unwrap().into_bytes(),
             vector(name),
-            "{name}"
+            "{name}: encoded batch differs from the Java client's"
         );
     }
 }
 
 #[test]
-fn java_client_message_sets_are_read() {
+fn v0_and_v1_message_sets_written_by_the_java_client_are_decoded() {
     for codec in CODECS
         .into_iter()
         .filter(|codec| *codec != Compression::Zstd)
@@ -145,7 +149,11 @@ fn java_client_message_sets_are_read() {
                 Owned::new(21, timestamp(1_700_000_000_500), None, Some(LONG)),
                 Owned::new(22, timestamp(1_699_999_999_000), Some(b"gone"), None),
             ];
-            assert_eq!(read_all(field).unwrap(), records, "{name}-{codec}{suffix}");
+            assert_eq!(
+                read_all(field).unwrap(),
+                records,
+                "{name}-{codec}{suffix}: wrong records decoded"
+            );
         }
     }
 }
@@ -197,11 +205,19 @@ fn control_batches_are_read_and_written() {
         builder
             .append_control(kind, 1_700_000_000_000, &value)
             .unwrap();
-        assert_eq!(builder.finish().unwrap().bytes(), batch.bytes(), "{name}");
+        assert_eq!(
+            builder.finish().unwrap().bytes(),
+            batch.bytes(),
+            "{name}: control batch differs from the Java client's"
+        );
 
         let mut builder = BatchBuilder::new(BatchOptions::like(batch.header()).unwrap());
         builder.append_record(&record).unwrap();
-        assert_eq!(builder.finish().unwrap(), batch, "{name}");
+        assert_eq!(
+            builder.finish().unwrap(),
+            batch,
+            "{name}: rebuilt control batch differs from the original"
+        );
     }
 }
 
@@ -244,7 +260,7 @@ fn compacted_batches_keep_their_offset_range() {
 }
 
 #[test]
-fn control_type_names_match_apache_kafka() {
+fn control_record_type_names_match_apache_kafka() {
     let names: Vec<_> = (0..8)
         .map(|code| std::string::ToString::to_string(&ControlType::from_code(code)))
         .collect();

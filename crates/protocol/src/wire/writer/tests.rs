@@ -41,10 +41,14 @@ fn strings_of_every_length_round_trip() {
                 let mut reader = Reader::new(&bytes);
                 let mut read = SmallString::new();
                 let result = reader.required_string("text", compact, &mut read);
-                assert_eq!(result, Ok(()), "{len}");
+                assert_eq!(result, Ok(()), "failed to read a string of {len} bytes");
                 assert_eq!(read, text);
                 let position = reader.position();
-                assert_eq!(bytes[position..], vec![7; after], "{len}");
+                assert_eq!(
+                    bytes[position..],
+                    vec![7; after],
+                    "wrong read position after a string of {len} bytes"
+                );
             }
         }
     }
@@ -145,7 +149,7 @@ fn tagged_field_is_prefixed_with_its_size() {
 }
 
 #[test]
-fn large_buffers_are_shared_without_copying_and_stay_in_order() {
+fn encoder_references_large_buffers_without_copying_and_keeps_their_order() {
     let long = Bytes::from(vec![1; Sink::SHARE_MIN]);
     let short = Bytes::from(vec![2; Sink::SHARE_MIN - 1]);
     let parts = [&long, &short, &long];
@@ -173,7 +177,7 @@ fn large_buffers_are_shared_without_copying_and_stay_in_order() {
 }
 
 #[test]
-fn frame_size_prefix_includes_shared_buffers() {
+fn frame_size_prefix_counts_the_bytes_of_zero_copy_buffers() {
     let long = Bytes::from(vec![1; Sink::SHARE_MIN]);
     for short in [0, 1, BLOCK - 5, BLOCK - 4, BLOCK, 10 * BLOCK] {
         for shared in [0, 1, 20] {
@@ -191,7 +195,7 @@ fn frame_size_prefix_includes_shared_buffers() {
 }
 
 #[test]
-fn capacity_hint_does_not_change_the_encoded_length() {
+fn buffer_preallocation_hint_does_not_change_the_encoded_length() {
     for count in [0, 1, 100, usize::MAX] {
         let bytes = Segments::write_joined(|mut writer| {
             let start = writer.position();
