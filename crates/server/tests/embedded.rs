@@ -45,7 +45,11 @@ async fn create(admin: &Admin) {
     {
         // The broker resends the request if the active controller changes.
         if let Err(error) = created {
-            assert_eq!(error.code, ErrorCode::TOPIC_ALREADY_EXISTS, "{error}");
+            assert_eq!(
+                error.code,
+                ErrorCode::TOPIC_ALREADY_EXISTS,
+                "failed to create the topic: {error}"
+            );
         }
     }
 }
@@ -61,7 +65,7 @@ async fn produce(cluster: &EmbeddedCluster, values: &[&'static str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_leader_is_restored_by_a_preferred_election_after_its_restart() {
+async fn killed_broker_regains_leadership_by_preferred_election_after_it_restarts() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
@@ -99,7 +103,7 @@ async fn killed_leader_is_restored_by_a_preferred_election_after_its_restart() {
 
 /// A broker that loses its directory exits. The cluster reports it and keeps running.
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_exits_when_its_directory_fails() {
+async fn embedded_broker_exits_when_its_only_log_directory_fails() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
@@ -173,7 +177,7 @@ async fn embedded_cluster_restarts_from_its_data_directory() {
     let fewer = builder.clone().brokers(2).start().await;
     assert!(
         matches!(fewer, Err(EmbeddedError::OtherCount { found: 3, .. })),
-        "{fewer:?}"
+        "a restart with fewer brokers must be rejected: {fewer:?}"
     );
     let mut cluster = builder.start().await.unwrap();
     assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["kept"]);
@@ -181,11 +185,11 @@ async fn embedded_cluster_restarts_from_its_data_directory() {
         let names = file_names(&dir.join(format!("broker-{id}")));
         assert!(
             names.iter().any(|name| name == "__cluster_metadata-0"),
-            "{names:?}"
+            "the broker must have a metadata log directory: {names:?}"
         );
         assert!(
             !names.iter().any(|name| name.ends_with("-stray")),
-            "{names:?}"
+            "no partition directory may be renamed as stray: {names:?}"
         );
     }
     // The controller can be restarted too.
@@ -222,18 +226,24 @@ async fn embedded_cluster_stops_cleanly_after_a_node_has_failed() {
             let failed = cluster.failed().await;
             match name {
                 "controller" => assert!(matches!(failed, EmbeddedError::Controller(_))),
-                _ => assert!(matches!(failed, EmbeddedError::Broker { .. }), "{failed}"),
+                _ => assert!(
+                    matches!(failed, EmbeddedError::Broker { .. }),
+                    "expected a broker failure, got: {failed}"
+                ),
             }
             assert!(matches!(cluster.failed().await, EmbeddedError::Ended(_)));
         }
         let stopped = tokio::time::timeout(TIMEOUT, cluster.stop()).await;
         let stopped = stopped.expect("shutdown must not wait for the failed node");
-        assert!(stopped.is_ok() || !reads_error, "{stopped:?}");
+        assert!(
+            stopped.is_ok() || !reads_error,
+            "shutdown must not return a node failure that was already reported: {stopped:?}"
+        );
         for id in 1..=2 {
             let marker = dir.path().join(format!("broker-{id}/.kafka_cleanshutdown"));
             assert!(
                 marker.exists(),
-                "broker {id} must shut down cleanly after {name} fails ({reads_error})"
+                "broker {id} must shut down cleanly after {name} fails (error read: {reads_error})"
             );
         }
     }
@@ -246,33 +256,63 @@ async fn invalid_embedded_cluster_configuration_is_rejected() {
     };
     let builder = EmbeddedCluster::builder;
     let error = start_error(builder().brokers(0)).await;
-    assert!(matches!(error, EmbeddedError::Count(0)), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::Count(0)),
+        "expected a broker count error, got: {error}"
+    );
     let error = start_error(builder().first_port(65_534)).await;
-    assert!(matches!(error, EmbeddedError::Ports { .. }), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::Ports { .. }),
+        "expected a port range error, got: {error}"
+    );
     let error = start_error(builder().property("node.id", "7")).await;
-    assert!(matches!(error, EmbeddedError::OwnProperty(_)), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::OwnProperty(_)),
+        "overriding node.id must be rejected, but the error is: {error}"
+    );
     let error = start_error(builder().property("num.partitions", "no")).await;
-    assert!(matches!(error, EmbeddedError::Config { .. }), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::Config { .. }),
+        "expected an invalid config error, got: {error}"
+    );
     // The error names no file and no particular node.
     assert!(
         error.to_string().starts_with("num.partitions=no: "),
-        "{error}"
+        "the error must start with the invalid config: {error}"
     );
     let protocols = builder().property("listener.security.protocol.map", "A:PLAINTEXT");
     let error = start_error(protocols).await;
-    assert!(error.to_string().starts_with("listeners="), "{error}");
+    assert!(
+        error.to_string().starts_with("listeners="),
+        "the error must start with the listeners config: {error}"
+    );
     let own = " (set by the embedded cluster): ";
-    assert!(error.to_string().contains(own), "{error}");
+    assert!(
+        error.to_string().contains(own),
+        "the error must say that the embedded cluster sets listeners: {error}"
+    );
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let error = start_error(builder().brokers(1).first_port(address.port())).await;
     let expected = format!("broker 1 cannot listen on {address}: ");
-    assert!(error.to_string().starts_with(&expected), "{error}");
-    assert!(!error.to_string().contains("listeners"), "{error}");
+    assert!(
+        error.to_string().starts_with(&expected),
+        "the error must name the broker and the address in use: {error}"
+    );
+    assert!(
+        !error.to_string().contains("listeners"),
+        "the error must not refer to the listeners config: {error}"
+    );
     let error = start_error(builder().dir("/dev/null/a")).await;
-    assert!(matches!(error, EmbeddedError::Dir { .. }), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::Dir { .. }),
+        "expected a data directory error, got: {error}"
+    );
     let error = start_error(builder().dir("a,b")).await;
-    assert!(matches!(error, EmbeddedError::DirName(_)), "{error}");
+    assert!(
+        matches!(error, EmbeddedError::DirName(_)),
+        "a comma in the directory name must be rejected, but the error is: {error}"
+    );
 }
 
 #[test]

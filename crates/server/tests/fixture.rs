@@ -149,7 +149,10 @@ impl Cluster {
         let (settings, warnings) = ServerSettings::read(&self.properties(id)).unwrap();
         for warning in warnings {
             let is_about_role = warning.what.starts_with("has no effect on a ");
-            assert!(is_about_role && self.allows_role_warnings, "{warning}");
+            assert!(
+                is_about_role && self.allows_role_warnings,
+                "unexpected config warning: {warning}"
+            );
         }
         settings
     }

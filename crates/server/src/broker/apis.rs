@@ -218,7 +218,7 @@ mod tests {
     use klamm_protocol::{Listener, VersionRange};
 
     #[test]
-    fn broker_routes_are_sorted_and_contain_only_broker_apis() {
+    fn broker_api_handler_table_is_sorted_by_api_key_and_has_only_broker_apis() {
         assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
         for route in ROUTES {
             assert!(
@@ -247,7 +247,12 @@ mod tests {
     #[test]
     fn forwarded_apis_advertise_only_the_versions_that_the_controller_supports() {
         for route in ROUTES.iter().filter(|route| route.key != ApiKey::PRODUCE) {
-            assert_eq!(announced(route, None), route.versions, "{}", route.key);
+            assert_eq!(
+                announced(route, None),
+                route.versions,
+                "wrong advertised versions for {} without a controller",
+                route.key
+            );
             let first = VersionRange::new(route.versions.min, route.versions.min);
             for offered in [VersionRange::NONE, first] {
                 let announced = announced(route, Some(offered));
@@ -256,7 +261,12 @@ mod tests {
                 } else {
                     route.versions
                 };
-                assert_eq!(announced.is_empty(), expected.is_empty(), "{}", route.key);
+                assert_eq!(
+                    announced.is_empty(),
+                    expected.is_empty(),
+                    "{} must be advertised exactly if it has supported versions",
+                    route.key
+                );
                 assert!(
                     announced.is_empty() || announced == expected,
                     "wrong advertised versions for {}",
@@ -271,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn produce_is_advertised_from_v0_and_served_from_v3() {
+    fn produce_api_is_advertised_from_v0_but_supported_only_from_v3() {
         let produce = Route::find(ROUTES, ApiKey::PRODUCE).unwrap();
         assert_eq!(produce.versions.min, 3);
         for by_controller in [None, Some(VersionRange::NONE)] {

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unread_metadata_updates_are_merged() {
+    async fn queued_metadata_updates_are_merged_into_one_delta_for_the_latest_offset() {
         let feed = Feed::default();
         feed.put(published(1), MetadataDelta::All);
         feed.put(published(2), MetadataDelta::default());

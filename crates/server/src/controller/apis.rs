@@ -144,7 +144,7 @@ mod tests {
     use klamm_protocol::{ApiKey, Listener};
 
     #[test]
-    fn controller_routes_are_sorted_and_contain_only_controller_apis() {
+    fn controller_api_handler_table_is_sorted_by_api_key_and_has_only_controller_apis() {
         assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
         for route in ROUTES {
             assert!(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn every_controller_api_is_served() {
+    fn every_controller_listener_api_has_a_request_handler() {
         let expected = ApiKey::all().filter(|key| key.listeners().contains(&Listener::Controller));
         let missing = expected.filter(|key| Route::find(ROUTES, *key).is_none());
         let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();

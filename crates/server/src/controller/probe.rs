@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn liveness_probe_succeeds_only_on_a_response_in_the_listener_protocol() {
+    async fn broker_liveness_probe_succeeds_only_on_a_kafka_or_tls_response() {
         for (tls, response, expected) in [
             (false, &b"\0\0\0\x06klam\0\0"[..], ProbeOutcome::Answered),
             (true, b"\x15\x03\x03\0\x02\x02\x28", ProbeOutcome::Answered),
@@ -237,7 +237,10 @@ mod tests {
             server.write_all(response).await.unwrap();
             server.shutdown().await.unwrap();
             let outcome = exchange(Box::new(client), "broker", tls).await.unwrap();
-            assert_eq!(outcome, expected, "{response:?}");
+            assert_eq!(
+                outcome, expected,
+                "wrong liveness probe outcome for the response {response:?}"
+            );
         }
     }
 

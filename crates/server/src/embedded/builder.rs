@@ -408,12 +408,16 @@ mod tests {
             let line = format!("{}={}\n", escaped("a key"), escaped(text));
             let properties = Properties::parse("test", &line).unwrap();
             let value = properties.get("a key").map(|entry| &*entry.value);
-            assert_eq!(value, Some(text), "{line}");
+            assert_eq!(
+                value,
+                Some(text),
+                "the escaped value must survive parsing: {line}"
+            );
         }
     }
 
     #[test]
-    fn embedded_cluster_rejects_reserved_properties() {
+    fn embedded_cluster_rejects_overrides_of_configs_that_it_sets_such_as_listeners() {
         let wrong = lines(&[("listeners".into(), "PLAINTEXT://:1".into())]);
         assert!(matches!(wrong, Err(EmbeddedError::OwnProperty(key)) if key == "listeners"));
         let fine = lines(&[("min.insync.replicas".into(), "2".into())]).unwrap();

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failover_timeouts_derive_from_the_session_timeout_unless_overridden() {
+    fn embedded_failure_detection_timeouts_default_from_broker_session_timeout_ms() {
         for (given, has_kafka_failover, expected) in [
             (String::new(), false, "- 2250 4500 -"),
             (format!("{SESSION_TIMEOUT}=20000"), false, "- 5000 10000 -"),
@@ -113,7 +113,11 @@ mod tests {
             set_defaults(&mut properties, has_kafka_failover);
             let values = [GRACE, SILENCE_TIMEOUT, STALL_TIMEOUT, RECOVERY_TIMEOUT]
                 .map(|key| properties.get(key).map_or("-", |entry| &entry.value));
-            assert_eq!(values.join(" "), expected, "{given}");
+            assert_eq!(
+                values.join(" "),
+                expected,
+                "wrong failure detection timeouts for the config {given}"
+            );
         }
     }
 }

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn embedded_cluster_advertises_a_routable_address_or_rejects_the_host() {
+    fn embedded_cluster_never_advertises_a_wildcard_or_malformed_host() {
         for (bind, advertised, expected) in [
             ("0.0.0.0", None, Some("127.0.0.1:1")),
             ("::", None, Some("[::1]:1")),

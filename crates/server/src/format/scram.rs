@@ -286,7 +286,10 @@ mod tests {
             "SCRAM-SHA-256=[name=a,password=hunter2,]",
         ] {
             let error = text.parse::<NewScramCredential>().expect_err(text);
-            assert!(!error.to_string().contains("hunter2"), "{error}");
+            assert!(
+                !error.to_string().contains("hunter2"),
+                "the error must not contain the password: {error}"
+            );
         }
     }
 }

@@ -97,7 +97,7 @@ impl Fixture {
                             format!("{}={}", level.name, level.feature_level)
                         }
                         Record::UserScramCredential(user) => format!("user {}", user.name),
-                        other => panic!("{other:?}"),
+                        other => panic!("unexpected record in the bootstrap snapshot: {other:?}"),
                     }
                 };
                 said.push(format!("{} {what}", record.offset()));
@@ -157,7 +157,7 @@ fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: 
 }
 
 #[test]
-fn formats_a_standalone_controller() {
+fn standalone_format_writes_meta_properties_and_a_bootstrap_snapshot_with_one_voter() {
     let fixture = Fixture::new();
     let plan = fixture.format(&fixture.node(""), &standalone());
     let plan = plan.expect("formatting should succeed");
@@ -212,7 +212,10 @@ fn static_quorum_is_formatted_without_voter_records_and_rejects_initial_voters()
     ] {
         let error = Plan::new(&node, &with(quorum))
             .expect_err("a static quorum must reject initial voters");
-        assert!(matches!(error, FormatError::VotersAreStatic), "{error}");
+        assert!(
+            matches!(error, FormatError::VotersAreStatic),
+            "a static quorum must reject initial voters, but the error is: {error}"
+        );
     }
     let error = Plan::new(&fixture.node(""), &with(InitialQuorum::Unsaid));
     assert!(matches!(error, Err(FormatError::VotersUnsaid)));
@@ -270,7 +273,7 @@ fn format_writes_initial_controllers_and_rejects_duplicates() {
 }
 
 #[test]
-fn invalid_initial_controllers_are_rejected() {
+fn malformed_initial_controllers_entries_fail_to_parse() {
     for text in [
         "",
         "1",
@@ -282,7 +285,10 @@ fn invalid_initial_controllers_are_rejected() {
         "1@localhost:9093:short",
         "1@localhost:9093:AAAAAAAAAAAAAAAAAAAAAA",
     ] {
-        assert!(text.parse::<InitialController>().is_err(), "{text}");
+        assert!(
+            text.parse::<InitialController>().is_err(),
+            "the malformed initial controller {text} must be rejected"
+        );
     }
 }
 
@@ -323,7 +329,7 @@ fn format_writes_scram_credentials_to_the_bootstrap_checkpoint() {
     let said = fixture.checkpoint("a").join(" ");
     assert!(
         said.contains("9 user bob 10 user a,b 11 SNAPSHOT_FOOTER"),
-        "{said}"
+        "the bootstrap snapshot must end with both SCRAM users: {said}"
     );
 
     let old = Request {
@@ -350,7 +356,7 @@ fn format_writes_scram_credentials_to_the_bootstrap_checkpoint() {
 }
 
 #[test]
-fn standalone_voter_needs_a_fixed_port() {
+fn standalone_format_rejects_a_controller_listener_with_port_0() {
     let fixture = Fixture::new();
     let node = fixture.node("listeners=CONTROLLER://localhost:0");
     refused(
@@ -376,7 +382,7 @@ fn standalone_voter_needs_a_fixed_port() {
 }
 
 #[test]
-fn empty_cluster_id_is_rejected() {
+fn format_rejects_an_empty_cluster_id() {
     let fixture = Fixture::new();
     for cluster_id in ["", "  "] {
         let request = Request {

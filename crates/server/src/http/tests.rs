@@ -79,7 +79,7 @@ async fn http_client_that_stops_reading_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn http_shutdown_sends_the_pending_response() {
+async fn http_server_shutdown_waits_for_an_in_flight_response_to_be_sent() {
     let may_respond = Arc::new(Notify::new());
     let mut connected = connect(Echo {
         may_respond: Some(Arc::clone(&may_respond)),
@@ -98,7 +98,7 @@ async fn http_shutdown_sends_the_pending_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn http_shutdown_abandons_a_stuck_handler() {
+async fn http_server_shutdown_stops_waiting_for_a_stuck_handler_after_the_drain_timeout() {
     let mut connected = connect(Echo {
         may_respond: Some(Arc::default()),
     });

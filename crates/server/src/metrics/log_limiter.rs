@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_event_is_logged_once_per_interval() {
+    fn log_rate_limiter_logs_a_repeated_event_once_per_interval() {
         let mut limiter = LogLimiter::new(MAX);
         let admit = (0..=200).map(|at| limiter.admit("timeout", (), tenths(at)));
         let logged: Vec<(usize, u64)> = admit

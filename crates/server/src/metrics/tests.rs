@@ -47,7 +47,7 @@ fn docs_list_exactly_the_defined_metrics() {
 }
 
 #[test]
-fn alert_rules_use_only_defined_metrics_and_select_the_klamm_job() {
+fn prometheus_alert_rules_use_only_defined_metrics_and_filter_by_the_klamm_job_label() {
     let rules = include_str!("../../../../monitoring/alerts.yml");
     let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for name in words.filter(|word| word.starts_with("kafka_") || word.starts_with("klamm_")) {
@@ -57,7 +57,11 @@ fn alert_rules_use_only_defined_metrics_and_select_the_klamm_job() {
         );
         let count = |text: &str| rules.matches(text).count();
         let selected = format!("{name}{{job=\"klamm\"}}");
-        assert_eq!(count(name), count(&selected), "{name}");
+        assert_eq!(
+            count(name),
+            count(&selected),
+            "every alert rule must filter {name} by the klamm job label"
+        );
     }
 }
 
@@ -80,7 +84,7 @@ fn metric_names_are_valid_and_unique() {
         assert_eq!(
             descriptor.name.ends_with("_total"),
             is_counter,
-            "{}",
+            "metric {} must end in _total if and only if it is a counter",
             descriptor.name
         );
     }

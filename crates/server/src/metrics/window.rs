@@ -158,8 +158,14 @@ mod tests {
             window.record(ms(duration), ms(1));
         }
         let summary = window.summary(ms(2));
-        assert!(near(summary.quantiles_ms[0], 50.0), "{summary:?}");
-        assert!(near(summary.quantiles_ms[4], 99.0), "{summary:?}");
+        assert!(
+            near(summary.quantiles_ms[0], 50.0),
+            "the median must be about 50 ms: {summary:?}"
+        );
+        assert!(
+            near(summary.quantiles_ms[4], 99.0),
+            "the 99th percentile must be about 99 ms: {summary:?}"
+        );
         assert!(near(summary.max_ms, 100.0) && near(summary.mean_ms, 50.5));
         assert_eq!((summary.count, summary.sum_ms), (100, 5_050.0));
         // Samples expire at the second rotation.
@@ -167,13 +173,16 @@ mod tests {
         assert!(near(window.summary(HALF * 2 - ms(1)).max_ms, 100.0));
         window.record(ms(7), HALF * 2);
         let summary = window.summary(HALF * 2);
-        assert!(near(summary.max_ms, 7.0), "{summary:?}");
+        assert!(
+            near(summary.max_ms, 7.0),
+            "the maximum must exclude expired samples: {summary:?}"
+        );
         assert_eq!(summary.count, 101);
         assert!(window.summary(HALF * 9).max_ms.is_nan());
     }
 
     #[test]
-    fn latency_window_records_zero_and_extreme_durations() {
+    fn latency_histogram_records_zero_and_maximum_durations() {
         let mut window = Window::new(ms(0));
         for duration in [Duration::ZERO, Duration::from_nanos(1), Duration::MAX] {
             window.record(duration, ms(1));
@@ -182,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_ratio_is_computed_over_the_recent_window_only() {
+    fn idle_ratio_metric_excludes_time_before_the_current_sampling_window() {
         let mut idle = Idle::new(ms(0));
         idle.waited(ms(750), ms(1_000));
         assert_eq!(idle.ratio(ms(1_000)), 0.75);

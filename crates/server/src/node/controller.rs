@@ -476,7 +476,7 @@ mod tests {
 
     #[tokio::test]
     #[allow(clippy::await_holding_lock, reason = "the lock stalls the log writer")]
-    async fn api_versions_does_not_wait_for_a_commit() {
+    async fn controller_responds_to_api_versions_while_a_metadata_log_commit_is_stalled() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path(), "").await;
         let (short, long) = (Duration::from_millis(200), Duration::from_secs(60));
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn blocked_handler_and_full_queue_delay_neither_raft_nor_heartbeats() {
+    async fn full_controller_request_queue_does_not_delay_raft_requests_or_broker_heartbeats() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path(), "").await;
         // The handler blocks until `release` is dropped, and returns whether it saw the broker.
@@ -568,7 +568,7 @@ mod tests {
         drop(release);
         assert!(
             blocked.await.unwrap(),
-            "the handler must run again on the metadata that includes broker 2"
+            "the blocked request must be retried after broker 2 has registered"
         );
         admin.await.unwrap();
         waiting.join_all().await;

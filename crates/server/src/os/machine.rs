@@ -107,7 +107,11 @@ mod tests {
         ] {
             let reverse = |address| reversed.filter(|_| address == v4).map(str::to_owned);
             let name = canonical_name(host, resolve, reverse);
-            assert_eq!(name.as_deref(), expected, "{host}, {reversed:?}");
+            assert_eq!(
+                name.as_deref(),
+                expected,
+                "wrong canonical name for {host} with reverse DNS result {reversed:?}"
+            );
         }
     }
 }

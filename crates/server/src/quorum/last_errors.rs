@@ -125,12 +125,12 @@ mod tests {
         let message = response_error(&response(ErrorCode::UNKNOWN_TOPIC_ID, -1)).unwrap();
         assert!(
             message.starts_with("responded with UNKNOWN_TOPIC_ID"),
-            "{message}"
+            "the message must name the error code: {message}"
         );
     }
 
     #[test]
-    fn only_the_last_error_of_each_controller_is_kept() {
+    fn raft_client_keeps_only_the_last_error_for_a_bounded_number_of_controllers() {
         let last_errors = LastErrors::default();
         let server = |port| ServerAddress::new("a", port);
         for port in 1..=100 {

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_security_relevant_dynamic_configs_conflict_with_static_configs() {
+    fn dynamic_config_is_a_conflict_only_if_it_changes_a_bound_listeners_static_security() {
         let file = StaticSecurity {
             protocols: [("a".into(), "SSL"), ("b".into(), "SASL_PLAINTEXT")].into(),
             bound: vec!["a".into()],
@@ -361,7 +361,11 @@ mod tests {
             ("listener.name.a.max.connections=1", false),
         ] {
             let (key, value) = line.split_once('=').unwrap();
-            assert_eq!(file.contradicts(key, value), expected, "{line}");
+            assert_eq!(
+                file.contradicts(key, value),
+                expected,
+                "wrong result for whether {line} conflicts with the static config"
+            );
         }
     }
 }

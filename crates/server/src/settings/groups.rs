@@ -133,7 +133,10 @@ mod tests {
             "group.consumer.assignors=range,com.example.Assignor",
         ] {
             let error = read(line).unwrap_err().to_string();
-            assert!(error.contains(line), "{error}");
+            assert!(
+                error.contains(line),
+                "the error must include the key and value: {error}"
+            );
         }
     }
 }

@@ -92,7 +92,7 @@ fn controller_config_defaults_match_apache_kafka() {
 }
 
 #[test]
-fn silence_timeout_and_connection_loss_grace_are_unset_unless_configured() {
+fn broker_silence_timeout_ms_and_connection_loss_grace_ms_configs_are_unset_by_default() {
     for (line, grace, silence) in [
         ("", None, None),
         ("klamm.broker.silence.timeout.ms=700", None, Some(700)),
@@ -104,13 +104,13 @@ fn silence_timeout_and_connection_loss_grace_are_unset_unless_configured() {
         assert_eq!(
             [settings.configured_grace(), settings.silence_timeout()],
             expected,
-            "{line}"
+            "wrong failure detection timeouts for the config {line}"
         );
     }
 }
 
 #[test]
-fn only_risky_failure_detection_configs_cause_a_warning() {
+fn failure_detection_configs_that_risk_data_loss_or_offline_partitions_cause_a_warning() {
     for (line, is_risk) in [
         ("", false),
         ("klamm.broker.silence.timeout.ms=2250", true),
@@ -123,16 +123,26 @@ fn only_risky_failure_detection_configs_cause_a_warning() {
         ("klamm.unclean.recovery.timeout.ms=0", false),
     ] {
         let risks = read(line).failure_detection_risks();
-        assert_eq!(risks.len(), usize::from(is_risk), "{line}");
-        assert!(risks.iter().all(|risk| risk.starts_with(line)), "{risks:?}");
+        assert_eq!(
+            risks.len(),
+            usize::from(is_risk),
+            "wrong number of warnings for the config {line}"
+        );
+        assert!(
+            risks.iter().all(|risk| risk.starts_with(line)),
+            "each warning must start with the config that caused it: {risks:?}"
+        );
     }
     let lines = "klamm.broker.silence.timeout.ms=9000\nklamm.broker.connection.loss.grace.ms=0";
     let risks = read(lines).failure_detection_risks();
-    assert!(risks[0].contains("fences no broker"), "{risks:?}");
+    assert!(
+        risks[0].contains("fences no broker"),
+        "the warning must say that the timeout fences no broker: {risks:?}"
+    );
 }
 
 #[test]
-fn stall_and_unclean_recovery_timeouts_default_from_the_session_timeout() {
+fn stall_timeout_ms_and_unclean_recovery_timeout_ms_default_from_the_session_timeout() {
     for (lines, stall, recovery) in [
         ("", Some(9_000), Some(9_000)),
         ("broker.session.timeout.ms=3000", Some(4_000), Some(3_000)),
@@ -151,7 +161,10 @@ fn stall_and_unclean_recovery_timeouts_default_from_the_session_timeout() {
             settings.unclean_recovery_timeout(),
         ];
         let expected = [stall, recovery].map(|millis| millis.map(Duration::from_millis));
-        assert_eq!(timeouts, expected, "{lines}");
+        assert_eq!(
+            timeouts, expected,
+            "wrong failure detection timeouts for the config {lines}"
+        );
     }
 }
 
@@ -212,7 +225,7 @@ fn all_config_errors_are_reported_together() {
 }
 
 #[test]
-fn invalid_listeners_are_rejected() {
+fn malformed_or_conflicting_listener_configs_are_rejected() {
     for listeners in [
         "CONTROLLER://localhost",
         "CONTROLLER:localhost:9093",
@@ -229,7 +242,10 @@ fn invalid_listeners_are_rejected() {
         let text = format!("{CONTROLLER}listeners={listeners}\n");
         let error = ControllerSettings::read(&properties(&text));
         let error = error.expect_err(listeners).to_string();
-        assert!(error.contains("listeners"), "{listeners}: {error}");
+        assert!(
+            error.contains("listeners"),
+            "the error for {listeners} must name the listeners config: {error}"
+        );
     }
     says_of(
         "listeners=CONTROLLER://a:1,PLAINTEXT://b:1\n\
@@ -275,7 +291,11 @@ fn wildcard_controller_listener_advertises_its_quorum_voters_address() {
             ":9094",
         ),
     ] {
-        assert_eq!(advertised(more), expected, "{more}");
+        assert_eq!(
+            advertised(more),
+            expected,
+            "wrong advertised address for the config {more}"
+        );
     }
 }
 
@@ -305,7 +325,7 @@ fn bind_and_advertised_addresses_are_parsed_from_the_listener_configs() {
 }
 
 #[test]
-fn log_directories_are_deduplicated() {
+fn duplicate_paths_in_log_dirs_and_metadata_log_dir_are_listed_once() {
     let node = |more: &str| read(more).node;
     let of = |more: &str| {
         let node = node(more);
@@ -347,7 +367,7 @@ fn unused_and_unknown_controller_configs_cause_warnings() {
 }
 
 #[test]
-fn http_listener_must_not_overlap_a_kafka_listener() {
+fn http_listener_on_the_same_address_and_port_as_a_kafka_listener_is_rejected() {
     for (listener, http, is_rejected) in [
         ("localhost:9093", "localhost:9093", true),
         (":9093", "127.0.0.1:9093", true),
@@ -362,12 +382,16 @@ fn http_listener_must_not_overlap_a_kafka_listener() {
         );
         let error = ControllerSettings::read(&properties(&text)).err();
         let overlaps = error.map(|error| error.to_string().contains("CONTROLLER has this port"));
-        assert_eq!(overlaps, is_rejected.then_some(true), "{listener} {http}");
+        assert_eq!(
+            overlaps,
+            is_rejected.then_some(true),
+            "wrong port conflict result for listener {listener} and HTTP listener {http}"
+        );
     }
 }
 
 #[test]
-fn http_listener_is_optional() {
+fn http_listener_config_is_optional_and_must_be_host_and_port() {
     let address = |value: &str| read(&format!("klamm.http.listener={value}\n")).http_listener;
     assert_eq!(read("").http_listener, None);
     assert_eq!(address(""), None);
@@ -380,30 +404,33 @@ fn http_listener_is_optional() {
     let error = ControllerSettings::read(&properties(&text))
         .expect_err("an HTTP listener that is not HOST:PORT must be rejected");
     let error = error.to_string();
-    assert!(error.contains("klamm.http.listener"), "{error}");
+    assert!(
+        error.contains("klamm.http.listener"),
+        "the error must name klamm.http.listener: {error}"
+    );
     assert!(
         error.contains("give HOST:PORT, such as 127.0.0.1:9101"),
-        "{error}"
+        "the error must show the HOST:PORT format: {error}"
     );
 }
 
 #[test]
-fn append_linger_is_reported_as_unused() {
+fn controller_quorum_append_linger_ms_causes_an_unused_config_warning() {
     let text = format!("{CONTROLLER}controller.quorum.append.linger.ms=25\n");
     let (_, warnings) = ControllerSettings::read(&properties(&text))
         .expect("the controller config should be valid");
     let [warning] = &warnings[..] else {
-        panic!("{warnings:?}");
+        panic!("expected exactly one warning, got {warnings:?}");
     };
     let warning = warning.to_string();
     assert!(
         warning.contains("controller.quorum.append.linger.ms"),
-        "{warning}"
+        "the warning must name the unused config: {warning}"
     );
 }
 
 #[test]
-fn short_session_timeout_causes_a_warning() {
+fn broker_session_timeout_below_twice_the_heartbeat_interval_causes_a_warning() {
     says_of(
         "broker.session.timeout.ms=3000\n",
         &expect![[r#"
@@ -414,7 +441,7 @@ fn short_session_timeout_causes_a_warning() {
 }
 
 #[test]
-fn broker_config_is_valid_as_node_settings_but_not_as_controller_settings() {
+fn config_with_the_broker_role_is_valid_for_a_node_but_rejected_by_klamm_controller() {
     let broker = CONTROLLER
         .replace("roles=controller", "roles=broker")
         .replace("listeners=CONTROLLER", "listeners=PLAINTEXT");
@@ -445,7 +472,7 @@ fn broker_config_is_valid_as_node_settings_but_not_as_controller_settings() {
 }
 
 #[test]
-fn super_users_are_parsed() {
+fn super_users_config_is_parsed_as_a_semicolon_separated_list_of_principals() {
     let settings = read(&format!(
         "authorizer.class.name={}\nsuper.users= User:a;User:CN=b,OU=c ;;Group:d\n",
         authorization::STANDARD_AUTHORIZER

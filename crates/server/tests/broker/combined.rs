@@ -46,7 +46,7 @@ fn set_dirs(cluster: &mut Cluster, metadata: &str, logs: [&str; 2]) {
 
 /// A single node recovers from a shutdown and a crash, with any directory layout.
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_node_recovers_with_any_log_directory_layout() {
+async fn combined_node_keeps_records_across_restarts_with_a_shared_or_separate_metadata_log_dir() {
     let single = |_: &mut Cluster| {};
     let separate = |cluster: &mut Cluster| set_dirs(cluster, "metadata", ["a", "b"]);
     let shared = |cluster: &mut Cluster| set_dirs(cluster, "b", ["a", "b"]);
@@ -97,7 +97,7 @@ async fn combined_node_shuts_down_its_broker_before_its_controller() {
 
 /// Dedicated brokers can join, and records survive the failure of any node.
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_and_dedicated_brokers_fail_over() {
+async fn records_survive_crashes_of_a_combined_node_and_a_broker_only_node() {
     let mut cluster = Cluster::start_combined(3).await;
     cluster.create(COMBINED, TOPIC, &[COMBINED, 2, 3]).await;
     cluster.wait_for(3, TOPIC, has_isr_size(3)).await;
@@ -169,7 +169,7 @@ async fn metadata_disk_failure_stops_a_combined_node() {
     let failed = node.failed().await;
     assert!(
         matches!(failed, Err(ServerFatal::Controller(_))),
-        "{failed:?}"
+        "expected a fatal controller error, got {failed:?}"
     );
     node.kill().await;
 }
@@ -179,7 +179,10 @@ async fn metadata_disk_failure_stops_a_combined_node() {
 async fn second_node_cannot_start_on_a_locked_log_directory() {
     let cluster = Cluster::start_combined(1).await;
     let second = cluster.try_spawn(COMBINED).await.err();
-    assert!(matches!(second, Some(StartError::Lock(_))), "{second:?}");
+    assert!(
+        matches!(second, Some(StartError::Lock(_))),
+        "startup must fail while the log directory is locked: {second:?}"
+    );
 }
 
 /// Health, readiness and metrics of both roles are at one address.
@@ -192,11 +195,17 @@ async fn combined_node_serves_broker_and_controller_metrics_on_one_http_endpoint
     assert_eq!(http_get(address, "/readyz").await, (200, "active\n".into()));
     let (_, metrics) = http_get(address, "/metrics").await;
     for sample in ["_activecontrollercount 1\n", "_brokerstate 3\n"] {
-        assert!(metrics.contains(sample), "{metrics}");
+        assert!(
+            metrics.contains(sample),
+            "an expected broker or controller metric is missing: {metrics}"
+        );
     }
     for listener in ["CONTROLLER", "PLAINTEXT"] {
         let sample = format!("klamm_connections{{listener=\"{listener}\"}}");
-        assert!(metrics.contains(&sample), "{metrics}");
+        assert!(
+            metrics.contains(&sample),
+            "each listener must have a connection count metric: {metrics}"
+        );
     }
     cluster.stop(COMBINED).await;
 }

@@ -168,13 +168,16 @@ fn assert_directory_error(error: &str, dir: &Path) {
         "all log directories have failed; free disk space or repair the disk, then restart the \
          broker\n{dir}: cannot "
     );
-    assert!(error.starts_with(&expected), "{error}");
+    assert!(
+        error.starts_with(&expected),
+        "the error must report that all log directories have failed: {error}"
+    );
 }
 
 /// A broker that loses its last directory notifies the controller before exiting, so failover does
 /// not wait for the 15-minute timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn last_directory_failure_stops_the_broker_and_moves_leaders() {
+async fn failure_of_the_last_log_directory_stops_the_broker_and_moves_its_leaderships() {
     let mut cluster = Cluster::dedicated();
     cluster.set("broker.session.timeout.ms", "900000");
     cluster.set("klamm.broker.connection.loss.grace.ms", "900000");
@@ -190,7 +193,7 @@ async fn last_directory_failure_stops_the_broker_and_moves_leaders() {
 
 /// The controller stops together with the broker.
 #[tokio::test(flavor = "multi_thread")]
-async fn last_directory_failure_stops_a_combined_node() {
+async fn failure_of_the_last_log_directory_stops_a_combined_node() {
     let mut cluster = Cluster::start_combined(2).await;
     fail_directory(&cluster, COMBINED).await;
     assert_directory_error(&cluster.failure(COMBINED).await, &cluster.path(COMBINED));

@@ -39,7 +39,10 @@ async fn unstable_metadata_version_requires_unstable_feature_versions_enable() {
         ..Default::default()
     };
     let response = cluster.connect(CONTROLLER).await.call(&upgrade).await;
-    assert_eq!(response.error_code, 0, "{response:?}");
+    assert_eq!(
+        response.error_code, 0,
+        "UpdateFeatures failed: {response:?}"
+    );
     cluster.stop(1).await;
     cluster.start(1).await;
     for id in [1, CONTROLLER] {
@@ -56,7 +59,10 @@ async fn unstable_metadata_version_requires_unstable_feature_versions_enable() {
     cluster.set(KEY, "false");
     cluster.spawn(CONTROLLER).await;
     let error = cluster.failure(CONTROLLER).await;
-    assert!(error.contains(KEY), "{error}");
+    assert!(
+        error.contains(KEY),
+        "the error must name unstable.feature.versions.enable: {error}"
+    );
 }
 
 /// A second node with the same ID does not displace the first.
@@ -73,7 +79,10 @@ async fn duplicate_broker_id_is_rejected() {
     cluster.set("initial.broker.registration.timeout.ms", "5000");
     let mut other = cluster.try_spawn(2).await.unwrap();
     let error = other.ready().await.unwrap_err().to_string();
-    assert!(error.contains("DUPLICATE_BROKER_REGISTRATION"), "{error}");
+    assert!(
+        error.contains("DUPLICATE_BROKER_REGISTRATION"),
+        "registration must fail with DUPLICATE_BROKER_REGISTRATION: {error}"
+    );
     other.kill().await;
     cluster.create(1, "t", &[1]).await;
 }
@@ -91,7 +100,13 @@ async fn cluster_id_mismatch_error_includes_the_controller_address() {
     let expected = "node 1 could not register with a controller within 3 s \
                 (initial.broker.registration.timeout.ms): no active controller is known; check \
                 that the controllers are running and reachable\nasked 127.0.0.1:";
-    assert!(error.starts_with(expected), "{error}");
+    assert!(
+        error.starts_with(expected),
+        "the error must report the registration timeout and the address: {error}"
+    );
     let cause = "its cluster id differs from the one in this node's meta.properties";
-    assert!(error.ends_with(cause), "{error}");
+    assert!(
+        error.ends_with(cause),
+        "the error must report the cluster id mismatch: {error}"
+    );
 }

@@ -43,7 +43,10 @@ async fn broker_metrics_count_leaders_and_under_replicated_partitions() {
         ];
         for (name, count) in names.into_iter().zip(counts) {
             let sample = format!("\nkafka_server_replicamanager_{name} {count}\n");
-            assert!(metrics.contains(&sample), "{sample}{metrics}");
+            assert!(
+                metrics.contains(&sample),
+                "the metric sample {sample} is missing from: {metrics}"
+            );
         }
         assert!(metrics.contains("klamm_connections{listener=\"PLAINTEXT\"}"));
         assert!(!metrics.contains("kafka_controller"));

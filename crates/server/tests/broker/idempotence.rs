@@ -59,7 +59,9 @@ async fn pipelined_batch_is_not_appended_until_the_previous_one_is_acknowledged(
             .await
     };
     let response = tokio::select! {
-        responses = async { tokio::join!(send(0), send(1), send(2)) } => panic!("{responses:?}"),
+        responses = async { tokio::join!(send(0), send(1), send(2)) } => {
+            panic!("acks=all produce completed without replication: {responses:?}")
+        }
         response = other_producer => response,
     };
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 1);

@@ -27,7 +27,7 @@ async fn brokers(admin: &Admin) -> Vec<i32> {
 
 /// Every broker serves full metadata and forwards admin requests to the controller.
 #[tokio::test(flavor = "multi_thread")]
-async fn any_broker_serves_admin_requests() {
+async fn every_broker_serves_describe_cluster_create_topics_and_elect_leaders() {
     let mut cluster = Cluster::start_dedicated(3).await;
     for id in 1..=3 {
         let admin = cluster.admin(id).await;
@@ -41,7 +41,10 @@ async fn any_broker_serves_admin_requests() {
     // No election is needed while the preferred replica is the leader.
     let second = cluster.admin(2).await;
     let error = elect_preferred(&second, "by-1").await.unwrap_err();
-    assert!(error.is_election_not_needed(), "{error}");
+    assert!(
+        error.is_election_not_needed(),
+        "expected ELECTION_NOT_NEEDED, got: {error}"
+    );
     cluster.kill(1).await;
     cluster.wait_for(3, "by-1", has_leader(2)).await;
     let partition = cluster.partition(3, "by-1").await.unwrap();
@@ -60,7 +63,7 @@ async fn any_broker_serves_admin_requests() {
 
 /// Some clients look up a topic right after creating it, and treat an unknown topic as deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn client_sees_its_own_metadata_changes() {
+async fn topic_creation_expansion_and_deletion_are_visible_as_soon_as_the_broker_responds() {
     let cluster = Cluster::start_dedicated(1).await;
     let admin = cluster.admin(1).await;
     for n in 0..20 {
@@ -100,7 +103,7 @@ async fn client_sees_its_own_metadata_changes() {
 
 /// Changes propagate to all brokers, which tolerate a controller outage.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_survive_a_controller_restart() {
+async fn brokers_serve_cached_metadata_during_a_controller_restart_and_then_get_updates() {
     let mut cluster = Cluster::start_dedicated(2).await;
     cluster.create(1, "before", &[1, 2]).await;
     cluster.wait_for(2, "before", has_leader(1)).await;

@@ -29,7 +29,7 @@ async fn start(brokers: i16) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn produced_records_are_consumed() {
+async fn every_acknowledged_record_is_consumed_exactly_once() {
     let cluster = start(1).await;
     let mut load = Load::start(cluster.client_config(), TOPIC, PARTITIONS).await;
     load.wait_for_acks(600).await;
@@ -79,7 +79,7 @@ async fn records_survive_a_broker_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_survive_a_broker_shutdown() {
+async fn rolling_broker_restart_loses_no_records_and_fails_no_produce() {
     let mut cluster = start(3).await;
     let mut load = Load::start(cluster.client_config(), TOPIC, PARTITIONS).await;
     load.wait_for_acks(300).await;

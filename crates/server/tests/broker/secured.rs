@@ -235,7 +235,10 @@ async fn authentication_failure_error_includes_the_cause() {
             .connect(port(&node, listener), &client)
             .await
             .unwrap_err();
-        assert!(error.contains(cause), "{client}: {error}");
+        assert!(
+            error.contains(cause),
+            "the authentication error for {client} must include the cause: {error}"
+        );
     }
 }
 
@@ -275,7 +278,10 @@ async fn delegation_token_authenticates_until_it_expires_and_cannot_create_token
     );
     assert!(connect(&valid.token_id, &expired.hmac).await.is_err());
     let error = connect(&expired.token_id, &expired.hmac).await.unwrap_err();
-    assert!(error.contains("has expired"), "{error}");
+    assert!(
+        error.contains("has expired"),
+        "the error must say that the token has expired: {error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -380,7 +386,10 @@ fn invalid_inter_node_security_config_error_includes_the_key() {
         let error = ServerSettings::read_secured(&files.node_properties(more))
             .unwrap_err()
             .to_string();
-        assert!(error.contains(&format!(": {key}")), "{more}: {error}");
+        assert!(
+            error.contains(&format!(": {key}")),
+            "the error for {more} must name the config key: {error}"
+        );
     }
 }
 
@@ -394,7 +403,10 @@ async fn principal_name_too_long_for_an_envelope_request_is_rejected() {
         .await;
     let connect = async |name| files.connect(port(&node, TLS), &certificate(name)).await;
     let error = connect("bob").await.unwrap_err();
-    assert!(error.contains("connection"), "{error}");
+    assert!(
+        error.contains("connection"),
+        "an overlong principal name must close the connection: {error}"
+    );
     let forwarded = AlterUserScramCredentialsRequest {
         deletions: vec![ScramCredentialDeletion {
             name: "carol".into(),

@@ -93,7 +93,7 @@ async fn quotas_and_config_resources_altered_on_one_broker_are_visible_on_anothe
 
 /// Requests that need authentication are rejected, and controller requests are forwarded.
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_rejects_token_and_acl_requests_without_security_and_forwards_others() {
+async fn unsecured_broker_rejects_token_and_acl_requests_but_forwards_unregister_controller() {
     let cluster = Cluster::start_dedicated(1).await;
     let connection = cluster.connect(1).await;
     // If forwarded, the controller would trust the broker and report a missing token secret.
@@ -154,7 +154,7 @@ async fn broker_forwards_only_valid_config_changes_to_the_controller() {
             assert_eq!(
                 codes,
                 [ErrorCode::INVALID_REQUEST, ErrorCode::NONE],
-                "{request:?}"
+                "only the invalid config change must be rejected: {request:?}"
             );
         }
     }

@@ -41,7 +41,10 @@ async fn controlled_shutdown_does_not_wait_for_the_next_scheduled_heartbeat() {
     stopped.expect("timed out waiting for the controlled shutdown");
     let partition = cluster.partition(3, "t").await.unwrap();
     assert_eq!(partition.leader, Some(BrokerId(2)));
-    assert!(!partition.isr.contains(&BrokerId(1)), "{partition:?}");
+    assert!(
+        !partition.isr.contains(&BrokerId(1)),
+        "the stopped broker must have left the ISR: {partition:?}"
+    );
 }
 
 /// A crash leaves no clean shutdown file, and the directories are reusable immediately.
@@ -59,7 +62,7 @@ async fn crash_leaves_no_clean_shutdown_file() {
 
 /// A broker that never reached a controller stops, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_stops_without_a_controller() {
+async fn broker_shuts_down_even_if_it_never_reached_a_controller() {
     let cluster = Cluster::dedicated();
     cluster.format(1);
     let (settings, _) = BrokerSettings::read(&cluster.properties(1)).unwrap();

@@ -298,7 +298,7 @@ async fn open_transaction_commits_after_a_coordinator_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transaction_v1_produce_is_verified_and_the_old_producer_epoch_is_fenced() {
+async fn transaction_v1_requires_add_partitions_to_txn_and_fences_the_old_producer_epoch() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(10, 0).await, ErrorCode::INVALID_TXN_STATE);
     assert_eq!(
@@ -329,7 +329,7 @@ async fn timed_out_transaction_gets_an_abort_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transaction_state_above_max_message_bytes_commits_but_cannot_add_partitions() {
+async fn max_message_bytes_of_the_transaction_log_fails_add_partitions_to_txn_but_not_end_txn() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
     fixture
@@ -396,7 +396,7 @@ async fn coordinators_below_min_isr_reject_writes_and_serve_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn markers_for_a_stalled_partition_do_not_block_other_transactions() {
+async fn transaction_markers_for_a_stalled_partition_do_not_block_other_transactions() {
     let mut cluster = Cluster::combined();
     // A killed follower stays in the ISR, and markers wait for it until the test ends.
     cluster.set("klamm.broker.connection.loss.grace.ms", "0");
@@ -426,7 +426,7 @@ async fn markers_for_a_stalled_partition_do_not_block_other_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transaction_apis_are_authorized() {
+async fn transaction_apis_enforce_topic_group_and_transactional_id_acls() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
     assert_eq!(fixture.describe().await.topics.len(), 1);

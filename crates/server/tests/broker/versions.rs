@@ -44,7 +44,7 @@ fn codes(topic: &MetadataResponseTopic) -> Vec<ErrorCode> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_is_served_in_every_version() {
+async fn every_metadata_api_version_returns_the_correct_brokers_topics_and_errors() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.set("auto.create.topics.enable", "false");
     cluster.add(1).await;
@@ -141,7 +141,7 @@ async fn metadata_is_served_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_looks_up_a_topic_id_regardless_of_the_name() {
+async fn metadata_request_with_a_topic_id_ignores_the_topic_name() {
     let cluster = Cluster::start_dedicated(1).await;
     cluster.create(1, "orders", &[1]).await;
     cluster.create(1, "other", &[1]).await;
@@ -183,7 +183,7 @@ async fn metadata_looks_up_a_topic_id_regardless_of_the_name() {
 
 /// Every advertised Fetch version returns records, and errors for unknown partitions.
 #[tokio::test(flavor = "multi_thread")]
-async fn fetch_is_served_in_every_version() {
+async fn every_fetch_api_version_returns_records_and_reports_unknown_topics() {
     let cluster = Cluster::start_dedicated(1).await;
     cluster.create(1, "orders", &[1]).await;
     let producer = cluster.producer().await;
@@ -224,7 +224,11 @@ async fn fetch_is_served_in_every_version() {
             ..WITH_TOPIC_IDS => ("orders", Uuid::ZERO),
             _ => ("", orders),
         };
-        assert_eq!((&*topic.topic, topic.topic_id), (name, id), "{version}");
+        assert_eq!(
+            (&*topic.topic, topic.topic_id),
+            (name, id),
+            "wrong topic name or id in Fetch v{version}"
+        );
         let actual = &topic.partitions[0];
         let code = ErrorCode(actual.error_code);
         assert_eq!((code, actual.high_watermark), (ErrorCode::NONE, 1));
@@ -239,7 +243,7 @@ async fn fetch_is_served_in_every_version() {
         assert_eq!(
             values.collect::<Vec<_>>(),
             [Some(b"a".to_vec())],
-            "{version}"
+            "wrong records in Fetch v{version}"
         );
 
         let response = connection

@@ -41,7 +41,7 @@ async fn broker_is_unfenced_after_catching_up() {
 
 /// Partition changes precede the registration record, starting at the offset used as the epoch.
 #[tokio::test]
-async fn new_incarnation_is_unfenced_after_fetching_its_registration() {
+async fn restarted_broker_is_unfenced_only_after_fetching_its_registration_record() {
     let cluster = Cluster::start_controller().await;
     let first = cluster.scripted_broker(1).await;
     let client = cluster.connect(CONTROLLER).await;
@@ -55,7 +55,11 @@ async fn new_incarnation_is_unfenced_after_fetching_its_registration() {
             |request: &mut BrokerHeartbeatRequest| request.current_metadata_offset = last;
         let response = second.heartbeat_with(set_offset).await;
         let state = (response.is_caught_up, response.is_fenced);
-        assert_eq!(state, (is_caught_up, !is_caught_up), "{records_fetched}");
+        assert_eq!(
+            state,
+            (is_caught_up, !is_caught_up),
+            "wrong caught-up or fenced state after fetching {records_fetched} records"
+        );
     }
 }
 
@@ -98,7 +102,7 @@ async fn acknowledged_metadata_changes_survive_a_controller_restart() {
 }
 
 #[tokio::test]
-async fn silent_broker_is_fenced_on_session_expiry() {
+async fn broker_that_stops_heartbeating_is_fenced_when_its_session_expires() {
     let mut cluster = Cluster::start_controller().await;
     let mut silent = cluster.scripted_broker(1).await;
     let mut other = cluster.scripted_broker(2).await;
@@ -154,7 +158,7 @@ async fn controlled_shutdown_waits_until_other_brokers_see_the_new_leaders() {
 }
 
 #[tokio::test]
-async fn second_incarnation_of_a_live_broker_is_rejected() {
+async fn registering_the_id_of_a_live_broker_fails_with_duplicate_broker_registration() {
     let cluster = Cluster::start_controller().await;
     let first = cluster.scripted_broker(1).await;
     let mut second = cluster.unregistered_broker(1, 2).await;

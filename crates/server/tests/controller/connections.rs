@@ -40,7 +40,7 @@ async fn api_versions_lists_supported_apis() {
     let keys: Vec<i16> = response.api_keys.iter().map(|key| key.api_key).collect();
     assert!(
         keys.contains(&43) && keys.contains(&62) && !keys.contains(&3),
-        "{keys:?}"
+        "expected ElectLeaders and BrokerRegistration but not Metadata: {keys:?}"
     );
     let level = |name: &str| {
         let mut levels = response.finalized_features.iter();
@@ -108,7 +108,7 @@ async fn unsupported_request_closes_the_connection() {
         assert_eq!(
             send_and_read_to_end(&cluster, bytes).await,
             b"",
-            "{bytes:?}"
+            "the connection must be closed without a response to {bytes:?}"
         );
     }
     // Other connections are unaffected.
@@ -187,7 +187,7 @@ async fn dynamic_connection_limits_apply_to_brokers_and_controllers() {
 }
 
 #[tokio::test]
-async fn controller_describe_cluster_is_unsupported_at_metadata_version_3_6() {
+async fn describe_cluster_on_a_controller_returns_unsupported_version_at_metadata_version_3_6() {
     let mut cluster = Cluster::dedicated();
     cluster.release = Some("3.6");
     cluster.add(CONTROLLER).await;
@@ -273,7 +273,7 @@ async fn active_controller_refuses_to_unregister_itself() {
 }
 
 #[tokio::test]
-async fn responses_are_in_request_order() {
+async fn pipelined_requests_on_one_connection_get_responses_in_request_order() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     // The connection fails if a response arrives out of order.

@@ -112,7 +112,7 @@ async fn broker_with_one_remaining_connection_is_not_fenced() {
 }
 
 #[tokio::test]
-async fn live_broker_whose_connections_are_reset_is_not_fenced() {
+async fn broker_that_reconnects_to_the_controller_within_the_grace_period_is_not_fenced() {
     // Long enough to reconnect on a busy machine.
     let mut cluster = prepare("3000", LONG_SESSION);
     cluster.start(CONTROLLER).await;
@@ -129,7 +129,7 @@ async fn live_broker_whose_connections_are_reset_is_not_fenced() {
 }
 
 #[tokio::test]
-async fn early_fencing_causes_no_unclean_election() {
+async fn fencing_a_disconnected_broker_before_its_session_expires_causes_no_unclean_election() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let (one, mut two, mut observer) = out_of_sync(&cluster).await;
@@ -160,7 +160,7 @@ async fn early_fencing_causes_no_unclean_election() {
 }
 
 #[tokio::test]
-async fn unclean_election_runs_when_the_session_expires() {
+async fn unclean_election_runs_once_the_disconnected_leaders_broker_session_expires() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let (mut one, mut two, _) = out_of_sync(&cluster).await;
@@ -191,7 +191,7 @@ async fn unclean_election_runs_when_the_session_expires() {
 }
 
 #[tokio::test]
-async fn new_incarnation_registers_immediately_if_the_previous_one_is_disconnected() {
+async fn restarted_broker_registers_before_its_old_session_expires_if_that_one_is_disconnected() {
     // The first incarnation is still within its grace period.
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
@@ -207,7 +207,7 @@ async fn new_incarnation_registers_immediately_if_the_previous_one_is_disconnect
 }
 
 #[tokio::test]
-async fn new_incarnation_registers_immediately_after_a_controller_restart() {
+async fn restarted_broker_registers_before_its_old_session_expires_after_a_controller_restart() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let first = cluster.scripted_broker(1).await;
@@ -224,7 +224,7 @@ async fn new_incarnation_registers_immediately_after_a_controller_restart() {
 }
 
 #[tokio::test]
-async fn early_reregistration_waits_while_the_other_isr_member_is_disconnected() {
+async fn restarted_broker_gets_duplicate_registration_while_the_other_isr_member_is_unreachable() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let brokers = [
@@ -238,7 +238,10 @@ async fn early_reregistration_waits_while_the_other_isr_member_is_disconnected()
     let mut one = cluster.unregistered_broker(1, 2).await;
     one.follower.fetch_until_fenced(1, false).await;
     let error = one.register().await.unwrap_err().to_string();
-    assert!(error.contains("DUPLICATE_BROKER_REGISTRATION"), "{error}");
+    assert!(
+        error.contains("DUPLICATE_BROKER_REGISTRATION"),
+        "registration must fail with DUPLICATE_BROKER_REGISTRATION: {error}"
+    );
 
     let mut two = cluster.unregistered_broker(2, 2).await;
     eventually("the registration", async || {
@@ -249,7 +252,7 @@ async fn early_reregistration_waits_while_the_other_isr_member_is_disconnected()
 }
 
 #[tokio::test]
-async fn early_reregistration_of_a_broker_causes_no_unclean_election() {
+async fn broker_reregistration_before_its_old_session_expires_causes_no_unclean_election() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let (one, two, mut observer) = out_of_sync(&cluster).await;
@@ -268,7 +271,7 @@ async fn early_reregistration_of_a_broker_causes_no_unclean_election() {
 }
 
 #[tokio::test]
-async fn no_broker_is_fenced_early_after_a_controller_restart() {
+async fn restarted_controller_does_not_fence_an_unconnected_broker_before_its_session_expires() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.start(CONTROLLER).await;
@@ -288,7 +291,7 @@ async fn no_broker_is_fenced_early_after_a_controller_restart() {
 }
 
 #[tokio::test]
-async fn zero_connection_loss_grace_disables_early_fencing() {
+async fn broker_is_not_fenced_on_disconnect_when_connection_loss_grace_ms_is_zero() {
     let mut cluster = prepare("0", LONG_SESSION);
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.start(CONTROLLER).await;
@@ -303,7 +306,7 @@ async fn zero_connection_loss_grace_disables_early_fencing() {
 }
 
 #[tokio::test]
-async fn early_fencing_waits_while_most_brokers_are_disconnected() {
+async fn broker_is_not_fenced_on_disconnect_while_most_brokers_are_disconnected() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.start(CONTROLLER).await;

@@ -36,7 +36,7 @@ async fn forwarded_request_gets_its_response_in_an_envelope() {
 }
 
 #[tokio::test]
-async fn non_forwardable_request_is_rejected() {
+async fn envelope_with_a_non_forwardable_or_malformed_request_is_rejected() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     let error = async |request: &EnvelopeRequest| ErrorCode(client.call(request).await.error_code);
@@ -64,7 +64,7 @@ async fn non_forwardable_request_is_rejected() {
 }
 
 #[tokio::test]
-async fn forwarded_request_is_authorized_as_the_client() {
+async fn forwarded_request_is_authorized_with_the_original_clients_principal() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("super.users", "User:ANONYMOUS;User:admin");
@@ -80,7 +80,7 @@ async fn forwarded_request_is_authorized_as_the_client() {
 }
 
 #[tokio::test]
-async fn cluster_delete_permission_covers_every_topic() {
+async fn delete_acl_on_the_cluster_resource_allows_deleting_any_topic() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("super.users", "User:ANONYMOUS");
@@ -118,7 +118,7 @@ async fn cluster_delete_permission_covers_every_topic() {
 }
 
 #[tokio::test]
-async fn describe_cluster_requires_alter_on_the_cluster() {
+async fn describe_cluster_on_a_controller_requires_an_alter_acl_on_the_cluster() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");
@@ -249,7 +249,11 @@ async fn only_super_users_are_served_until_the_acls_are_loaded() {
             client.call(&describe).await.error_code,
         ];
         let is_served = errors.map(|error| error != ErrorCode::NOT_CONTROLLER.0);
-        assert_eq!(is_served, [direct, forwarded], "{super_users}: {errors:?}");
+        assert_eq!(
+            is_served,
+            [direct, forwarded],
+            "only super.users={super_users} may be served before ACLs load: {errors:?}"
+        );
         cluster.stop(CONTROLLER).await;
     }
 }

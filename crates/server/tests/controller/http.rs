@@ -39,7 +39,7 @@ async fn scrape(cluster: &Cluster) -> BTreeMap<String, f64> {
 
 async fn scrape_node(cluster: &Cluster, id: i32) -> BTreeMap<String, f64> {
     let (status, text) = http_get(cluster.http_address(id), "/metrics").await;
-    assert_eq!(status, 200, "{text}");
+    assert_eq!(status, 200, "GET /metrics failed: {text}");
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| {
         let (name, value) = line.rsplit_once(' ').unwrap();
@@ -54,7 +54,7 @@ async fn controller_metric(cluster: &Cluster, name: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn damaged_snapshot_is_counted_and_does_not_stop_retention() {
+async fn corrupt_snapshot_increments_metadata_error_count_and_does_not_stop_retention() {
     let mut cluster = prepare();
     cluster.set("metadata.max.idle.interval.ms", "10");
     cluster.set("metadata.log.max.snapshot.interval.ms", "10");
@@ -113,10 +113,19 @@ async fn unknown_http_path_returns_404_with_the_available_endpoints() {
         (404, "Not found. Use /healthz, /readyz or /metrics.\n")
     );
     let (head, _) = http_request(cluster.http_address(CONTROLLER), "POST", "/metrics").await;
-    assert!(head.starts_with("HTTP/1.1 405"), "{head}");
-    assert!(head.contains("allow: GET, HEAD"), "{head}");
+    assert!(
+        head.starts_with("HTTP/1.1 405"),
+        "POST must return status 405: {head}"
+    );
+    assert!(
+        head.contains("allow: GET, HEAD"),
+        "the Allow header must list GET and HEAD: {head}"
+    );
     let (head, body) = http_request(cluster.http_address(CONTROLLER), "HEAD", "/metrics").await;
-    assert!(head.contains("text/plain; version=0.0.4"), "{head}");
+    assert!(
+        head.contains("text/plain; version=0.0.4"),
+        "expected the Prometheus text content type: {head}"
+    );
     assert_eq!((&head[..15], &*body), ("HTTP/1.1 200 OK", ""));
 }
 
@@ -267,7 +276,7 @@ async fn connection_metrics_are_labelled_by_listener() {
 }
 
 #[tokio::test]
-async fn controller_exports_request_late_heartbeat_and_metadata_log_metrics() {
+async fn controller_exports_metrics_for_requests_timed_out_heartbeats_and_the_metadata_log() {
     let mut cluster = prepare();
     // Half of this interval is 0 ms, so every heartbeat is late.
     cluster.set("broker.heartbeat.interval.ms", "1");
@@ -323,7 +332,11 @@ async fn request_error_metrics_are_labelled_by_api_and_error_code() {
     ] {
         let labels = format!(r#"request="{request}",error="{error}""#);
         let series = format!("kafka_network_requestmetrics_errors_total{{{labels}}}");
-        assert_eq!(all.get(&series), Some(&count), "{series}");
+        assert_eq!(
+            all.get(&series),
+            Some(&count),
+            "wrong count for the metric {series}"
+        );
     }
 }
 
@@ -342,7 +355,7 @@ async fn unsupported_requests_create_no_metric_series() {
     let (_, text) = get(&cluster, "/metrics").await;
     assert!(
         !text.contains("Produce") && !text.contains("CreateTopics"),
-        "{text}"
+        "unsupported requests must not appear in the metrics: {text}"
     );
 }
 
@@ -367,13 +380,13 @@ async fn controllers_export_election_latency_and_applied_record_lag() {
     }
     assert!(
         election_latencies.iter().any(|it| *it > 0.0),
-        "{election_latencies:?}"
+        "at least one controller must report an election latency: {election_latencies:?}"
     );
 }
 
 /// Every metric has a sample, unless its subject does not exist.
 #[tokio::test]
-async fn every_metric_is_exported() {
+async fn every_metric_in_a_controller_scrape_has_help_type_and_at_least_one_sample() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
@@ -384,7 +397,10 @@ async fn every_metric_is_exported() {
         let name = line.strip_prefix("# HELP ").expect(line);
         let name = name.split(' ').next().unwrap();
         let kind = lines.next().unwrap();
-        assert!(kind.starts_with(&format!("# TYPE {name} ")), "{kind}");
+        assert!(
+            kind.starts_with(&format!("# TYPE {name} ")),
+            "a TYPE line must follow the HELP line, got: {kind}"
+        );
         let mut samples = 0;
         while lines.next_if(|line| !line.starts_with('#')).is_some() {
             samples += 1;
@@ -392,7 +408,7 @@ async fn every_metric_is_exported() {
         assert!(samples > 0, "metric {name} must have a sample");
         metrics += 1;
     }
-    assert!(metrics > 40, "{metrics}");
+    assert!(metrics > 40, "expected more than 40 metrics, got {metrics}");
 }
 
 #[tokio::test]

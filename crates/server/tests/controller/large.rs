@@ -58,7 +58,7 @@ async fn one_elect_leaders_request_handles_20_000_partitions() {
 }
 
 #[tokio::test]
-async fn oversized_heartbeat_closes_the_connection() {
+async fn oversized_broker_heartbeat_request_closes_the_connection() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     let with_dirs = |count| BrokerHeartbeatRequest {

@@ -21,7 +21,7 @@ fn checkpoints(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn empty_follower_fetches_a_snapshot() {
+async fn observer_with_an_empty_metadata_log_fetches_a_snapshot() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;

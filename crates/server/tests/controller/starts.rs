@@ -74,7 +74,7 @@ async fn controller_refuses_to_start_on_a_locked_directory() {
 }
 
 #[tokio::test]
-async fn port_in_use_fails_startup() {
+async fn controller_startup_fails_if_its_listener_port_is_in_use() {
     let mut cluster = Cluster::controller();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = other.local_addr().unwrap().to_string();
@@ -85,7 +85,7 @@ async fn port_in_use_fails_startup() {
 }
 
 #[tokio::test]
-async fn http_port_in_use_fails_startup() {
+async fn controller_startup_fails_if_its_http_port_is_in_use() {
     let mut cluster = Cluster::controller();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = other.local_addr().unwrap().to_string();
@@ -107,8 +107,14 @@ async fn torn_metadata_log_tail_is_truncated_but_earlier_corruption_fails_startu
     damaged[70] ^= 1;
     std::fs::write(&file, damaged).unwrap();
     let error = startup_error(&cluster).await;
-    assert!(error.contains("00000000000000000000.log"), "{error}");
-    assert!(error.contains("offset 0"), "{error}");
+    assert!(
+        error.contains("00000000000000000000.log"),
+        "the error must name the corrupt segment: {error}"
+    );
+    assert!(
+        error.contains("offset 0"),
+        "the error must give the offset of the corrupt batch: {error}"
+    );
 }
 
 #[tokio::test]
@@ -127,8 +133,14 @@ async fn corrupt_metadata_file_error_advises_disk_replacement() {
         std::fs::remove_file(&file).unwrap();
         std::fs::write(&file, damaged).unwrap();
         let error = startup_error(&cluster).await;
-        assert!(error.contains("Replacing a disk"), "{error}");
-        assert!(!error.contains("another replica"), "{error}");
+        assert!(
+            error.contains("Replacing a disk"),
+            "the error must name the docs section on replacing a disk: {error}"
+        );
+        assert!(
+            !error.contains("another replica"),
+            "the error must not advise restoring from another replica: {error}"
+        );
     }
 }
 
@@ -164,11 +176,14 @@ async fn controller_refuses_to_start_on_an_emptied_metadata_log_despite_a_snapsh
     std::fs::remove_file(cluster.metadata_dir(CONTROLLER).join("voter-checkpoint")).unwrap();
     std::fs::write(first_segment(&cluster), "").unwrap();
     let error = startup_error(&cluster).await;
-    assert!(error.contains("the log is empty"), "{error}");
+    assert!(
+        error.contains("the log is empty"),
+        "the error must say that the metadata log is empty: {error}"
+    );
 }
 
 #[tokio::test]
-async fn static_quorum_state_survives_a_restart() {
+async fn static_quorum_keeps_a_version_0_quorum_state_file_with_its_voters_across_restarts() {
     let cluster = Cluster::static_controller();
     for _ in 0..2 {
         start_and_stop(&cluster).await;
@@ -176,10 +191,13 @@ async fn static_quorum_state_survives_a_restart() {
     assert!(file_names(&cluster.metadata_dir(CONTROLLER)).contains(&"quorum-state".to_owned()));
     let state =
         std::fs::read_to_string(cluster.metadata_dir(CONTROLLER).join("quorum-state")).unwrap();
-    assert!(state.contains("\"data_version\":0"), "{state}");
+    assert!(
+        state.contains("\"data_version\":0"),
+        "quorum-state must have data_version 0: {state}"
+    );
     assert!(
         state.contains("\"currentVoters\":[{\"voterId\":100}]"),
-        "{state}"
+        "quorum-state must list the static voter: {state}"
     );
 }
 
@@ -205,7 +223,10 @@ async fn legacy_bootstrap_checkpoint_file_is_loaded() {
         std::fs::write(&old, broken).unwrap();
         cluster.start(CONTROLLER).await;
         let error = cluster.failure(CONTROLLER).await;
-        assert!(error.contains("bootstrap.checkpoint"), "{error}");
+        assert!(
+            error.contains("bootstrap.checkpoint"),
+            "the error must name bootstrap.checkpoint: {error}"
+        );
     }
     std::fs::write(&old, &intact).unwrap();
     start_and_stop(&cluster).await;

@@ -96,7 +96,7 @@ async fn delegation_tokens_require_a_secret_key_and_an_authenticated_client() {
 }
 
 #[tokio::test]
-async fn delegation_token_for_another_owner_requires_permission() {
+async fn creating_a_delegation_token_for_another_owner_requires_authorization() {
     let mut cluster = Cluster::controller();
     cluster.enable_authorizer();
     cluster.set("super.users", "User:ANONYMOUS;User:admin");
@@ -119,7 +119,7 @@ async fn delegation_token_for_another_owner_requires_permission() {
 }
 
 #[tokio::test]
-async fn scram_credentials_are_described() {
+async fn describe_user_scram_credentials_returns_an_upserted_credential() {
     let cluster = Cluster::start_controller().await;
     let client = cluster.connect(CONTROLLER).await;
     let alter = AlterUserScramCredentialsRequest {

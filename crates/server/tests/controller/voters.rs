@@ -11,7 +11,7 @@ use crate::fixture::{CLUSTER_ID, CONTROLLER, Cluster};
 async fn directory(client: &Client) -> Uuid {
     let response = client.call(&describe_quorum_request()).await;
     let [voter] = &response.topics[0].partitions[0].current_voters[..] else {
-        panic!("{response:?}");
+        panic!("expected exactly one voter: {response:?}");
     };
     voter.replica_directory_id
 }
@@ -42,7 +42,7 @@ async fn upgrade(client: &Client, validate_only: bool) {
     assert_eq!(
         ErrorCode(response.error_code),
         ErrorCode::NONE,
-        "{response:?}"
+        "the kraft.version upgrade failed: {response:?}"
     );
 }
 

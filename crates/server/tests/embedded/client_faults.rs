@@ -144,7 +144,7 @@ macro_rules! row {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_delayed_by_a_fault_takes_effect_after_its_client_has_disconnected() {
+async fn produce_delayed_by_an_injected_fault_is_appended_even_if_its_client_has_disconnected() {
     type Step = fn(&mut Fixture);
     let cut: [Step; 2] = [|it| drop(it.inject(ClientFault::Cut)), Fixture::heal];
     let pause: [Step; 2] = [
@@ -185,7 +185,7 @@ async fn request_delayed_by_a_fault_takes_effect_after_its_client_has_disconnect
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_drop_and_error_apply_to_separate_requests_in_injection_order() {
+async fn injected_response_drop_and_error_code_apply_to_separate_requests_in_injection_order() {
     let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
     let mut fixture = Fixture::start().await;
     let (dropped, failed) = ((DROP, None), (fail(ApiKey::PRODUCE, error), Some(error)));
@@ -209,7 +209,7 @@ async fn injected_drop_and_error_apply_to_separate_requests_in_injection_order()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_produce_errors_respect_acks_producer_type_and_api_version() {
+async fn produce_error_is_injected_only_if_valid_for_the_acks_producer_type_and_api_version() {
     use Producer::{Idempotent, Plain, Transactional};
 
     let mut fixture = Fixture::start().await;
@@ -231,13 +231,21 @@ async fn injected_produce_errors_respect_acks_producer_type_and_api_version() {
         let response = fixture.fail(error, version, &produce(acks, producer)).await;
         let received = response.map(|it| it.responses[0].partition_responses[0].error_code);
         let case = format!("{error} v{version} acks={acks} {producer:?}");
-        assert_eq!(received.map(ErrorCode), expected, "{case}");
-        assert_eq!(fixture.stored(), stored, "{case}");
+        assert_eq!(
+            received.map(ErrorCode),
+            expected,
+            "wrong Produce error code when injecting {case}"
+        );
+        assert_eq!(
+            fixture.stored(),
+            stored,
+            "wrong number of appended records when injecting {case}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_fetch_errors_respect_the_api_version_and_fetch_session() {
+async fn fetch_error_is_injected_only_if_valid_for_the_api_version_and_fetch_session() {
     let mut fixture = Fixture::start().await;
     for (error, (version, session_epoch, current_leader_epoch), expected) in [
         row!(KAFKA_STORAGE_ERROR, (6, -1, -1)),
@@ -266,12 +274,16 @@ async fn injected_fetch_errors_respect_the_api_version_and_fetch_session() {
             Some(topic) => topic.partitions[0].error_code,
             None => it.error_code,
         });
-        assert_eq!(received.map(ErrorCode), expected, "{error} v{version}");
+        assert_eq!(
+            received.map(ErrorCode),
+            expected,
+            "wrong error code when injecting {error} into Fetch v{version}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_metadata_errors_apply_to_requested_topics_or_to_partitions() {
+async fn error_injected_into_a_metadata_response_is_set_on_the_requested_topic_or_its_partitions() {
     let mut fixture = Fixture::start().await;
     let all = metadata::MetadataRequest {
         topics: None,
@@ -286,7 +298,10 @@ async fn injected_metadata_errors_apply_to_requested_topics_or_to_partitions() {
     };
     let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     for (error, request) in [(unknown, &all), (ErrorCode::UNKNOWN_TOPIC_ID, &named)] {
-        assert!(fixture.fail(error, 12, request).await.is_none(), "{error}");
+        assert!(
+            fixture.fail(error, 12, request).await.is_none(),
+            "{error} must not be injected into this Metadata request"
+        );
     }
     let response = fixture.fail(unknown, 12, &named).await.unwrap();
     let topic = &response.topics[0];
@@ -305,7 +320,7 @@ async fn injected_metadata_errors_apply_to_requested_topics_or_to_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_coordinator_errors_respect_the_group_protocol_and_api_version() {
+async fn coordinator_error_is_injected_only_if_valid_for_the_group_protocol_and_api_version() {
     let mut fixture = Fixture::start().await;
     fixture.cluster.group_coordinator("new").await.unwrap();
     let client = Client::connect(&fixture.address).await;
@@ -349,7 +364,7 @@ async fn injected_coordinator_errors_respect_the_group_protocol_and_api_version(
         let received = response.map(|it| ErrorCode(it.topics[0].partitions[0].error_code));
         assert_eq!(
             received, expected,
-            "{error} v{version} {group} {generation}"
+            "wrong OffsetCommit v{version} result for {error}, group {group}, epoch {generation}"
         );
     }
     for (error, version, expected) in [

@@ -17,7 +17,7 @@ async fn active(cluster: &EmbeddedCluster, previous: Option<BrokerId>) -> Broker
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_stopped_or_partitioned_controller_is_replaced() {
+async fn standby_takes_over_when_the_active_controller_is_killed_stopped_or_network_partitioned() {
     let mut cluster = EmbeddedCluster::builder()
         .controllers(3)
         .start()
@@ -51,7 +51,7 @@ async fn killed_stopped_or_partitioned_controller_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn existing_cluster_keeps_its_data_and_number_of_controllers() {
+async fn restarted_embedded_cluster_keeps_its_data_and_rejects_a_different_controller_count() {
     let dir = tempfile::tempdir().unwrap();
     let builder = || EmbeddedCluster::builder().dir(dir.path());
     let cluster = builder().controllers(3).start().await.unwrap();
@@ -60,7 +60,10 @@ async fn existing_cluster_keeps_its_data_and_number_of_controllers() {
     cluster.stop().await.unwrap();
     for (count, message) in [(0, "1 to 9"), (10, "1 to 9"), (1, "has 3"), (5, "has 3")] {
         let error = builder().controllers(count).start().await.unwrap_err();
-        assert!(error.to_string().contains(message), "{error}");
+        assert!(
+            error.to_string().contains(message),
+            "the error must give the allowed or existing controller count: {error}"
+        );
     }
     let cluster = builder().start().await.unwrap();
     assert_eq!(cluster.controllers().count(), 3);

@@ -119,7 +119,7 @@ async fn applied_writes(cluster: &Cluster, id: i32, marker: &str) -> usize {
 /// Only voters 1 and 2 have the committed writes, and voter 2 stays down. Voter 1 must therefore
 /// recover them from its own files, and replicate them to voter 3.
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_with_a_damaged_file_recovers_or_fails_with_the_file_name() {
+async fn voter_with_a_corrupt_file_recovers_or_fails_startup_with_an_error_naming_the_file() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("controller.quorum.election.timeout.ms", "50");
     cluster.set("metadata.max.idle.interval.ms", "0");
@@ -170,7 +170,10 @@ async fn voter_with_a_damaged_file_recovers_or_fails_with_the_file_name() {
             let has_vote = vote() == intact_vote;
             match cluster.try_spawn(1).await {
                 Err(error) => {
-                    assert!(error.to_string().contains(name(&file)), "{case}: {error}");
+                    assert!(
+                        error.to_string().contains(name(&file)),
+                        "{case}: the startup error must name the file: {error}"
+                    );
                 }
                 Ok(node) => {
                     assert!(
@@ -204,13 +207,16 @@ async fn voter_without_its_metadata_log_directory_refuses_to_start() {
     fs::remove_dir_all(&dir).unwrap();
     for case in ["missing", "empty"] {
         let error = cluster.try_spawn(1).await.expect_err(case).to_string();
-        assert!(error.contains("__cluster_metadata-0"), "{case}: {error}");
+        assert!(
+            error.contains("__cluster_metadata-0"),
+            "{case}: the startup error must name the metadata log directory: {error}"
+        );
         fs::create_dir_all(&dir).unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_replaces_a_damaged_snapshot_that_a_voter_fetches() {
+async fn quorum_leader_writes_a_new_snapshot_when_the_one_that_a_voter_fetches_is_corrupt() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set(SNAPSHOT_BYTES, "1");
     cluster.set("metadata.max.retention.bytes", "0");

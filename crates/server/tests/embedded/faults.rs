@@ -59,7 +59,7 @@ async fn connect(cluster: &EmbeddedCluster, id: BrokerId) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitioned_follower_leaves_and_rejoins_the_isr() {
+async fn network_partitioned_follower_leaves_the_isr_and_rejoins_once_reconnected() {
     let (mut cluster, admin, leader) = start().await;
     let (follower, _) = others(&cluster, leader)[0];
     produce(&cluster, &["before"]).await;
@@ -245,7 +245,7 @@ async fn produce_to_a_leader_with_a_stalled_disk_succeeds_after_the_leader_is_ki
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn isolated_leader_is_replaced_and_elected_again() {
+async fn isolated_leader_loses_leadership_and_regains_it_by_preferred_election_once_reconnected() {
     let (mut cluster, _, leader) = start().await;
     let metadata = cluster.metadata();
     let current_leader = || {

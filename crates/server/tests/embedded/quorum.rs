@@ -59,7 +59,7 @@ async fn controller_failover_does_not_wait_for_the_fetch_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_voters_survive_two_failures() {
+async fn quorum_of_five_voters_commits_writes_after_two_leaders_are_killed() {
     let mut cluster = Cluster::quorum(Role::Controller, 5);
     cluster.start_dynamic(5).await;
     cluster.commit_write().await;
@@ -70,7 +70,7 @@ async fn five_voters_survive_two_failures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_catches_up_from_a_snapshot_and_takes_over() {
+async fn standby_controller_catches_up_from_a_snapshot_and_becomes_the_active_controller() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1");
     cluster.set("metadata.max.retention.bytes", "1");
@@ -120,7 +120,7 @@ async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_fail
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn static_quorum_from_an_old_release_upgrades_and_replaces_its_only_voter() {
+async fn static_quorum_from_an_old_release_upgrades_kraft_version_and_replaces_its_only_voter() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.roles.insert(1, Role::Combined);
     cluster.set_static_voters([1]);
@@ -221,12 +221,15 @@ async fn voter_change_interrupted_by_leadership_loss_is_logged_with_its_principa
         "may not take effect: removed voter",
         "User:ANONYMOUS",
     ] {
-        assert!(warning.contains(text), "{warning}");
+        assert!(
+            warning.contains(text),
+            "the warning must name the uncommitted voter removal and its principal: {warning}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
+async fn controller_with_a_wiped_disk_refuses_to_start_standalone_but_rejoins_by_auto_join() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.start_dynamic(3).await;
     let before = cluster.wait_for_voters(3).await;
@@ -239,7 +242,7 @@ async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
     let error = cluster.try_spawn(id).await.unwrap_err();
     assert!(
         error.to_string().contains("--no-initial-controllers"),
-        "{error}"
+        "the error must suggest --no-initial-controllers: {error}"
     );
 
     std::fs::remove_dir_all(cluster.path(id)).unwrap();
@@ -272,7 +275,7 @@ async fn second_process_with_the_node_id_of_a_running_voter_does_not_start() {
     let error = cluster.try_spawn(3).await.unwrap_err();
     assert!(
         error.to_string().contains("voter 2 is already running"),
-        "{error}"
+        "the error must say that the voter is already running: {error}"
     );
 }
 

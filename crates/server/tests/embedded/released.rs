@@ -143,7 +143,7 @@ async fn assert_coordinator_state(brokers: &[ServerAddress]) {
         };
         let response = call_until(brokers, &request, |it| it.groups[0].error_code == 0).await;
         let committed = response.groups[0].topics[0].partitions[0].committed_offset;
-        assert_eq!(committed, 7, "{group}");
+        assert_eq!(committed, 7, "wrong committed offset for group {group}");
     }
 
     let request = DescribeTransactionsRequest {

@@ -7,7 +7,7 @@ use klamm_client::ClientBuilder;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secured_cluster_replicates_and_keeps_its_credentials() {
+async fn tls_and_sasl_embedded_cluster_replicates_and_keeps_its_credentials_across_a_restart() {
     let dir = tempfile::Builder::new().prefix("a b").tempdir().unwrap();
     let builder = EmbeddedCluster::builder().controllers(3).dir(dir.path());
     let mut cluster = builder.clone().secure().start().await.unwrap();
@@ -45,7 +45,10 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(error.contains("requires TLS"), "{error}");
+    assert!(
+        error.contains("requires TLS"),
+        "the error must say that the listener requires TLS: {error}"
+    );
     let options = ConsumerOptions {
         offset_reset: OffsetReset::Earliest,
         ..Default::default()
@@ -60,7 +63,7 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_certificate_must_be_valid_for_the_advertised_host() {
+async fn embedded_cluster_fails_to_start_if_its_certificate_does_not_cover_the_advertised_host() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder()
         .brokers(1)
@@ -83,6 +86,6 @@ async fn tls_certificate_must_be_valid_for_the_advertised_host() {
         .unwrap_err();
     assert!(
         error.to_string().contains("not valid for 127.0.0.3"),
-        "{error}"
+        "the error must name the host that the certificate does not cover: {error}"
     );
 }

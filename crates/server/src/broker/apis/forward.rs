@@ -240,7 +240,7 @@ mod tests {
     use klamm_protocol::messages::delete_topics::DeletableTopicResult;
 
     #[test]
-    fn forwarded_delete_topics_does_not_wait_on_a_recreated_topic_of_the_same_name() {
+    fn forwarded_delete_topics_completes_even_if_the_topic_name_is_already_reused() {
         let [old, new] = [7, 8].map(|byte| Uuid::from_bytes([byte; 16]));
         let [before, recreated] = [old, new].map(|topic_id| {
             let record = TopicRecord {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_response_gets_a_size_prefix() {
+    fn forwarded_response_is_framed_with_a_4_byte_length_prefix() {
         let framed = framed(&Bytes::from_static(b"abc")).unwrap().into_bytes();
         assert_eq!(&framed[..], b"\0\0\0\x03abc");
     }

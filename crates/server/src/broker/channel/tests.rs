@@ -86,7 +86,7 @@ async fn requests_to_the_controller_share_one_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn controller_request_waits_until_a_controller_is_elected() {
+async fn broker_to_controller_request_waits_until_a_controller_is_elected() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| well());
@@ -102,7 +102,10 @@ async fn controller_request_waits_until_a_controller_is_elected() {
 #[tokio::test(start_paused = true)]
 async fn controller_request_times_out_without_an_active_controller() {
     let error = heartbeat(&Quorum::new().channel()).await.unwrap_err();
-    assert!(error.contains("no active controller is known"), "{error}");
+    assert!(
+        error.contains("no active controller is known"),
+        "the error must say that no active controller is known: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -184,7 +187,10 @@ async fn controller_connection_error_includes_the_address() {
     let quorum = Quorum::new();
     quorum.elect(3, 1);
     let error = heartbeat(&quorum.channel()).await.unwrap_err();
-    assert!(error.contains("controller-3:9093"), "{error}");
+    assert!(
+        error.contains("controller-3:9093"),
+        "the error must include the controller's address: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,7 +203,7 @@ async fn controller_request_with_an_unsupported_version_is_not_retried() {
     let error = heartbeat(&quorum.channel()).await.unwrap_err();
     assert!(
         error.contains("supports BrokerHeartbeat (63) versions none"),
-        "{error}"
+        "the error must list the supported API versions: {error}"
     );
     assert!(begun.elapsed() < LONG);
 }

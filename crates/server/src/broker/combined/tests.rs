@@ -116,7 +116,7 @@ async fn combined_node_publishes_only_committed_metadata_to_its_broker() {
 }
 
 #[tokio::test]
-async fn lagging_combined_broker_reloads_metadata_from_the_snapshot() {
+async fn combined_mode_broker_loads_the_snapshot_if_unread_metadata_records_were_deleted() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
@@ -131,7 +131,7 @@ async fn lagging_combined_broker_reloads_metadata_from_the_snapshot() {
 }
 
 #[tokio::test]
-async fn fetched_metadata_snapshot_is_published_once_committed() {
+async fn combined_node_publishes_a_fetched_snapshot_to_its_broker_once_it_is_committed() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
@@ -147,7 +147,7 @@ async fn fetched_metadata_snapshot_is_published_once_committed() {
 }
 
 #[tokio::test]
-async fn combined_metadata_follower_stops_cleanly_after_the_controller_exits() {
+async fn combined_node_metadata_reader_stops_without_error_after_the_controller_exits() {
     let (controller, combined) = Controller::new();
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let running = tokio::spawn(combined.run(stopped));

@@ -84,7 +84,7 @@ fn broker_requests_unfencing_only_after_catching_up_and_opening_its_logs() {
 }
 
 #[test]
-fn fenced_running_broker_resumes_running_once_unfenced() {
+fn broker_leaves_the_running_state_when_fenced_and_returns_to_it_when_unfenced() {
     let mut lifecycle = running();
     assert_eq!(
         lifecycle.handle_heartbeat(&answer(true, true, false)),

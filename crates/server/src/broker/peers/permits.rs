@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_partition_cannot_exhaust_inter_broker_connection_permits() {
+    async fn requests_for_one_stalled_partition_cannot_use_up_all_inter_broker_connections() {
         let (permits, mut held) = (Permits::default(), Vec::new());
         while let Some(permit) = acquire(&permits, 0).await {
             held.push(permit);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn busy_inter_broker_connections_do_not_use_the_permits_reserved_for_stalls() {
+    async fn inter_broker_connection_limit_is_not_extended_while_requests_keep_completing() {
         let (permits, mut tasks) = (Arc::new(Permits::default()), tokio::task::JoinSet::new());
         for _ in 0..10 * SHARED {
             let permits = Arc::clone(&permits);

@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_checkpoint_update_is_written_on_retry() {
+    fn offset_checkpoint_update_that_failed_to_write_is_persisted_on_retry() {
         let lower = |dir: &LogDir| dir.lower_checkpoints(&[(&partition(0), Offset(0))]);
         let remove = |dir: &LogDir| dir.remove_from_checkpoints(&partition(0));
         for change in [lower, remove] {
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpointing_collects_log_offsets_only_after_a_change() {
+    fn offset_checkpointing_is_skipped_if_no_log_changed_since_the_last_checkpoint() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = open(temporary.path());
         let looks = std::cell::Cell::new(0);

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn transaction_index_rebuild_resumes_after_a_corrupt_batch() {
+    fn transaction_index_rebuild_skips_a_corrupt_batch_and_indexes_later_aborts() {
         // The base offset, the length, the magic (twice) and the first record's length.
         for (field, byte) in [(0, 0x7f), (8, 0x7f), (16, 9), (16, 1), (61, 0x7e)] {
             for (has_index, expected) in [(true, &[0, 2, 4][..]), (false, &[0, 4])] {

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dropped_fetch_watches_are_pruned_from_the_partition_watchers() {
+    fn finished_fetches_are_pruned_from_a_partitions_list_of_delayed_fetches() {
         let mut watchers = Watchers::default();
         let waits = Arc::new(Watch::new(None));
         watchers.add(&waits, 7);
@@ -138,7 +138,7 @@ mod tests {
         }
         assert!(
             watchers.0.capacity() < 10,
-            "dropped watches must be pruned, but the capacity is {}",
+            "finished fetches must be pruned, but the list's capacity is {}",
             watchers.0.capacity()
         );
         watchers.wake();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_watchers_list_waiting_followers_until_the_partition_changes() {
+    fn partition_tracks_followers_with_a_delayed_fetch_until_it_wakes_them() {
         let mut watchers = Watchers::default();
         let follower = Arc::new(Watch::new(Some(BrokerId(2))));
         watchers.add(&follower, 1);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn superseded_fetch_session_watches_are_pruned() {
+    fn repeated_fetch_session_subscriptions_to_a_partition_do_not_accumulate() {
         let mut watchers = Watchers::default();
         let sessions = [None; 2].map(Watch::new).map(Arc::new);
         for watch in &sessions {
@@ -174,7 +174,7 @@ mod tests {
         }
         assert!(
             watchers.0.len() < 10,
-            "superseded watches must be pruned, but {} remain",
+            "repeated fetch session subscriptions must be pruned, but {} remain",
             watchers.0.len()
         );
         watchers.wake();

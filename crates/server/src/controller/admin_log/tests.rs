@@ -24,7 +24,7 @@ fn partition(partition_id: i32) -> Record {
 }
 
 #[test]
-fn admin_log_has_one_line_per_change_and_hides_secrets() {
+fn admin_audit_log_has_one_line_per_metadata_change_and_hides_secrets() {
     let topic = Record::Topic(TopicRecord {
         name: "orders".into(),
         topic_id: ORDERS,
@@ -133,7 +133,7 @@ fn admin_log_has_one_line_per_change_and_hides_secrets() {
 }
 
 #[test]
-fn admin_log_truncates_the_entries_of_a_huge_request() {
+fn admin_audit_log_limits_the_number_and_length_of_lines_for_one_request() {
     let long = "é".repeat(10_000);
     let record = set_config(ConfigResourceKind::GROUP, &long, &long, None);
     let (records, image) = (vec![record; MAX_CHANGES + 7], Image::new());

@@ -14,7 +14,7 @@ fn connector(cluster_id: &str, transport: impl Connector) -> BrokerConnector {
 }
 
 #[test]
-fn probe_skips_an_address_that_another_unfenced_broker_also_advertises() {
+fn controller_does_not_probe_a_broker_at_an_address_that_another_broker_also_advertises() {
     let mut image = Image::new();
     for (broker_id, fenced, ports) in [
         (1, false, &[1, 9][..]),
@@ -50,7 +50,7 @@ fn probe_skips_an_address_that_another_unfenced_broker_also_advertises() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probe_connection_verifies_the_broker_id_and_cluster_id() {
+async fn controller_to_broker_connection_is_rejected_on_a_broker_id_or_cluster_id_mismatch() {
     let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let address = cluster.bootstrap_servers();
     let bootstrap = Bootstrap::Brokers(vec![address.parse().unwrap()]);
@@ -75,7 +75,7 @@ async fn probe_connection_verifies_the_broker_id_and_cluster_id() {
 }
 
 #[tokio::test]
-async fn probe_identifies_a_broker_older_than_4_4_with_describe_configs() {
+async fn controller_verifies_the_id_of_a_broker_older_than_4_4_with_describe_configs() {
     for (error, denial) in [
         (ErrorCode::NONE, None),
         (ErrorCode::INVALID_REQUEST, Some("another broker")),
@@ -105,13 +105,15 @@ async fn probe_identifies_a_broker_older_than_4_4_with_describe_configs() {
         match (result, denial) {
             (Ok(_), None) => {}
             (Err(ProbeFailure::Denied(text)), Some(part)) if text.contains(part) => {}
-            (result, _) => panic!("{error}: {result:?}"),
+            (result, _) => {
+                panic!("wrong connect result when DescribeConfigs returns {error}: {result:?}")
+            }
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn probe_connect_timeout_is_reported_as_a_disconnect() {
+async fn controller_to_broker_connect_timeout_is_reported_as_a_disconnect() {
     let (network, address) = (FakeNetwork::new(), ServerAddress::new("broker", 1));
     network.swallow(&address);
     let (connector, start) = (connector("id", network), Instant::now());

@@ -60,7 +60,7 @@ async fn open(store: &Arc<Store>, read: Read, permits: &Arc<Semaphore>) -> Paylo
 }
 
 #[tokio::test]
-async fn large_metadata_fetch_is_streamed_in_chunks_while_holding_a_permit() {
+async fn large_metadata_log_fetch_is_streamed_from_disk_and_counts_against_the_stream_limit() {
     let (store, bytes) = store();
     let permits = Arc::new(Semaphore::new(1));
     let rest = &bytes[bytes.len() / BATCHES as usize..];
@@ -85,7 +85,7 @@ async fn large_metadata_fetch_is_streamed_in_chunks_while_holding_a_permit() {
 }
 
 #[tokio::test]
-async fn metadata_fetch_buffers_at_most_one_chunk_in_memory() {
+async fn metadata_log_fetch_that_is_not_streamed_buffers_at_most_one_chunk_in_memory() {
     let (store, bytes) = store();
     let expected = &bytes[bytes.len() / BATCHES as usize..][..CHUNK_BYTES];
     for (count, max_bytes) in [(0, 8 << 20), (1, CHUNK_BYTES)] {

@@ -96,7 +96,10 @@ fn format_rejects_a_log_directory_that_is_a_dangling_symlink() {
     std::os::unix::fs::symlink("/nowhere/at/all", fixture.path("b"))
         .expect("failed to create the symlink");
     let error = fixture.format(&fixture.node(""), &standalone());
-    assert!(matches!(error, Err(FormatError::Dir { .. })), "{error:?}");
+    assert!(
+        matches!(error, Err(FormatError::Dir { .. })),
+        "expected a log directory error, got {error:?}"
+    );
     assert!(!fixture.path("a/meta.properties").exists());
 }
 
@@ -106,7 +109,10 @@ fn format_does_not_modify_a_locked_directory() {
     fs::create_dir(fixture.path("b")).expect("failed to create the log directory");
     let lock = DirLock::acquire(&fixture.path("b")).expect("failed to lock the log directory");
     let error = fixture.format(&fixture.node(""), &standalone());
-    assert!(matches!(error, Err(FormatError::Lock(_))), "{error:?}");
+    assert!(
+        matches!(error, Err(FormatError::Lock(_))),
+        "expected a directory lock error, got {error:?}"
+    );
     assert!(!fixture.path("a/meta.properties").exists());
     drop(lock);
     fixture
@@ -122,7 +128,10 @@ fn format_rejects_two_paths_to_the_same_directory() {
     let error = fixture
         .format(&node, &standalone())
         .expect_err("formatting should fail");
-    assert!(matches!(error, FormatError::Lock(_)), "{error}");
+    assert!(
+        matches!(error, FormatError::Lock(_)),
+        "expected a directory lock error, got: {error}"
+    );
     assert!(!one.join("meta.properties").exists());
 }
 

@@ -41,7 +41,7 @@ async fn log_directories_stay_locked_until_the_last_writer_is_dropped() {
     let refused = BrokerNode::start(settings.clone()).await.err();
     assert!(
         matches!(refused, Some(StartError::Lock(LockError::Held(_)))),
-        "{refused:?}"
+        "startup must fail while the log directory is locked: {refused:?}"
     );
     drop(writes);
     BrokerNode::start(settings).await.unwrap().kill().await;

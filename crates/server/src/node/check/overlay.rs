@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_overlay_does_not_see_later_changes_on_disk() {
+    fn copy_on_write_directory_overlay_does_not_see_later_changes_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name| dir.path().join(name);
         let large = vec![1; 10_000];
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_overlay_writes_do_not_reach_the_disk() {
+    fn writes_to_a_copy_on_write_directory_overlay_do_not_modify_the_files_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let original = vec![1; 10_000];
         fs::write(dir.path().join("a"), &original).unwrap();

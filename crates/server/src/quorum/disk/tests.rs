@@ -39,13 +39,13 @@ fn write_all(store: &Arc<Store>, durability: Durability) -> UnboundedReceiver<Di
         match received.blocking_recv() {
             Some(DiskEvent::Flushed(AppendId(id))) if id < RECORDS as u64 => {}
             Some(DiskEvent::Flushed(_)) => return received,
-            other => panic!("{other:?}"),
+            other => panic!("expected a log flush event, got {other:?}"),
         }
     }
 }
 
 #[test]
-fn voter_log_survives_a_crash() {
+fn fsynced_metadata_log_of_a_voter_loses_no_records_in_a_crash() {
     let dir = MemDir::default();
     write_all(&open(&dir), Durability::Flushed);
     dir.crash(Crash::Lose, |_| 0);
@@ -114,7 +114,7 @@ fn observer_fsyncs_its_log_before_writing_a_snapshot() {
     let made = received.blocking_recv();
     assert!(
         matches!(made, Some(DiskEvent::SnapshotWritten { .. })),
-        "{made:?}"
+        "expected a SnapshotWritten event, got {made:?}"
     );
     assert_eq!(store.log().flushed(), end);
     dir.crash(Crash::Lose, |_| 0);
@@ -122,7 +122,7 @@ fn observer_fsyncs_its_log_before_writing_a_snapshot() {
 }
 
 #[test]
-fn flush_barrier_returns_the_error_of_a_failed_append() {
+fn waiting_for_metadata_log_writes_returns_the_error_of_a_failed_write_or_fsync() {
     for operation in [Operation::Write, Operation::Sync] {
         let dir = MemDir::default();
         let (events, mut received) = unbounded_channel();
@@ -135,11 +135,14 @@ fn flush_barrier_returns_the_error_of_a_failed_append() {
         });
         disk.append(append(0), 7);
         let failure = disk.barrier().unwrap_err();
-        assert!(matches!(failure, StoreError::Log(_)), "{failure}");
+        assert!(
+            matches!(failure, StoreError::Log(_)),
+            "expected a log write error, got: {failure}"
+        );
         assert!(matches!(received.try_recv(), Ok(DiskEvent::Failed)));
         assert!(
             disk.barrier().is_err(),
-            "the flush barrier must keep failing after a failed append"
+            "waiting for log writes must keep failing after a failed append"
         );
     }
 }

@@ -144,7 +144,10 @@ fn incomplete_snapshot_is_refused_by_controllers_and_brokers() {
         dir.put(&name, &bytes);
         let running = store.load(Offset(15)).unwrap_err().to_string();
         for error in [running, refusal(&dir, VOTER), refusal(&dir, BROKER)] {
-            assert!(error.contains(&name) && error.contains(reason), "{error}");
+            assert!(
+                error.contains(&name) && error.contains(reason),
+                "the error must name the snapshot file and the cause: {error}"
+            );
         }
     }
 }
@@ -159,7 +162,7 @@ fn bootstrap_snapshot_needs_only_a_header_and_a_footer() {
 }
 
 #[test]
-fn snapshot_taken_before_the_bootstrap_records_is_discarded() {
+fn empty_snapshot_taken_before_the_bootstrap_records_is_discarded_at_startup() {
     let (dir, _) = directory(&[]);
     let [header, _, footer] = snapshot(&[version()]);
     dir.put(&id(1, 1).file_name(), &[header, footer].concat());
@@ -211,7 +214,10 @@ fn voter_refuses_to_start_after_losing_flushed_records() {
     for bytes in truncated.chain([&corrupt[..]]) {
         dir.put(LAST_SEGMENT, bytes);
         let error = refusal(&dir, VOTER);
-        assert!(error.contains(LAST_SEGMENT), "{error}");
+        assert!(
+            error.contains(LAST_SEGMENT),
+            "the startup error must name the damaged segment: {error}"
+        );
         assert_eq!(dir.bytes(LAST_SEGMENT).unwrap(), bytes);
     }
     dir.remove(LAST_SEGMENT).unwrap();
@@ -246,11 +252,14 @@ fn corrupt_or_missing_quorum_state_never_lets_a_voter_vote_twice() {
 }
 
 #[test]
-fn missing_quorum_state_is_restored_as_documented() {
+fn voter_starts_after_a_missing_quorum_state_file_is_restored_as_the_docs_describe() {
     let (dir, _) = directory(&[]);
     dir.remove(QuorumState::FILE_NAME).unwrap();
     let error = refusal(&dir, VOTER);
-    assert!(error.contains("\"Restoring quorum-state\""), "{error}");
+    assert!(
+        error.contains("\"Restoring quorum-state\""),
+        "the error must name the docs section on restoring quorum-state: {error}"
+    );
 
     let page = include_str!("../../../../../docs/guides/quorum-recovery.md");
     let (_, section) = page.split_once("## Restoring quorum-state").unwrap();
@@ -261,7 +270,7 @@ fn missing_quorum_state_is_restored_as_documented() {
 
 /// Apache Kafka and earlier releases do not update `voter-checkpoint`.
 #[test]
-fn voter_accepts_a_log_truncated_without_updating_the_voter_checkpoint() {
+fn voter_starts_on_a_metadata_log_truncated_by_apache_kafka_or_an_earlier_release() {
     let (dir, _) = directory(&[]);
     let other = open(&dir, BROKER).unwrap();
     vote(&other, 2).unwrap();
@@ -347,8 +356,9 @@ fn metadata_store_reopens_after_a_crash_at_any_write() {
                 for crash in [crash, Crash::Random] {
                     dir.crash(crash, |below| rng.usize(..below));
                     let case = format!("{operation:?} {after}, {crash:?}, {dir:?}");
-                    let store =
-                        open(&dir, options).unwrap_or_else(|error| panic!("{case}: {error}"));
+                    let store = open(&dir, options).unwrap_or_else(|error| {
+                        panic!("failed to reopen the log after the crash ({case}: {error})")
+                    });
                     assert!(
                         store.log().end() >= Offset(durable),
                         "flushed records were lost in the crash: {case}"
@@ -363,7 +373,7 @@ fn metadata_store_reopens_after_a_crash_at_any_write() {
 }
 
 #[test]
-fn unsupported_feature_level_stops_only_a_controller() {
+fn metadata_with_an_unsupported_feature_level_fails_to_load_only_on_a_controller() {
     let elr = "eligible.leader.replicas.version";
     for (name, value, is_supported) in [
         (elr, 1, true),
@@ -431,7 +441,7 @@ fn no_retention() -> MetadataLogSettings {
 }
 
 #[test]
-fn retention_skips_and_reports_a_damaged_snapshot() {
+fn metadata_log_retention_skips_and_reports_a_corrupt_snapshot() {
     for (damaged, kept) in [(3, 9), (6, 9), (9, 6)] {
         let (dir, store) = directory(&[3, 6, 9]);
         let name = id(damaged, 1).file_name();
@@ -453,7 +463,7 @@ fn metadata_retention_skips_snapshots_before_the_log_start_offset() {
 }
 
 #[test]
-fn retention_runs_when_the_disk_is_too_full_for_a_snapshot() {
+fn metadata_log_retention_still_runs_when_the_disk_is_too_full_to_write_a_snapshot() {
     let (dir, store) = directory(&[3, 9]);
     dir.fail(Fault {
         operation: Operation::Write,
@@ -476,7 +486,7 @@ fn retention_runs_when_the_disk_is_too_full_for_a_snapshot() {
     job.start();
     let events: Vec<_> = std::iter::from_fn(|| received.blocking_recv()).collect();
     let [DiskEvent::Expired(kept), DiskEvent::SnapshotFailed(_)] = events[..] else {
-        panic!("{events:?}");
+        panic!("expected retention to run and the snapshot to fail, got {events:?}");
     };
     assert_eq!(kept, id(9, 1));
 }

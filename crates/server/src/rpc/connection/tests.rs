@@ -127,7 +127,7 @@ async fn throttling_delays_the_next_request_but_not_the_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_memory_limit_pauses_reads_except_for_cluster_traffic() {
+async fn exhausted_request_memory_blocks_produce_but_not_small_or_inter_node_requests() {
     let memory = RequestMemory::new(LIMIT);
     let stalled = stall(&memory, LIMIT, LIMIT).await;
     let mut producer = connect(&memory);
@@ -164,7 +164,7 @@ async fn requests_that_together_exceed_the_memory_limit_are_served_one_at_a_time
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_sender_is_disconnected_only_when_request_memory_is_exhausted() {
+async fn client_that_stalls_mid_request_is_disconnected_only_when_request_memory_is_exhausted() {
     let memory = RequestMemory::new(LIMIT);
     let mut stalled = stall(&memory, LIMIT / 2, LIMIT / 4).await;
     assert!(timeout(2 * HOLD_TIMEOUT, stalled.read_u8()).await.is_err());
@@ -174,7 +174,7 @@ async fn stalled_sender_is_disconnected_only_when_request_memory_is_exhausted() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn blocked_connection_releases_request_memory_when_another_needs_it() {
+async fn request_memory_held_by_a_stalled_connection_is_reclaimed_for_another_connection() {
     let produce = request(ApiKey::PRODUCE, LIMIT / 2);
     for sent in [
         request(LONG_POLL, LIMIT / 2),

@@ -105,7 +105,7 @@ async fn written(response: Response) -> (Result<(), WriteError>, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn file_regions_are_sent_in_order_despite_sendfile_errors() {
+async fn zero_copy_response_is_sent_intact_despite_partial_or_failed_sendfile_calls() {
     use Attempt::{Fails, Sends};
     let long = 5 << 20;
     let scripts: [&[Attempt]; 4] = [
@@ -136,20 +136,20 @@ async fn file_regions_are_sent_in_order_despite_sendfile_errors() {
 }
 
 #[tokio::test]
-async fn truncated_file_region_aborts_the_response() {
+async fn zero_copy_response_is_aborted_if_its_file_is_truncated() {
     let sent = 1000;
     let cut = region(5000, &[Attempt::Sends(sent), Attempt::Eof]);
     let (response, whole) = response(vec![cut, region(10, &[])]);
     let (written, got) = written(response).await;
     let Err(WriteError::Unreadable(error)) = written else {
-        panic!("{written:?}");
+        panic!("expected a file read error, got {written:?}");
     };
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
     assert_eq!(got, whole[..b"before".len() + sent]);
 }
 
 #[tokio::test]
-async fn unreadable_file_region_aborts_the_response() {
+async fn zero_copy_response_is_aborted_if_its_file_cannot_be_read() {
     let sent = 1000;
     let fails = Attempt::Fails(io::ErrorKind::Other);
     let mut lost = region(5000, &[Attempt::Sends(sent), fails]);
@@ -158,7 +158,7 @@ async fn unreadable_file_region_aborts_the_response() {
     let (written, got) = written(response).await;
     assert!(
         matches!(written, Err(WriteError::Unreadable(_))),
-        "{written:?}"
+        "expected a file read error, got {written:?}"
     );
     assert_eq!(got, whole[..b"before".len() + 10 + sent]);
 }
@@ -180,13 +180,16 @@ async fn response_write_times_out_when_the_client_stops_reading() {
         long.bytes = vec![0; 16 << 20].into();
         let (response, _) = response(vec![long]);
         let written = response.write(&mut to).await;
-        assert!(matches!(written, Err(WriteError::Idle)), "{written:?}");
+        assert!(
+            matches!(written, Err(WriteError::Idle)),
+            "expected a write timeout, got {written:?}"
+        );
     }
 }
 
 #[test]
 #[should_panic(expected = "each region must match the length of its gap")]
-fn file_region_whose_length_differs_from_the_encoded_length_panics() {
+fn building_a_zero_copy_response_panics_if_a_file_region_has_the_wrong_length() {
     let gaps = vec![(segments(b"before"), 11)];
     let last = segments(b"after");
     Response::with_regions(Gapped { gaps, last }, vec![Box::new(region(10, &[]))]);

@@ -47,7 +47,11 @@ fn only_an_unknown_replica_selector_class_causes_a_warning() {
         ("com.example.Selector", 1),
     ] {
         let (_, warnings) = read(&format!("{BROKER}replica.selector.class={class}\n")).unwrap();
-        assert_eq!(warnings.len(), count, "{warnings:?}");
+        assert_eq!(
+            warnings.len(),
+            count,
+            "wrong number of replica.selector.class warnings: {warnings:?}"
+        );
         assert!(
             warnings
                 .iter()
@@ -57,7 +61,7 @@ fn only_an_unknown_replica_selector_class_causes_a_warning() {
 }
 
 #[test]
-fn format_does_not_warn_about_configs_that_the_running_node_uses() {
+fn storage_format_does_not_report_configs_as_unused_if_the_broker_uses_them() {
     let text = format!(
         "{BROKER}sasl.enabled.mechanisms=PLAIN\nssl.keystore.type=PEM\n\
          listener.name.internal.ssl.client.auth=required\nconnections.max.reauth.ms=1\n\
@@ -141,12 +145,18 @@ fn invalid_topic_defaults_in_the_broker_config_are_rejected() {
     let error = read(&text)
         .expect_err("the broker config should be rejected")
         .to_string();
-    assert!(error.contains("log.retention.bytes=lots"), "{error}");
-    assert!(error.contains("log.segment.bytes=1"), "{error}");
+    assert!(
+        error.contains("log.retention.bytes=lots"),
+        "the error must name the invalid log.retention.bytes: {error}"
+    );
+    assert!(
+        error.contains("log.segment.bytes=1"),
+        "the error must name the invalid log.segment.bytes: {error}"
+    );
 }
 
 #[test]
-fn outgoing_connections_never_fall_back_to_plaintext() {
+fn broker_config_is_rejected_if_an_ssl_connection_would_fall_back_to_plaintext() {
     for (settings, problem) in [
         (
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
@@ -160,6 +170,9 @@ fn outgoing_connections_never_fall_back_to_plaintext() {
         let error = read(&format!("{BROKER}{settings}\n"))
             .unwrap_err()
             .to_string();
-        assert!(error.contains(problem), "{error}");
+        assert!(
+            error.contains(problem),
+            "the error must name the security protocol problem: {error}"
+        );
     }
 }

@@ -114,7 +114,10 @@ fn klamm_specific_configs_are_recognized_by_every_process_role() {
             let line = format!("{}={}", key.name, key.default.unwrap_or("0"));
             let warnings = read(role, &line).map(|(_, it)| it).unwrap_or_default();
             let is_unknown = |it: &Warning| it.what.contains("known key");
-            assert!(!warnings.iter().any(is_unknown), "{warnings:?}");
+            assert!(
+                !warnings.iter().any(is_unknown),
+                "a klamm.* config must not be reported as unknown: {warnings:?}"
+            );
         }
     }
 }
@@ -132,7 +135,10 @@ fn authorizer_configs_cause_a_warning_without_an_authorizer_class() {
 fn topic_config_in_server_properties_gets_a_warning_with_its_broker_synonym() {
     let (_, warnings) = read(BROKER, "retention.ms=-1").unwrap();
     let names_key = |it: &Warning| it.what.contains("log.retention.ms");
-    assert!(warnings.iter().any(names_key), "{warnings:?}");
+    assert!(
+        warnings.iter().any(names_key),
+        "the warning must suggest log.retention.ms: {warnings:?}"
+    );
 }
 
 #[test]
@@ -153,14 +159,21 @@ fn invalid_topic_defaults_are_rejected_for_every_process_role() {
     for line in mistyped.chain(out_of_range.map(str::to_owned)) {
         for role in [BROKER, CONTROLLER, COMBINED] {
             let error = read(role, &line).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("file:6: {line}: ")), "{error}");
-            assert_eq!(error.lines().count(), 1, "{error}");
+            assert!(
+                error.starts_with(&format!("file:6: {line}: ")),
+                "the error must start with the file, line and config: {error}"
+            );
+            assert_eq!(
+                error.lines().count(),
+                1,
+                "expected exactly one config error: {error}"
+            );
         }
     }
 }
 
 #[test]
-fn negative_retention_is_accepted() {
+fn negative_log_retention_configs_are_accepted_without_a_warning() {
     for unit in ["ms", "minutes", "hours", "bytes"] {
         let (_, warnings) = read(BROKER, &format!("log.retention.{unit}=-5")).unwrap();
         assert_eq!(warnings, []);
@@ -186,13 +199,13 @@ fn log_cleaner_io_rate_must_be_a_positive_number() {
         assert_eq!(
             read(BROKER, &format!("{CLEANER_RATE}={rate}")).is_ok(),
             is_valid,
-            "{rate}"
+            "log cleaner I/O rate {rate} must be accepted only if it is a positive number"
         );
     }
 }
 
 #[test]
-fn unsupported_group_configs_are_reported() {
+fn unsupported_dynamic_group_config_is_reported_as_ignored() {
     let group = ConfigResource::new(ConfigResourceKind::GROUP, "g");
     assert!(ignored_reason(&group, "consumer.assignment.interval.ms", "5").is_some());
     assert!(ignored_reason(&group, "consumer.session.timeout.ms", "50000").is_none());

@@ -82,7 +82,7 @@ fn controller_port(node: &ServerNode, listener: usize) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_applies_dynamic_ssl_stores_before_it_has_a_quorum() {
+async fn controller_applies_dynamic_keystores_and_truststores_before_it_has_a_quorum() {
     let files = Files::new();
     files.format("");
     let node = files.try_start(CONTROLLER).await.unwrap();
@@ -95,7 +95,11 @@ async fn controller_applies_dynamic_ssl_stores_before_it_has_a_quorum() {
         (Some("DIR/other.ca"), "other"),
     ] {
         files.alter(&admin, 1, CONTROLLER_TRUST, value).await;
-        assert_eq!(files.admitted(port).await, [expected], "{value:?}");
+        assert_eq!(
+            files.admitted(port).await,
+            [expected],
+            "wrong clients accepted with the truststore {value:?}"
+        );
     }
     assert_eq!(files.admitted(controller_port(&node, 1)).await, ["alice"]);
     let key_store = "listener.name.admin.ssl.keystore.location";
@@ -147,7 +151,10 @@ async fn broker_applies_a_dynamic_truststore_before_it_serves_clients() {
     for _ in 0..2 {
         let error = files.try_start(&more).await.unwrap_err();
         let names_override = error.contains(&format!("{IGNORED}={BROKER_TRUST} "));
-        assert!(names_override && !error.contains("disk"), "{error}");
+        assert!(
+            names_override && !error.contains("disk"),
+            "the error must explain how to ignore the config and not blame the disk: {error}"
+        );
     }
 }
 
@@ -166,7 +173,11 @@ async fn broker_rejects_a_dynamic_keystore_or_truststore_that_fails_to_load() {
         ("listener.name.sasl.ssl.keystore.type", "BCFKS"),
     ] {
         let code = files.try_alter(&admin, 1, key, Some(value)).await;
-        assert_eq!(code, ErrorCode::INVALID_REQUEST, "{key}={value}");
+        assert_eq!(
+            code,
+            ErrorCode::INVALID_REQUEST,
+            "altering {key}={value} must fail with INVALID_REQUEST"
+        );
     }
     for (value, expected) in [(Some("DIR/other.ca"), "other"), (None, "alice")] {
         files.alter(&admin, 1, BROKER_TRUST, value).await;
@@ -188,7 +199,10 @@ async fn startup_fails_if_dynamic_ssl_client_auth_conflicts_with_the_static_conf
     node.stop().await.unwrap();
 
     let error = files.try_start(&open).await.unwrap_err();
-    assert!(error.contains(&format!("{IGNORED}={key} ")), "{error}");
+    assert!(
+        error.contains(&format!("{IGNORED}={key} ")),
+        "the error must explain how to ignore the dynamic config: {error}"
+    );
     files.try_start(CONTROLLER).await.unwrap();
 }
 
@@ -198,7 +212,10 @@ async fn dynamic_ssl_configs_from_release_637cdc60_are_applied_or_can_be_removed
     copy_dir("broker/secured/637cdc60", &files.0.path().join("data"));
     let ignore = format!("{IGNORED}={CONTROLLER_TRUST}");
     let error = files.try_start(CONTROLLER).await.unwrap_err();
-    assert!(error.contains(&format!("{ignore} ")), "{error}");
+    assert!(
+        error.contains(&format!("{ignore} ")),
+        "the error must explain how to ignore the dynamic config: {error}"
+    );
 
     let more = format!("{CONTROLLER}{ignore}");
     let node = files.try_start(&more).await.unwrap();

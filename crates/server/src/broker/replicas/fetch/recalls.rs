@@ -109,7 +109,7 @@ mod tests {
     const ME: BrokerId = BrokerId(2);
 
     #[test]
-    fn follower_fetch_wait_backs_off_exponentially_after_an_election() {
+    fn leader_caps_follower_fetch_wait_at_5_ms_after_an_election_and_then_doubles_it() {
         let recalls = Recalls::default();
         let begun = Instant::now();
         let watch = Arc::new(Watch::new(Some(ME)));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn dropped_fetch_watches_are_pruned_from_the_waiting_follower_list() {
+    fn finished_follower_fetches_are_pruned_from_the_list_of_delayed_fetches() {
         let recalls = Recalls::default();
         let watch = Arc::new(Watch::new(Some(ME)));
         for _ in 0..100 {

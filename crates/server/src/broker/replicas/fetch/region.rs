@@ -77,7 +77,7 @@ impl RegionBudget {
     ) -> OwnedSemaphorePermit {
         let taken = (self.max - permits) as u32;
         let taken = Arc::clone(&self.permits).try_acquire_many_owned(taken);
-        taken.expect("no response should be holding a file region permit")
+        taken.expect("no zero-copy fetch response should be in flight")
     }
 }
 

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn one_off_follower_fetch_is_sessionless() {
+    fn sessionless_follower_fetch_uses_session_id_0_and_epoch_minus_1() {
         let requested = dirty(&[(0, 5), (1, 6)], &[]).into_iter();
         let draft = Draft::once(requested.map(|(place, requested)| (place, requested.unwrap())));
         assert_eq!((draft.session_id, draft.session_epoch), (0, -1));

@@ -59,7 +59,7 @@ fn produce_validation_leaves_a_valid_batch_unchanged() {
 }
 
 #[test]
-fn produce_requires_exactly_one_intact_batch_per_partition() {
+fn produce_rejects_a_partition_with_no_batch_several_batches_or_a_corrupt_batch() {
     let one = plain(&[NOW]);
     let two = [&one[..], &one[..]].concat().into();
     let cut = one.slice(..one.len() - 1);
@@ -199,7 +199,7 @@ fn gzipped(records: usize) -> Bytes {
 }
 
 #[test]
-fn batch_size_is_checked_after_recompression() {
+fn max_message_bytes_is_checked_after_the_broker_recompresses_a_batch() {
     let mut topic = topic();
     topic.max_batch_bytes = plain(&[NOW; 50]).len();
     assert!(check(Some(gzipped(51)), &topic, 13, NOW).is_ok());
@@ -226,7 +226,7 @@ fn record_size_limit_applies_to_each_decompressed_record() {
 }
 
 #[test]
-fn producer_may_send_any_base_offset() {
+fn produce_validation_accepts_a_batch_with_any_base_offset() {
     for base in [i64::MIN, -1, i64::MAX] {
         let sent = forged(&plain(&[NOW, NOW]), |batch| {
             batch[..8].copy_from_slice(&base.to_be_bytes());

@@ -28,7 +28,7 @@ async fn finish_backlog(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn new_leader_does_not_wait_for_the_replica_creation_backlog() {
+async fn new_leader_accepts_produce_while_other_replicas_are_still_queued_for_creation() {
     let cluster = with_backlog().await;
     let replicas = cluster.replicas(1);
     // Partition 0 has its replica already, and partition 99 is last in the backlog.
@@ -59,7 +59,7 @@ async fn topic_deleted_during_replica_creation_leaves_no_logs() {
 }
 
 #[tokio::test]
-async fn shutdown_abandons_the_replica_creation_backlog() {
+async fn broker_shutdown_cancels_the_creation_of_queued_replicas() {
     let cluster = with_backlog().await;
     let created = cluster.replicas(1).0.all_hosted().len();
     cluster.replicas(1).clone().close().await;

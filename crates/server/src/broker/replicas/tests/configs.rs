@@ -60,7 +60,11 @@ async fn old_records_are_kept_when_retention_is_unlimited_or_invalid() {
         .await;
         retain(&cluster.replicas(1).0);
         let range = offset(&cluster, 1, Log::start)..offset(&cluster, 1, Log::end);
-        assert_eq!(range, log_start..1, "{file}, {key}={value:?}");
+        assert_eq!(
+            range,
+            log_start..1,
+            "wrong offsets after retention with {file}, {key}={value:?}"
+        );
     }
 }
 

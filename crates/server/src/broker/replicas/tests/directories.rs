@@ -89,5 +89,8 @@ async fn corrupt_segment_in_the_only_log_directory_fails_startup() {
     bytes[66] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let refused = cluster.open_broker(1).unwrap_err().to_string();
-    assert!(refused.contains("is corrupt at byte 0"), "{refused}");
+    assert!(
+        refused.contains("is corrupt at byte 0"),
+        "the startup error must report the corrupt segment: {refused}"
+    );
 }

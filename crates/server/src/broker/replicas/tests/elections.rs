@@ -89,7 +89,7 @@ async fn elect(cluster: &Cluster, index: i32, leader: i32, first: First) {
 }
 
 #[tokio::test]
-async fn followers_fetch_from_a_new_leader_immediately() {
+async fn followers_fetch_from_a_new_leader_without_waiting_for_replica_fetch_wait_max_ms() {
     let cluster = two_brokers(false).await;
     for first in [First::Leader, First::Follower, First::Any] {
         elect(&cluster, 1, 1, first).await;
@@ -98,7 +98,7 @@ async fn followers_fetch_from_a_new_leader_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_fetch_rate_backs_off_after_an_election() {
+async fn empty_follower_fetches_wait_exponentially_longer_after_an_election() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;
@@ -115,7 +115,7 @@ async fn follower_fetch_rate_backs_off_after_an_election() {
 }
 
 #[tokio::test]
-async fn followers_fetch_from_a_new_apache_kafka_leader_immediately() {
+async fn followers_fetch_from_a_new_apache_kafka_leader_while_an_earlier_fetch_is_waiting() {
     let cluster = two_brokers(true).await;
     for first in [First::Leader, First::Follower, First::Any] {
         // The in-flight fetch keeps waiting and would block a second request.
@@ -175,7 +175,7 @@ fn nothing_new() -> FetchRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_follower_fetch_completes_early_when_it_has_a_new_partition_to_follow() {
+async fn leader_completes_a_delayed_fetch_early_when_the_follower_has_a_new_partition_to_fetch() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1], &[1]]);
     for index in [0, 1, 2] {
@@ -222,7 +222,7 @@ async fn waiting_follower_fetch_completes_early_when_it_has_a_new_partition_to_f
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_fetch_with_a_newer_leader_epoch_waits_for_the_leader_metadata() {
+async fn fetch_with_a_newer_leader_epoch_is_delayed_until_the_leader_learns_that_epoch() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;

@@ -26,7 +26,7 @@ fn code(code: i16) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn produced_records_are_fetched() {
+async fn fetch_returns_produced_records_from_the_requested_offset() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let first = produce(broker, 0, -1, batch(&["a", "b"])).await;
@@ -73,10 +73,16 @@ async fn invalid_produce_and_fetch_requests_are_rejected() {
     // With acks=0 an error closes the connection.
     let request = produce_request(0, 0, batch(&["a"]));
     let sent = broker.produce(request, PRODUCE, "PLAINTEXT").await;
-    assert!(matches!(sent, Produced::NoResponse), "{sent:?}");
+    assert!(
+        matches!(sent, Produced::NoResponse),
+        "a successful acks=0 produce must get no response: {sent:?}"
+    );
     let request = produce_request(0, 0, bytes::Bytes::new());
     let sent = broker.produce(request, PRODUCE, "PLAINTEXT").await;
-    assert!(matches!(sent, Produced::Close), "{sent:?}");
+    assert!(
+        matches!(sent, Produced::Close),
+        "a failed acks=0 produce must close the connection: {sent:?}"
+    );
     assert_eq!(values(&fetch(broker, 0, 0).await), ["a"]);
     let mut unknown = fetch_request(0, 0);
     unknown.topics[0].topic_id = klamm_protocol::Uuid::from_bytes([9; 16]);
@@ -86,7 +92,7 @@ async fn invalid_produce_and_fetch_requests_are_rejected() {
 }
 
 #[tokio::test]
-async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
+async fn produce_to_an_internal_topic_is_rejected_whether_it_uses_the_topic_name_or_id() {
     for (name, expected) in [
         ("__consumer_offsets", ErrorCode::INVALID_TOPIC_EXCEPTION),
         ("__transaction_state", ErrorCode::INVALID_TOPIC_EXCEPTION),
@@ -112,7 +118,11 @@ async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
             );
         }
         let stored = values(&fetch(broker, 0, 0).await);
-        assert_eq!(stored.is_empty(), expected != ErrorCode::NONE, "{name}");
+        assert_eq!(
+            stored.is_empty(),
+            expected != ErrorCode::NONE,
+            "records must be appended to {name} only if the produce succeeded"
+        );
     }
 }
 
@@ -275,7 +285,7 @@ async fn incremental_fetch_returns_only_changed_partitions() {
 }
 
 #[tokio::test]
-async fn only_the_first_batch_may_exceed_fetch_limits() {
+async fn only_the_first_batch_of_a_fetch_response_may_exceed_max_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let value = "x".repeat(500);

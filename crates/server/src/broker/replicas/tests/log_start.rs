@@ -133,7 +133,10 @@ async fn follower_refetches_below_its_log_start_offset_after_an_unclean_election
         cluster.controller.elect(0, 1, &[1]);
         crash_and_restart(&mut cluster, 1).await;
         let records = values(&fetch(cluster.replicas(1), 0, 1).await);
-        assert_eq!(records, NEW, "{log_start} {written_before}");
+        assert_eq!(
+            records, NEW,
+            "wrong records (log start offset {log_start}, {written_before} written before rejoin)"
+        );
     }
 }
 
@@ -149,7 +152,7 @@ async fn truncation_lowers_the_checkpointed_high_watermark() {
 }
 
 #[tokio::test]
-async fn emptied_log_still_detects_a_duplicate_batch_after_a_crash() {
+async fn duplicate_batch_is_detected_after_all_records_are_deleted_and_the_broker_crashes() {
     for by_retention in [false, true] {
         let mut cluster = Cluster::start(2, "log.retention.bytes=0").await;
         cluster.create(&[&[1, 2]]);

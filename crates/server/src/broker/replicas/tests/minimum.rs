@@ -86,7 +86,11 @@ async fn fetch_min_bytes_is_capped_by_max_bytes() {
         let fetched = at_once(fetched)
             .await
             .expect("fetch should complete without waiting");
-        assert_eq!(fetched, ["a", "b", "c"][..count], "{max}");
+        assert_eq!(
+            fetched,
+            ["a", "b", "c"][..count],
+            "wrong records fetched with max_bytes={max}"
+        );
     }
 }
 

@@ -95,7 +95,7 @@ pub(super) fn at(timestamp: i64) -> bytes::Bytes {
 }
 
 #[tokio::test]
-async fn list_offsets_and_offset_for_leader_epoch_return_the_expected_offsets() {
+async fn list_offsets_looks_up_by_timestamp_and_offset_for_leader_epoch_by_epoch() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
@@ -143,7 +143,11 @@ async fn list_offsets_and_offset_for_leader_epoch_return_the_expected_offsets() 
             found.leader_epoch,
             found.end_offset,
         );
-        assert_eq!(found, (error, end_epoch, end), "{epoch} {current}");
+        assert_eq!(
+            found,
+            (error, end_epoch, end),
+            "wrong OffsetForLeaderEpoch result for epoch {epoch}, current epoch {current}"
+        );
     }
 }
 
@@ -184,7 +188,7 @@ async fn list_offsets_sees_uncommitted_records_only_for_the_debugging_replica_id
 }
 
 #[tokio::test]
-async fn invalid_list_offsets_request_fails_before_the_partition_lookup() {
+async fn list_offsets_rejects_unsupported_timestamps_and_duplicates_even_for_unknown_topics() {
     let cluster = Cluster::start(1, "").await;
     let broker = cluster.replicas(1);
     for (timestamp, since) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11)] {
@@ -214,7 +218,7 @@ async fn delete_records_policy_violation_applies_only_to_leaders_of_compact_only
         assert_eq!(
             delete(cluster.replicas(1), 0, 0).await,
             expected,
-            "{policy}"
+            "wrong DeleteRecords result with cleanup.policy={policy}"
         );
     }
 }
@@ -276,7 +280,7 @@ async fn delete_records_advances_the_log_start_offset_on_all_replicas() {
 }
 
 #[tokio::test]
-async fn retention_deletes_old_records() {
+async fn records_older_than_retention_ms_are_deleted() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.configure("retention.ms", "1000");

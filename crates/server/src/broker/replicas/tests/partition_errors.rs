@@ -279,12 +279,16 @@ async fn pending_produce_fails_when_the_replica_loses_leadership() {
         // The first poll appends the batch.
         let waiting = produce(cluster.replicas(1), 0, -1, batch(&["a"]));
         let (response, ()) = tokio::join!(biased; waiting, async { enter(&cluster, state) });
-        assert_eq!(ErrorCode(response.error_code), expected, "{state:?}");
+        assert_eq!(
+            ErrorCode(response.error_code),
+            expected,
+            "wrong error code for a pending produce when the replica becomes {state:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn follower_fetch_waits_while_the_leader_creates_its_replica() {
+async fn follower_fetch_is_delayed_while_the_leader_is_still_creating_the_partition_log() {
     let cluster = start(State::BeingCreated).await;
     let broker = cluster.replicas(1);
     let mut request = fetch_request(0, 0);
@@ -295,7 +299,7 @@ async fn follower_fetch_waits_while_the_leader_creates_its_replica() {
 }
 
 #[tokio::test]
-async fn replica_cannot_move_to_an_unknown_directory() {
+async fn alter_replica_log_dirs_returns_log_dir_not_found_for_an_unknown_directory() {
     let cluster = start(State::Leader).await;
     let error = alter(cluster.replicas(1), "/elsewhere").await;
     assert_eq!(error, ErrorCode::LOG_DIR_NOT_FOUND);

@@ -28,7 +28,7 @@ async fn replicated(properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn consumer_is_directed_to_the_follower_in_its_rack() {
+async fn fetch_returns_the_follower_in_the_consumers_rack_as_preferred_read_replica() {
     let cluster = replicated(RACK_AWARE).await;
     let (leader, served) = (cluster.replicas(1), (-1, vec!["a".to_owned()]));
     for offset in [0, 1] {
@@ -36,7 +36,11 @@ async fn consumer_is_directed_to_the_follower_in_its_rack() {
     }
     assert_eq!(consume(cluster.replicas(2), "rack-2", 0).await, served);
     for rack in ["rack-1", "rack-3", ""] {
-        assert_eq!(consume(leader, rack, 0).await, served, "{rack}");
+        assert_eq!(
+            consume(leader, rack, 0).await,
+            served,
+            "the leader must serve a consumer in rack {rack}"
+        );
     }
     // An incremental response repeats the redirection, although the offsets have not changed.
     let mut request = fetch_request(0, 1);

@@ -37,7 +37,7 @@ async fn holds_all(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn clean_shutdown_writes_its_marker_file_and_checkpoints() {
+async fn clean_shutdown_writes_the_clean_shutdown_file_and_offset_checkpoints() {
     let mut cluster = with_records().await;
     let epoch = cluster.replicas(1).0.broker_epoch();
     cluster.stop(1).await;
@@ -60,7 +60,7 @@ async fn clean_shutdown_writes_its_marker_file_and_checkpoints() {
 
 /// Metadata that arrives during shutdown is applied after the restart.
 #[tokio::test]
-async fn no_log_is_created_after_shutdown() {
+async fn metadata_update_after_broker_shutdown_creates_no_partition_directory() {
     let cluster = Cluster::start(1, "").await;
     let replicas = cluster.replicas(1).clone();
     replicas.clone().close().await;
@@ -71,7 +71,7 @@ async fn no_log_is_created_after_shutdown() {
 }
 
 #[tokio::test]
-async fn killed_broker_recovers_its_records() {
+async fn broker_recovers_its_records_and_truncates_a_torn_write_after_a_crash() {
     let mut cluster = with_records().await;
     cluster.kill(1).await;
     cluster.start_broker(1).await;

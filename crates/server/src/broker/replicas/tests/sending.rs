@@ -190,7 +190,7 @@ async fn incremental_fetch_response_uses_zero_copy() {
 }
 
 #[tokio::test]
-async fn fetch_copies_records_once_the_file_region_limit_is_reached() {
+async fn fetch_falls_back_to_copying_when_the_limit_on_zero_copy_transfers_is_reached() {
     let lens = [100_000, 200_000, 300_000];
     let cluster = leader(&lens).await;
     let files = files(&cluster, 3);
@@ -206,7 +206,7 @@ async fn fetch_copies_records_once_the_file_region_limit_is_reached() {
 
 /// The first region has been sent, and the second is blocked on the reader.
 #[tokio::test]
-async fn stalled_fetch_client_holds_bounded_file_regions_until_timeout() {
+async fn client_that_stops_reading_a_fetch_pins_a_bounded_number_of_files_until_idle_timeout() {
     let cluster = Cluster::start(1, "connections.max.idle.ms=6000\n").await;
     let most = cluster.replicas(1).0.regions.max_per_response();
     let mut lens = vec![2 * MIN_REGION_BYTES; most + 5];
@@ -283,7 +283,7 @@ async fn log_rewritten_during_a_zero_copy_fetch_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn followers_replicate_by_zero_copy() {
+async fn leader_sends_records_to_followers_with_zero_copy() {
     let cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;

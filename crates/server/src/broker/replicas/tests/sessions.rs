@@ -8,7 +8,7 @@ use super::cluster::{Cluster, LISTENER, place};
 use crate::rpc::{Access, Authorizer, Client};
 
 #[tokio::test]
-async fn follower_learns_the_high_watermark_that_its_own_fetch_advanced() {
+async fn incremental_fetch_returns_the_new_high_watermark_to_the_follower_that_advanced_it() {
     let mut cluster = Cluster::start(2, "").await;
     cluster.stop(2).await;
     cluster.create(&[&[1, 2]]);

@@ -189,7 +189,7 @@ async fn truncating_a_transaction_marker_reopens_its_transaction() {
 }
 
 #[tokio::test]
-async fn transactional_batch_that_fails_verification_is_not_appended() {
+async fn transactional_batch_is_not_appended_if_the_coordinator_fails_partition_verification() {
     let cluster = start(&[1], "").await;
     for (version, verdict, expected) in [
         (

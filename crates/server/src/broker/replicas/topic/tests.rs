@@ -71,7 +71,7 @@ fn config_precedence_is_topic_then_dynamic_broker_then_static_broker() {
 }
 
 #[test]
-fn negative_retention_is_unlimited_in_every_unit() {
+fn negative_log_retention_ms_minutes_or_hours_means_unlimited_retention() {
     for key in [
         "log.retention.ms",
         "log.retention.minutes",
@@ -79,14 +79,20 @@ fn negative_retention_is_unlimited_in_every_unit() {
     ] {
         for value in ["-1", "-2", " -2147483648 "] {
             let found = settings(&[], &[(key, value)]);
-            assert_eq!(found.retention.ms, None, "{key}={value}");
-            assert_eq!(found.retention_suspended_by, None, "{key}={value}");
+            assert_eq!(
+                found.retention.ms, None,
+                "{key}={value} must make retention unlimited"
+            );
+            assert_eq!(
+                found.retention_suspended_by, None,
+                "{key}={value} must not be treated as an invalid retention config"
+            );
         }
     }
 }
 
 #[test]
-fn invalid_dynamic_retention_config_falls_back_or_suspends_retention() {
+fn invalid_dynamic_retention_config_uses_the_next_configured_value_or_suspends_deletion() {
     let forever = ("log.retention.ms", "-1");
     for (key, value, next) in [
         ("log.retention.hours", "72h", forever),
@@ -108,7 +114,11 @@ fn invalid_dynamic_retention_config_falls_back_or_suspends_retention() {
                 settings(&stored, &[]).retention_suspended_by.is_some(),
                 "{stored:?} must suspend retention"
             );
-            assert_eq!(settings(&stored, &[next]), expected, "{stored:?}");
+            assert_eq!(
+                settings(&stored, &[next]),
+                expected,
+                "{stored:?} must fall back to the static broker config"
+            );
             let resource = ConfigResource::new(ConfigResourceKind::BROKER, node);
             assert!(
                 ignored_reason(&resource, key, value).is_some(),
@@ -116,7 +126,11 @@ fn invalid_dynamic_retention_config_falls_back_or_suspends_retention() {
             );
         }
         let stored = [(NODE, "1", key, value), (NODE, "", next.0, next.1)];
-        assert_eq!(settings(&stored, &[]), expected, "{stored:?}");
+        assert_eq!(
+            settings(&stored, &[]),
+            expected,
+            "{stored:?} must fall back to the cluster-wide default"
+        );
     }
 }
 
@@ -133,7 +147,11 @@ fn ignoring_a_dynamic_retention_config_never_shortens_retention() {
         for node in ["", "1"] {
             let stored = (NODE, node, key, value);
             let suspended_by = settings(&[stored], &week).retention_suspended_by;
-            assert_eq!(suspended_by.is_some(), is_suspended, "{stored:?}");
+            assert_eq!(
+                suspended_by.is_some(),
+                is_suspended,
+                "{stored:?} must suspend retention only if ignoring it deletes data sooner"
+            );
             for higher in [
                 (NODE, "", "log.retention.ms", "5"),
                 (TOPIC, "orders", "retention.ms", "5"),
@@ -175,7 +193,7 @@ fn every_dynamic_config_is_either_applied_or_reported_as_ignored() {
             assert_eq!(
                 by_broker || by_controller,
                 reason.is_none(),
-                "{key}: {reason:?}"
+                "{key} must be either applied or reported as ignored: {reason:?}"
             );
         }
     }
@@ -194,7 +212,11 @@ fn topic_configs_inherit_from_every_static_broker_synonym() {
                 &[(TOPIC, "orders", key.name, &synonym.convert(value))],
                 &file,
             );
-            assert_eq!(inherited, own, "{}", synonym.name);
+            assert_eq!(
+                inherited, own,
+                "the topic config must inherit the value of {}",
+                synonym.name
+            );
         }
     }
 }

@@ -88,7 +88,7 @@ async fn only_api_versions_is_served_before_sasl_authentication_completes() {
         assert_eq!(
             TestClient::connect().is_served(api, 20).await,
             api == ApiKey::API_VERSIONS,
-            "{api}"
+            "only ApiVersions may be served before authentication; wrong result for {api}"
         );
         for is_reauthentication in [false, true] {
             let mut client = TestClient::connect();
