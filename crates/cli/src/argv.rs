@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_single_dash_long_flags_and_dashed_topic_names_are_normalized() {
+    fn argument_parser_accepts_single_dash_long_flags_and_topics_starting_with_a_dash() {
         for (input, expected) in [
             ("k", "k"),
             ("k elect -help -partition=0", "k elect --help --partition=0"),

@@ -31,7 +31,7 @@ async fn alone(dir: &Path, controller: &str) -> String {
 }
 
 #[tokio::test]
-async fn registration_timeout_reports_the_controller_address_and_error() {
+async fn broker_registration_timeout_reports_the_controller_address_and_error() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     // A socket that does not listen refuses connections, and keeps other tests off its port.
     let gone = TcpSocket::new_v4().expect("failed to create a socket");

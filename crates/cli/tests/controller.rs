@@ -132,17 +132,17 @@ async fn value(connection: &Connection) -> u64 {
     };
     let response = ask(connection, &request)
         .await
-        .expect("request should succeed");
+        .expect("DescribeConfigs should succeed");
     let configs = &response.results[0].configs;
     let config = configs.iter().find(|config| &*config.name == KEY);
     let value = config.and_then(|config| config.value.as_deref());
     value.map_or(0, |value| {
-        value.parse().expect("value should be an integer")
+        value.parse().expect("config value should be an integer")
     })
 }
 
 #[tokio::test]
-async fn acknowledged_config_changes_survive_sigkill() {
+async fn acknowledged_config_changes_survive_a_sigkill_of_the_controller() {
     let home = Home::new().await;
     let (mut answered, mut sent) = (0, 0);
     for round in 0..KILLS {
@@ -151,7 +151,8 @@ async fn acknowledged_config_changes_survive_sigkill() {
         let found = value(&connection).await;
         assert!(
             answered <= found && found <= sent,
-            "acknowledged {answered}, sent {sent}, but found {found} after the restart"
+            "config value {found} after the restart must be between the last acknowledged \
+             ({answered}) and the last sent ({sent})"
         );
         (answered, sent) = (found, found);
         // The requests share one connection, so the controller applies them in order.
@@ -180,13 +181,13 @@ async fn acknowledged_config_changes_survive_sigkill() {
 }
 
 #[tokio::test]
-async fn controller_keeps_its_state_across_sigterm_and_sigint() {
+async fn controller_keeps_dynamic_configs_when_restarted_after_sigterm_or_sigint() {
     let home = Home::new().await;
     for name in [Signal::TERM, Signal::INT] {
         let controller = home.start().await;
         set(&controller.connect().await, 7)
             .await
-            .expect("request should succeed");
+            .expect("IncrementalAlterConfigs should succeed");
         signal(&controller.child, name);
         let finished = finish(controller.child).await;
         assert_eq!(finished.code, Some(0), "{name:?}\n{finished}");
@@ -196,7 +197,7 @@ async fn controller_keeps_its_state_across_sigterm_and_sigint() {
 }
 
 #[tokio::test]
-async fn startup_failure_reports_its_cause() {
+async fn controller_startup_reports_an_invalid_config_or_an_unformatted_directory() {
     let finished = klamm("controller --config /nonexistent").await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(

@@ -57,7 +57,7 @@ async fn check(cluster: &EmbeddedCluster, flags: &str) -> Value {
 
 /// Asserts that `rows` has exactly these kinds, and that each detail contains its text.
 fn assert_rows(rows: &Value, expected: &[(&str, &str)]) {
-    let all = rows.as_array().expect("value should be a JSON array");
+    let all = rows.as_array().expect("report rows should be a JSON array");
     assert_eq!(all.len(), expected.len(), "{rows:#}");
     for (kind, text) in expected {
         let matches =
@@ -132,7 +132,7 @@ fn feature(name: &str, feature_level: i16) -> Record {
 
 /// The running controller holds the lock and the port, and a registration would change its log.
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_check_does_not_write_lock_bind_or_register() {
+async fn controller_migration_check_has_no_side_effects_on_the_node_or_its_files() {
     let mut cluster = start(idle(), "").await;
     let dir = cluster.dir().join("controller");
     let settled = async || {
@@ -173,7 +173,7 @@ async fn controller_check_does_not_write_lock_bind_or_register() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_check_passes_during_metadata_log_appends_rolls_and_deletion() {
+async fn migration_check_passes_during_metadata_log_appends_and_segment_deletion() {
     let builder = idle()
         .property("metadata.max.idle.interval.ms", "5")
         .property("metadata.log.max.record.bytes.between.snapshots", "2000")
@@ -192,7 +192,7 @@ async fn controller_check_passes_during_metadata_log_appends_rolls_and_deletion(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn config_file_and_metadata_log_problems_are_reported_together() {
+async fn migration_check_reports_config_file_and_metadata_log_problems_together() {
     let more = format!(
         "num.partitions=many\nauthorizer.class.name=com.example.Authorizer\n\
          create.topic.policy.class.name=com.example.Policy\nmetric.reporters=com.example.Reporter\n\
@@ -254,7 +254,7 @@ fn sasl(protocol: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_failed_voter_login_and_conflicting_stored_jaas_config() {
+async fn migration_check_reports_a_failed_sasl_login_and_a_conflicting_jaas_config() {
     let mut cluster = start(idle(), &sasl("SASL_PLAINTEXT")).await;
     let report = check(&cluster, "").await;
     assert_rows(
@@ -282,7 +282,7 @@ async fn check_reports_failed_voter_login_and_conflicting_stored_jaas_config() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_check_reports_every_security_config_problem() {
+async fn migration_check_reports_principal_builder_keystore_and_sasl_problems_together() {
     let more = format!(
         "{}principal.builder.class=com.example.Builder\nsasl.enabled.mechanisms=OAUTHBEARER\n\
          ssl.keystore.location=/nonexistent/node.p12\nssl.keystore.password={SECRET}\n",
@@ -300,7 +300,7 @@ async fn controller_check_reports_every_security_config_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn custom_principal_builder_on_a_plaintext_listener_fails_the_controller_check() {
+async fn migration_check_rejects_a_custom_principal_builder_on_a_plaintext_listener() {
     const KEY: &str = "principal.builder.class";
     const DEFAULT: &str =
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
@@ -327,7 +327,7 @@ async fn custom_principal_builder_on_a_plaintext_listener_fails_the_controller_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_rejects_a_broker_directory_and_an_unresolvable_http_host() {
+async fn migration_check_rejects_a_broker_log_dir_and_an_unresolvable_http_host() {
     let cluster = start(idle(), "").await;
     let report = check(&cluster, "--override klamm.http.listener=no..host:9101").await;
     assert_rows(&report["problems"], &[("address", "does not resolve")]);
@@ -339,7 +339,7 @@ async fn check_rejects_a_broker_directory_and_an_unresolvable_http_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zk_migration_registration_fails_the_controller_check_only_for_a_voter() {
+async fn migration_check_fails_only_if_a_voter_is_registered_as_zk_migration_ready() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (controller_id, expected) in [
@@ -357,7 +357,7 @@ async fn zk_migration_registration_fails_the_controller_check_only_for_a_voter()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unusable_metadata_directory_is_reported() {
+async fn migration_check_reports_a_wrong_node_id_or_an_unformatted_or_corrupt_log_dir() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (flags, text) in [
@@ -383,7 +383,7 @@ async fn unusable_metadata_directory_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_address_and_unreachable_broker_fail_only_a_strict_check() {
+async fn unreachable_broker_fails_the_controller_migration_check_only_in_strict_mode() {
     let mut cluster = start(idle(), "advertised.listeners=CONTROLLER://127.0.0.1:1\n").await;
     // Without a controller, the broker stays unfenced.
     cluster.stop_controller().await.unwrap();
@@ -404,7 +404,7 @@ async fn changed_address_and_unreachable_broker_fail_only_a_strict_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_check_reports_brokers_with_unreadable_replicas_as_unverified() {
+async fn migration_check_reports_a_missing_or_mismatched_broker_client_config() {
     let cluster = start(idle().brokers(2), "").await;
     let unverified = check(&cluster, "").await["unverified"].to_string();
     assert!(!unverified.contains("read the replicas"), "{unverified}");
@@ -421,7 +421,7 @@ async fn controller_check_reports_brokers_with_unreadable_replicas_as_unverified
 }
 
 #[tokio::test]
-async fn usage_errors_exit_with_2() {
+async fn controller_command_usage_errors_exit_with_code_2() {
     for (flags, text) in [
         ("--check", "cannot be read"),
         ("--strict", "--check"),

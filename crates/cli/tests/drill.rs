@@ -19,7 +19,7 @@ use crate::support::{finish, interrupt, klamm, start};
 const LINE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
-async fn embedded_drill_loses_no_records() {
+async fn failover_drill_on_an_embedded_cluster_loses_no_records() {
     let line = "drill --output json --partitions 7 --rate 200 --calm 300ms";
     let finished = klamm(line).await;
     assert_eq!(finished.code, Some(0), "{finished}");
@@ -77,7 +77,7 @@ async fn drill_fails_over_without_losing_records_for_every_fault_type() {
             0,
             "{finished}"
         );
-        let page = std::fs::read_to_string(page).expect("page should be readable");
+        let page = std::fs::read_to_string(page).expect("HTML report should be readable");
         assert!(page.contains(description), "{page}");
     };
     tokio::join!(
@@ -88,7 +88,7 @@ async fn drill_fails_over_without_losing_records_for_every_fault_type() {
 }
 
 #[tokio::test]
-async fn ctrl_c_interrupts_the_drill() {
+async fn ctrl_c_stops_the_failover_drill_with_exit_code_130() {
     let (child, mut progress) = start_drill("drill --calm 600s");
     progress.expect("records/s").await;
     interrupt(&child);
@@ -98,14 +98,14 @@ async fn ctrl_c_interrupts_the_drill() {
 }
 
 #[tokio::test]
-async fn html_flag_writes_a_timeline_page() {
+async fn failover_drill_with_the_html_flag_writes_a_timeline_page() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let path = dir.path().join("drill.html");
     let html = format!("--html {}", path.display());
     let load = "--partitions 3 --rate 100 --calm 200ms";
     let finished = klamm(&format!("drill {load} {html}")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let page = std::fs::read_to_string(&path).expect("page should be readable");
+    let page = std::fs::read_to_string(&path).expect("HTML report should be readable");
     assert!(page.ends_with("</html>\n"), "{page}");
     for printed in [
         "Every acknowledged record was read back once and in order.",
@@ -114,7 +114,7 @@ async fn html_flag_writes_a_timeline_page() {
         assert!(page.contains(printed), "{page}");
     }
     // An interrupted drill leaves no file.
-    std::fs::remove_file(&path).expect("page should be removable");
+    std::fs::remove_file(&path).expect("HTML report should be removable");
     let (child, mut progress) = start_drill(&format!("drill --calm 600s {html}"));
     progress.expect("records/s").await;
     interrupt(&child);
@@ -124,7 +124,7 @@ async fn html_flag_writes_a_timeline_page() {
 }
 
 #[tokio::test]
-async fn out_of_range_flags_are_usage_errors() {
+async fn out_of_range_drill_flag_values_are_usage_errors() {
     for flags in [
         "--brokers 2",
         "--partitions 0",
@@ -175,19 +175,19 @@ impl Progress {
             let line = self.expect(" a new leader: ").await;
             let (_, moves) = line
                 .split_once(": ")
-                .expect("line should list leader changes");
+                .expect("drill output line should list leader changes");
             for moved in moves.split(", ") {
                 let (moved, to) = moved
                     .rsplit_once(" to ")
-                    .expect("change should name the new leader");
+                    .expect("drill output should name the new leader");
                 let (moved, _) = moved
                     .split_once(" from ")
-                    .expect("change should name the previous leader");
+                    .expect("drill output should name the previous leader");
                 if to == leader {
                     count -= moved
                         .trim()
                         .parse::<usize>()
-                        .expect("value should be an integer");
+                        .expect("partition count should be an integer");
                 }
             }
         }
@@ -266,7 +266,7 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
     assert_eq!(report["leaders"]["before"], report["leaders"]["after"]);
     let events = report["events"]
         .as_array()
-        .expect("value should be a JSON array");
+        .expect("events should be a JSON array");
     assert!(
         events
             .iter()
@@ -280,7 +280,7 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drill_stops_after_its_duration_and_keeps_the_topic_on_request() {
+async fn drill_stops_after_its_duration_and_keeps_its_topic_with_the_keep_topic_flag() {
     let (cluster, admin) = cluster(2).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 2 --rate 100 --duration 300ms --topic rehearsal --keep-topic";
@@ -318,7 +318,7 @@ async fn drill_stops_after_its_duration_and_keeps_the_topic_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_ctrl_c_aborts_the_drill() {
+async fn second_ctrl_c_aborts_the_drill_without_waiting_for_pending_produce_requests() {
     let (mut cluster, _admin) = cluster(3).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 3 --rate 100 --topic left";

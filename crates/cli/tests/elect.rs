@@ -26,7 +26,7 @@ async fn cluster() -> FakeCluster {
 }
 
 #[tokio::test]
-async fn all_topic_partitions_reports_elected_and_failed_partitions() {
+async fn preferred_election_of_all_partitions_reports_elected_and_failed_partitions() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions",
@@ -87,7 +87,7 @@ async fn single_partition_election_sends_no_unnecessary_requests() {
 }
 
 #[tokio::test]
-async fn successful_or_unneeded_election_exits_with_0() {
+async fn elect_exits_with_code_0_on_success_and_on_election_not_needed() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type PREFERRED --topic payments --partition 0",
@@ -150,7 +150,7 @@ async fn connection_settings_are_read_from_a_properties_file() {
 }
 
 #[tokio::test]
-async fn partition_list_is_read_from_stdin() {
+async fn elect_reads_the_json_partition_list_from_stdin() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --path-to-json-file - --output plain",
@@ -180,7 +180,7 @@ async fn partition_list_is_read_from_stdin() {
 }
 
 #[tokio::test]
-async fn topic_glob_election_prints_json() {
+async fn elect_with_a_topic_glob_reports_the_matching_partitions_as_json() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --topic orders.e* --output json",
@@ -247,7 +247,7 @@ async fn election_dry_run_changes_nothing() {
 }
 
 #[tokio::test]
-async fn election_batches_are_logged_without_a_terminal() {
+async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_terminal() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions --batch-size 2 --pause 1ms --output plain",
@@ -307,7 +307,7 @@ async fn unclean_election_warns_but_does_not_prompt_without_a_terminal() {
 }
 
 #[tokio::test]
-async fn report_waits_for_new_leaders_to_appear_in_metadata() {
+async fn elect_waits_for_new_leaders_to_appear_in_metadata_before_reporting() {
     let cluster = cluster().await;
     cluster.lag(3);
     let line = format!(
@@ -324,7 +324,7 @@ async fn report_waits_for_new_leaders_to_appear_in_metadata() {
 }
 
 #[tokio::test]
-async fn election_through_bootstrap_controller_needs_no_metadata() {
+async fn election_through_bootstrap_controller_works_without_the_metadata_api() {
     let cluster = cluster().await;
     let line = format!(
         "elect --bootstrap-controller {} --election-type preferred --all-topic-partitions",
@@ -411,8 +411,16 @@ async fn election_contacts_one_broker_and_needs_no_describe_permission_by_defaul
         expected.extend(vec![ApiKey::ELECT_LEADERS; elections]);
         expected.push(ApiKey::METADATA);
         let requests = cluster.server.requests().into_iter();
-        assert_eq!(Vec::from_iter(requests.map(|r| r.key)), expected, "{scope}");
-        assert_eq!(other.connections(), 0, "{scope}");
+        assert_eq!(
+            Vec::from_iter(requests.map(|r| r.key)),
+            expected,
+            "unexpected requests with {scope}"
+        );
+        assert_eq!(
+            other.connections(),
+            0,
+            "only the bootstrap broker may be contacted with {scope}"
+        );
     }
 }
 
@@ -464,7 +472,7 @@ async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
 }
 
 #[tokio::test]
-async fn cluster_health_is_checked_after_the_last_election_batch() {
+async fn stop_if_degraded_also_detects_a_broker_failure_during_the_last_election_batch() {
     let cluster = FakeCluster::start(&[1, 2, 3], &[("a", vec![part(2, &[1, 2], &[1, 2])])]).await;
     cluster.fail_during_election(3);
     let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
@@ -490,7 +498,7 @@ async fn election_dry_run_predicts_unknown_topic_or_partition_errors() {
 }
 
 #[tokio::test]
-async fn batched_and_dry_run_elections_do_not_misreport_unauthorized_topics() {
+async fn batched_and_dry_run_elections_warn_that_topics_without_describe_acl_are_skipped() {
     let cluster = cluster().await;
     hide_topics(&cluster, vec![cluster.address.clone()]);
     let elect = format!("elect {} --election-type preferred", cluster.flag());
@@ -502,7 +510,7 @@ async fn batched_and_dry_run_elections_do_not_misreport_unauthorized_topics() {
     assert_eq!(
         cluster.elections(),
         [Some(0)],
-        "the request must have an empty list, because null selects all partitions"
+        "ElectLeaders must have an empty topic list, because null selects all partitions"
     );
 
     let run = klamm(&format!("{elect} --topic payments --partition 0 --dry-run")).await;

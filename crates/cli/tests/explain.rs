@@ -3,7 +3,7 @@ use expect_test::expect;
 use crate::support::{file, klamm, klamm_with_input};
 
 #[tokio::test]
-async fn api_page_shows_message_sizes_and_hex_dumps() {
+async fn explain_shows_request_and_response_sizes_and_hex_dumps_for_an_api() {
     let finished = klamm("explain ElectLeaders").await;
     assert_eq!((finished.code, finished.stderr.as_str()), (Some(0), ""));
     for text in [
@@ -23,7 +23,7 @@ async fn api_page_shows_message_sizes_and_hex_dumps() {
 }
 
 #[tokio::test]
-async fn all_flag_prints_one_json_line_per_message() {
+async fn explain_all_prints_one_json_line_per_protocol_message_version() {
     let finished = klamm("explain --all --output json").await;
     assert_eq!(finished.code, Some(0));
     let lines: Vec<serde_json::Value> = finished
@@ -33,7 +33,7 @@ async fn all_flag_prints_one_json_line_per_message() {
         .collect();
     assert_eq!(lines.len(), 618);
     for line in lines {
-        let size = line["size"].as_u64().expect("value should be an integer");
+        let size = line["size"].as_u64().expect("size should be an integer");
         assert_eq!(
             line["hex"].as_str().expect("hex should be a string").len() as u64,
             size * 2
@@ -43,7 +43,7 @@ async fn all_flag_prints_one_json_line_per_message() {
 }
 
 #[tokio::test]
-async fn input_is_decoded_from_hex_base64_stdin_and_files() {
+async fn explain_decodes_protocol_messages_from_hex_base64_stdin_and_files() {
     let hex = "00000019002b0002000000000000000002010200000000000000000000";
     let shown = klamm(&format!("explain --hex {hex}")).await;
     assert_eq!(shown.code, Some(0), "{shown}");
@@ -84,7 +84,7 @@ async fn input_is_decoded_from_hex_base64_stdin_and_files() {
 }
 
 #[tokio::test]
-async fn truncated_frame_is_reported_and_exits_with_1() {
+async fn explain_reports_a_truncated_request_and_exits_with_code_1() {
     let finished = klamm("explain --hex 00000019002b000200000007000000000201").await;
     assert_eq!(finished.code, Some(1));
     let problems: Vec<_> = finished.stdout.lines().rev().take(2).collect();
@@ -98,20 +98,20 @@ async fn truncated_frame_is_reported_and_exits_with_1() {
 }
 
 #[tokio::test]
-async fn site_flag_overwrites_only_a_generated_directory() {
+async fn static_site_generator_overwrites_only_a_directory_that_it_generated() {
     let folder = std::env::temp_dir().join(format!("klamm-site-{}", std::process::id()));
     let site = folder.join("site");
     let command = format!("explain --site {}", site.display());
     let first = klamm(&command).await;
     assert_eq!(first.code, Some(0), "{first}");
     let path = site.join("apis/ElectLeaders.html");
-    let page = std::fs::read_to_string(&path).expect("page should be readable");
+    let page = std::fs::read_to_string(&path).expect("generated HTML page should be readable");
     assert!(page.contains("ElectLeadersRequest v2"));
     std::fs::write(&path, "changed").expect("file should be writable");
     let second = klamm(&command).await;
     assert_eq!(second.stdout, first.stdout);
     assert_eq!(
-        std::fs::read_to_string(&path).expect("page should be readable"),
+        std::fs::read_to_string(&path).expect("generated HTML page should be readable"),
         page
     );
     // The parent directory has content that klamm did not generate.
@@ -122,7 +122,7 @@ async fn site_flag_overwrites_only_a_generated_directory() {
 }
 
 #[tokio::test]
-async fn usage_errors_suggest_a_next_step() {
+async fn explain_command_usage_errors_suggest_how_to_fix_the_arguments() {
     let mut shown = String::new();
     for words in [
         "ElectLeader",
@@ -142,7 +142,7 @@ async fn usage_errors_suggest_a_next_step() {
         assert_eq!(
             (finished.code, finished.stdout.as_str()),
             (Some(2), ""),
-            "{words}"
+            "explain {words} must exit with code 2 and empty stdout"
         );
         shown.push_str(&format!("$ klamm explain {words}\n{}\n", finished.stderr));
     }
@@ -208,7 +208,7 @@ async fn usage_errors_suggest_a_next_step() {
 }
 
 #[tokio::test]
-async fn html_output_is_a_standalone_page() {
+async fn explain_html_output_is_a_standalone_page() {
     let page = klamm("explain ElectLeaders --version 1 --output html").await;
     assert_eq!(page.code, Some(0), "{page}");
     assert!(page.stdout.starts_with("<!DOCTYPE html>"));
@@ -270,7 +270,7 @@ async fn packet_capture_is_summarized_and_filtered() {
 }
 
 #[tokio::test]
-async fn truncated_capture_and_invalid_capture_flags_are_reported() {
+async fn explain_reports_a_truncated_pcap_file_and_invalid_packet_capture_flags() {
     let bytes = std::fs::read(CAPTURE).expect("checked-in file should be readable");
     let path = std::env::temp_dir().join(format!("klamm-cut-{}.pcap", std::process::id()));
     std::fs::write(&path, &bytes[..20_000]).expect("failed to write the truncated capture");

@@ -21,7 +21,7 @@ fn keys(value: &serde_json::Value, found: &mut BTreeSet<String>) {
 }
 
 #[tokio::test]
-async fn every_json_key_is_documented() {
+async fn every_key_in_the_json_output_of_explain_is_documented() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../docs/reference/klamm-explain.md"

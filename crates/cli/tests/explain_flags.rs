@@ -2,7 +2,7 @@ use crate::explain::CAPTURE;
 use crate::support::{file, klamm};
 
 #[tokio::test]
-async fn inapplicable_flags_are_rejected() {
+async fn explain_rejects_flags_that_do_not_apply_to_the_input_or_output_format() {
     let empty = file("00000000000000000000.log", "");
     let log = empty.display();
     let folder = std::env::temp_dir();
@@ -91,7 +91,7 @@ async fn inapplicable_flags_are_rejected() {
 }
 
 #[tokio::test]
-async fn batches_after_to_offset_are_not_reported_as_corrupt() {
+async fn log_dump_stops_at_the_to_offset_flag_without_reporting_corruption() {
     let log = log_of(4);
     for to in 0..4 {
         for form in ["--tree", "--output text", "--output json"] {
@@ -130,7 +130,7 @@ const OF_A_GROUP: &str = concat!(
 );
 
 #[tokio::test]
-async fn topic_flag_selects_the_record_decoder_in_every_output_format() {
+async fn topic_flag_enables_decoding_of_consumer_offsets_records_in_every_output_format() {
     for form in ["--output text", "--output json", "--output html", "--tree"] {
         let words = format!("explain --as log --hex {OF_A_GROUP} {form}");
         let opaque = klamm(&words).await;

@@ -4,7 +4,7 @@ use crate::support::{file, klamm, klamm_with_input};
 const DUMP: &str = "0000   00 00 00 0a 00 12 00 00\n0008   00 00 00 07 00 00\n";
 
 #[tokio::test]
-async fn text_files_are_parsed_in_every_encoding() {
+async fn hex_and_base64_input_files_are_parsed_in_utf8_and_utf16() {
     let expected = klamm("explain --hex 0000000a00120000000000070000").await;
     let with_bom = format!("\u{feff}{DUMP}");
     assert_eq!(
@@ -35,7 +35,7 @@ async fn text_files_are_parsed_in_every_encoding() {
 }
 
 #[tokio::test]
-async fn flags_override_content_detection() {
+async fn explain_flags_override_auto_detection_of_the_input_format() {
     // This body starts like a record batch.
     let body = format!("00000000000000000010{}", "00".repeat(16));
     // A batch beyond offset 2^32 starts like a frame.

@@ -96,7 +96,7 @@ async fn truncated_segment_is_decoded_up_to_the_incomplete_batch() {
 
 /// All output formats must report the same problem and exit with the same code.
 #[tokio::test]
-async fn text_json_and_html_agree_on_log_corruption() {
+async fn log_file_corruption_gives_the_same_exit_code_for_text_json_and_html_output() {
     let read = |name: &str| {
         std::fs::read(format!("{LOGS}/{name}")).expect("checked-in file should be readable")
     };

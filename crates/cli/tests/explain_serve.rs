@@ -7,7 +7,7 @@ use crate::support::{Signal, finish, signal, start};
 
 /// Incomplete request headers and unfinished uploads must not delay shutdown.
 #[tokio::test]
-async fn server_exits_on_signal_while_slow_clients_are_connected() {
+async fn explain_http_server_exits_on_a_signal_while_slow_clients_are_connected() {
     for (name, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let mut child = start("explain --serve");
         let mut lines =

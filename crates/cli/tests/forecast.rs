@@ -8,7 +8,7 @@ use klamm_protocol::ErrorCode;
 /// Every combination of leader, ISR, ELR, last known ELR, live brokers and offline replicas, for up
 /// to three replicas, with and without the ELR feature.
 #[test]
-fn election_forecast_matches_the_controller_in_every_state() {
+fn predicted_election_result_matches_the_controller_for_every_partition_state() {
     let assignment = [2, 3, 1].map(BrokerId);
     for size in 1..=assignment.len() {
         let replicas = &assignment[..size];
@@ -55,7 +55,7 @@ fn election_forecast_matches_the_controller_in_every_state() {
                             leader != replicas[0],
                             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE
                         ),
-                        "{partition:?}, live {live:?}"
+                        "wrong preferred election forecast: {partition:?}, live {live:?}"
                     );
                     assert_eq!(
                         forecast_unclean(&cluster, &partition),
@@ -64,7 +64,7 @@ fn election_forecast_matches_the_controller_in_every_state() {
                             leader == BrokerId::NONE,
                             ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE
                         ),
-                        "{partition:?}, live {live:?}"
+                        "wrong unclean election forecast: {partition:?}, live {live:?}"
                     );
                 }
             }

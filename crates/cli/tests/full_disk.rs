@@ -22,7 +22,7 @@ const RECORDS: usize = 32;
 async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> String {
     let described = admin.describe_cluster(Default::default()).await;
     let id = described
-        .expect("request should succeed")
+        .expect("DescribeCluster should succeed")
         .cluster_id
         .expect("cluster id should be set");
     let controller = cluster
@@ -62,7 +62,7 @@ async fn create(admin: &Admin) {
         ..NewTopic::new(TOPIC, 1, 3)
     };
     let created = admin.create_topics(&[topic], Default::default()).await;
-    assert!(created.expect("request should succeed")[TOPIC].is_ok());
+    assert!(created.expect("CreateTopics should succeed")[TOPIC].is_ok());
 }
 
 /// The broker reports the disk error, leadership fails over, and no acknowledged record is lost.
@@ -102,7 +102,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     producer.close().await;
     let finished = tokio::time::timeout(PATIENCE, broker).await;
     let finished = finished
-        .expect("broker should exit")
+        .expect("broker should exit when its disk is full")
         .expect("task should not panic");
     assert_eq!(finished.code, Some(1), "{finished}");
     let data = dir.path().join("data");
@@ -136,7 +136,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
                 .value()
                 .expect("record should have a value")
                 .to_vec();
-            found.push(String::from_utf8(value).expect("output should be UTF-8"));
+            found.push(String::from_utf8(value).expect("record value should be UTF-8"));
         }
     }
     assert!(

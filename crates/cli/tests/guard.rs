@@ -91,7 +91,7 @@ impl Running {
         let line = self.line(message).await;
         let (_, rest) = line
             .split_once(&format!(" {key}="))
-            .expect("log line should contain the field");
+            .expect("log line should contain the requested key=value field");
         rest.split(' ').next().unwrap_or_default().to_owned()
     }
 
@@ -191,7 +191,7 @@ async fn guard_fences_a_broker_once_per_sigkill_but_not_after_a_clean_shutdown()
 }
 
 #[tokio::test]
-async fn guard_dry_run_and_check_do_not_fence_the_broker() {
+async fn guard_does_not_fence_the_broker_in_dry_run_or_check_mode() {
     let cluster = Cluster::start().await;
     let (broker, guard) = (cluster.broker(), cluster.guard("--dry-run"));
     guard.armed(&broker).await;
@@ -211,7 +211,7 @@ async fn guard_dry_run_and_check_do_not_fence_the_broker() {
     let row = |text: &str, name: &str| {
         let result = text.lines().find_map(|line| line.strip_prefix(name));
         result
-            .expect("check output should contain the row")
+            .expect("guard --check should print the requested table row")
             .trim()
             .to_owned()
     };

@@ -54,7 +54,7 @@ fn outline(history: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_includes_failovers_from_before_the_latest_snapshot() {
+async fn leader_history_includes_failovers_from_before_the_latest_metadata_snapshot() {
     let mut cluster = EmbeddedCluster::builder()
         .brokers(2)
         .property("metadata.log.max.record.bytes.between.snapshots", "1")
@@ -86,7 +86,11 @@ async fn history_includes_failovers_from_before_the_latest_snapshot() {
         ("1-2,5", &json!([])),
     ] {
         let filtered = history(&format!("{dir} --partition {partitions}")).await;
-        assert_eq!(outline(&filtered), *expected, "{partitions}");
+        assert_eq!(
+            outline(&filtered),
+            *expected,
+            "wrong leader changes listed with --partition {partitions}"
+        );
     }
 
     let page = cluster.dir().join("history.html");
@@ -177,7 +181,7 @@ async fn history_starts_at_the_oldest_snapshot_after_log_segments_are_deleted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_reports_the_changes_before_a_corrupt_log_tail() {
+async fn history_reports_the_leader_changes_that_precede_a_corrupt_metadata_log_tail() {
     let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [_, dir] = sources(&cluster);
     create_topic(&cluster, "orders", &[1]).await;
@@ -205,7 +209,7 @@ async fn history_reports_the_changes_before_a_corrupt_log_tail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_rejects_an_invalid_log_source_or_time_range() {
+async fn history_rejects_an_invalid_directory_bootstrap_address_or_time_range() {
     let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [live, dir] = sources(&cluster);
     let broker = cluster.bootstrap_servers();
@@ -226,7 +230,7 @@ async fn history_rejects_an_invalid_log_source_or_time_range() {
 }
 
 #[tokio::test]
-async fn only_valid_segment_file_names_are_read() {
+async fn history_ignores_log_files_that_are_not_named_like_segments() {
     for name in [
         "1.log",
         "0.log",

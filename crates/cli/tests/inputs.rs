@@ -15,7 +15,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn utf16_files_are_read() {
+async fn command_config_and_election_json_files_may_be_utf16_encoded() {
     for bom in ["", "\u{feff}"] {
         let cluster = cluster().await;
         let temp = tempfile::tempdir().unwrap();
@@ -38,7 +38,7 @@ async fn utf16_files_are_read() {
 }
 
 #[tokio::test]
-async fn config_providers_read_allowed_files_and_hide_their_values() {
+async fn config_provider_enforces_allowed_paths_and_keeps_values_out_of_error_messages() {
     let cluster = cluster().await;
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().display();
@@ -73,7 +73,7 @@ async fn config_providers_read_allowed_files_and_hide_their_values() {
 }
 
 #[tokio::test]
-async fn oversized_files_are_rejected() {
+async fn oversized_config_and_election_json_files_are_rejected() {
     let cluster = cluster().await;
     let sparse = tempfile::NamedTempFile::new().unwrap();
     sparse.as_file().set_len(129 << 20).unwrap();
@@ -110,7 +110,7 @@ async fn unmatched_topic_regex_error_suggests_a_glob() {
 }
 
 #[tokio::test]
-async fn node_commands_accept_each_config_flag_and_resolve_overrides() {
+async fn server_broker_and_controller_commands_resolve_config_providers_in_overrides() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "node.id=1
         config.providers=e

@@ -57,7 +57,7 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
 }
 
 #[tokio::test]
-async fn sigterm_and_sighup_report_partial_results() {
+async fn elect_reports_partial_results_on_sigterm_and_sighup() {
     // With a handler here, children do not inherit an ignored SIGHUP from the test runner.
     let _handler = tokio::signal::unix::signal(SignalKind::hangup()).unwrap();
     assert_partial_report(Signal::TERM, 143).await;
@@ -67,7 +67,7 @@ async fn sigterm_and_sighup_report_partial_results() {
 }
 
 #[tokio::test]
-async fn sighup_is_ignored_under_nohup() {
+async fn elect_ignores_sighup_under_nohup() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} {PREFERRED} --batch-size 1 --pause 300ms",
@@ -101,7 +101,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
 }
 
 #[tokio::test]
-async fn ctrl_c_before_the_response_reports_unknown_outcomes() {
+async fn ctrl_c_before_the_elect_leaders_response_reports_the_results_as_unknown() {
     let cluster = cluster().await;
     cluster
         .server

@@ -91,7 +91,7 @@ async fn elr_is_unknown_without_the_describe_topic_partitions_api() {
 }
 
 #[tokio::test]
-async fn watch_without_a_terminal_appends_reports_until_ctrl_c() {
+async fn leaders_watch_mode_appends_reports_until_ctrl_c_if_stdout_is_not_a_terminal() {
     let cluster = cluster().await;
     let line = format!("leaders {} --output json --watch 100ms", cluster.flag());
     let mut child = start(&line);
@@ -101,7 +101,7 @@ async fn watch_without_a_terminal_appends_reports_until_ctrl_c() {
             .next_line()
             .await
             .expect("output should be readable")
-            .expect("watch should print a report");
+            .expect("leaders --watch should print a report");
         assert!(
             line.starts_with("{\"counts\":") && line.ends_with("]}"),
             "{line}"
@@ -114,7 +114,7 @@ async fn watch_without_a_terminal_appends_reports_until_ctrl_c() {
 }
 
 #[tokio::test]
-async fn watch_resumes_after_an_error() {
+async fn leaders_watch_mode_resumes_after_a_failed_metadata_request() {
     let cluster = cluster().await;
     let config = file("watch.properties", "retries=0\n");
     let config = config.display();
@@ -129,14 +129,14 @@ async fn watch_resumes_after_an_error() {
         .next_line()
         .await
         .expect("output should be readable")
-        .expect("watch should print a report");
+        .expect("leaders --watch should print a report");
     cluster.break_off();
     let error = loop {
         let line = talk
             .next_line()
             .await
             .expect("output should be readable")
-            .expect("watch should report an error");
+            .expect("leaders --watch should report an error");
         if !is_stale_warning(&line) {
             break line;
         }
@@ -147,14 +147,14 @@ async fn watch_resumes_after_an_error() {
         .next_line()
         .await
         .expect("output should be readable")
-        .expect("watch should print a report")
+        .expect("leaders --watch should print a report")
         .is_empty()
     {}
     lines
         .next_line()
         .await
         .expect("output should be readable")
-        .expect("watch should print a report");
+        .expect("leaders --watch should print a report");
     interrupt(&child);
     assert_eq!(finish(child).await.code, Some(130));
 }
@@ -171,7 +171,7 @@ async fn leaders_watch_exits_quietly_when_stdout_is_closed() {
         .next_line()
         .await
         .expect("output should be readable")
-        .expect("watch should print a report");
+        .expect("leaders --watch should print a report");
     drop(lines);
     let finished = tokio::time::timeout(Duration::from_secs(20), finish(child)).await;
     let finished = finished.expect("klamm should exit when stdout is closed");

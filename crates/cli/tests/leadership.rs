@@ -258,7 +258,7 @@ fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_waits_for_the_drained_broker_to_rejoin_the_isr() {
+async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_leaders_back() {
     let mut f = Fixture::new(EVEN).await;
     let before = f.partitions().await;
     expect![[r#"
@@ -299,7 +299,7 @@ async fn restore_waits_for_the_drained_broker_to_rejoin_the_isr() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rerun_completes_a_leadership_plan_interrupted_by_a_signal() {
+async fn rerunning_drain_balance_apply_or_restore_after_a_signal_completes_the_moves() {
     let f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for with in [Signal::INT, Signal::KILL] {
@@ -310,10 +310,14 @@ async fn rerun_completes_a_leadership_plan_interrupted_by_a_signal() {
         ] {
             f.interrupt(command, with).await;
             f.run(command).await;
-            assert_eq!(f.counts().await, counts, "{command}");
+            assert_eq!(
+                f.counts().await,
+                counts,
+                "wrong leader counts after rerunning {command}"
+            );
             f.interrupt("restore @p", with).await;
             f.run("restore @p").await;
-            assert_eq!(f.partitions().await, before, "{command}");
+            assert_eq!(f.partitions().await, before, "restore must undo {command}");
         }
     }
     f.interrupt("balance --max-moves 2 --plan @p", Signal::KILL)
@@ -325,7 +329,7 @@ async fn rerun_completes_a_leadership_plan_interrupted_by_a_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rerun_of_drain_or_balance_avoids_a_failed_broker() {
+async fn rerunning_drain_or_balance_moves_no_leader_to_a_broker_that_has_failed() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for (command, counts) in [
@@ -334,15 +338,19 @@ async fn rerun_of_drain_or_balance_avoids_a_failed_broker() {
     ] {
         f.fail_broker_3_during(command).await;
         f.run(command).await;
-        assert_eq!(f.counts().await, counts, "{command}");
+        assert_eq!(
+            f.counts().await,
+            counts,
+            "wrong leader counts after rerunning {command}"
+        );
         f.revive(3).await;
         f.run("restore @p").await;
-        assert_eq!(f.partitions().await, before, "{command}");
+        assert_eq!(f.partitions().await, before, "restore must undo {command}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_and_restore_resume_after_a_broker_failure() {
+async fn applying_or_restoring_a_drain_plan_can_be_resumed_after_a_broker_failure() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     f.run("drain 1 --dry-run --plan @p").await;
@@ -390,7 +398,7 @@ async fn rerun_completes_an_interrupted_leadership_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn overlapping_drains_must_be_restored_in_reverse_order() {
+async fn drains_of_brokers_that_share_partitions_must_be_undone_in_reverse_order() {
     let f = Fixture::new(&[EVEN, &EVEN[..1]].concat()).await;
     // The second drain returns this partition to its original order.
     f.reassign(6, &[1, 2]).await;
@@ -433,7 +441,7 @@ async fn drain_and_restore_skip_concurrently_reassigned_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn invalid_plans_and_arguments_leave_the_cluster_unchanged() {
+async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchanged() {
     let f = Fixture::new(EVEN).await;
     f.run("drain 1 --plan @p").await;
     let drained = f.partitions().await;
@@ -504,7 +512,7 @@ async fn invalid_plans_and_arguments_leave_the_cluster_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unapplied_plan_can_be_replaced() {
+async fn plan_file_from_a_dry_run_can_be_overwritten_by_another_plan() {
     let f = Fixture::new(EVEN).await;
     for command in ["drain 1", "balance", "drain 3", "drain 2"] {
         f.run(&format!("{command} --plan @p --dry-run")).await;
@@ -514,7 +522,7 @@ async fn unapplied_plan_can_be_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unknown_partition_fails_apply_and_restore() {
+async fn apply_and_restore_fail_if_the_plan_file_lists_a_nonexistent_partition() {
     let f = Fixture::new(EVEN).await;
     f.run("drain 1 --plan @p --dry-run").await;
     let mut plan: Value = serde_json::from_slice(&fs::read(f.expand("@p")).unwrap()).unwrap();
@@ -528,7 +536,7 @@ async fn unknown_partition_fails_apply_and_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_partitions_affected_by_stopping_a_node() {
+async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_under_min_isr() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check", 0, "healthy").await;
     // Leading a partition does not make a stop unsafe.
@@ -580,7 +588,7 @@ async fn check_reports_partitions_affected_by_stopping_a_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elect_waits_for_preferred_replicas_and_saves_plans() {
+async fn elect_can_wait_for_the_preferred_replica_or_save_a_plan_to_apply_later() {
     let mut f = Fixture::new(EVEN).await;
     let elect = "elect --election-type preferred --all-topic-partitions";
     f.kill(3).await;
@@ -612,7 +620,7 @@ async fn elect_waits_for_preferred_replicas_and_saves_plans() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn weighted_balance_moves_only_partitions_with_load() {
+async fn leader_balance_by_size_or_produce_rate_moves_only_partitions_with_records() {
     let f = Fixture::new(SKEWED).await;
     f.expect("balance --weight size", 0, "weight 0").await;
     let producer = Producer::connect(f.config.clone(), Default::default())
@@ -712,7 +720,7 @@ async fn restore_distinguishes_unauthorized_topics_from_deleted_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_prompt_mentions_waiting_for_an_offline_broker() {
+async fn restore_confirmation_prompt_says_that_it_will_wait_for_an_offline_broker() {
     let mut f = Fixture::new(&[&[3, 1, 2]]).await;
     f.run("drain 3 --plan @p").await;
     f.kill(3).await;

@@ -83,7 +83,7 @@ async fn exit_code(mut child: Child) -> Option<i32> {
 }
 
 #[tokio::test]
-async fn cluster_survives_blocked_closed_or_full_stderr() {
+async fn embedded_cluster_keeps_serving_if_stderr_is_blocked_closed_or_full() {
     let (blocked, _reader) = blocked();
     for stderr in unwritable().into_iter().chain([blocked]) {
         let mut child = up("", Stdio::piped(), stderr);
@@ -94,7 +94,7 @@ async fn cluster_survives_blocked_closed_or_full_stderr() {
 }
 
 #[tokio::test]
-async fn cluster_survives_blocked_closed_or_full_stdout() {
+async fn embedded_cluster_keeps_serving_if_stdout_is_blocked_closed_or_full() {
     let (blocked, _reader) = blocked();
     for stdout in unwritable().into_iter().chain([blocked]) {
         let mut child = up("", stdout, Stdio::piped());
@@ -120,7 +120,7 @@ async fn forwarded_admin_request_is_logged_with_the_client_principal_and_host() 
 }
 
 #[tokio::test]
-async fn startup_failure_exits_even_if_stderr_is_blocked() {
+async fn process_exits_on_a_startup_failure_even_if_stderr_is_blocked() {
     let (stderr, _reader) = blocked();
     let child = up(
         "--property queued.max.request.bytes=1G",

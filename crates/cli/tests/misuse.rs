@@ -6,7 +6,7 @@ use expect_test::expect;
 use crate::support::{file, klamm};
 
 #[tokio::test]
-async fn usage_errors_exit_with_2_and_empty_stdout() {
+async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
     let all = "--election-type preferred --all-topic-partitions";
     let server = "--bootstrap-server 127.0.0.1:1";
     let mut shown = String::new();
@@ -42,7 +42,10 @@ async fn usage_errors_exit_with_2_and_empty_stdout() {
     ] {
         let finished = klamm(&line).await;
         assert_eq!(finished.code, Some(2), "{line}\n{finished}");
-        assert_eq!(finished.stdout, "", "{line}");
+        assert_eq!(
+            finished.stdout, "",
+            "klamm {line} must print nothing to stdout"
+        );
         // The help printed for a missing subcommand has its own snapshot.
         let stderr = if line.is_empty() {
             "(help)\n"
@@ -248,7 +251,7 @@ async fn input_file_errors_include_path_and_line() {
 }
 
 #[tokio::test]
-async fn wrong_process_role_suggests_the_matching_command() {
+async fn process_roles_mismatch_error_suggests_the_subcommand_for_the_configured_role() {
     let config = |name: &str, roles: &str, listeners: &str| {
         let text = format!(
             "node.id=1\nprocess.roles={roles}\nlisteners={listeners}\n\
@@ -307,7 +310,7 @@ async fn wrong_process_role_suggests_the_matching_command() {
 }
 
 #[tokio::test]
-async fn help_and_version_exit_with_0() {
+async fn help_version_man_and_completions_print_to_stdout_and_exit_with_code_0() {
     for line in [
         "--help",
         "--version",
@@ -320,7 +323,7 @@ async fn help_and_version_exit_with_0() {
         assert_eq!(
             (finished.code, finished.stderr.as_str()),
             (Some(0), ""),
-            "{line}"
+            "klamm {line} must exit with code 0 and empty stderr"
         );
         assert!(!finished.stdout.is_empty(), "{line} must print to stdout");
     }
@@ -329,11 +332,12 @@ async fn help_and_version_exit_with_0() {
 }
 
 #[tokio::test]
-async fn man_pages_can_be_installed() {
+async fn man_command_writes_the_man_pages_to_the_given_directory() {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     let finished = klamm(&format!("man --dir {}", dir.display())).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let page = std::fs::read_to_string(dir.join("klamm-elect.1")).expect("page should be readable");
+    let page =
+        std::fs::read_to_string(dir.join("klamm-elect.1")).expect("man page should be readable");
     assert!(page.contains(".TH klamm-elect 1"), "{page}");
     let finished = klamm("man --dir /nonexistent").await;
     assert_eq!(finished.code, Some(1), "{finished}");

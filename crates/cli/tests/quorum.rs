@@ -153,7 +153,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn quorum_status_fails_for_a_voter_that_has_just_stopped() {
+async fn quorum_status_reports_a_degraded_quorum_if_a_voter_is_lagging() {
     let f = Fixture::new(&[1, 2, 3], &[9], &[3]).await;
     expect![[r#"
         NODE  ROLE      STATE      LAG  DIRECTORY               ENDPOINTS
@@ -238,7 +238,7 @@ async fn quorum_status_fails_for_a_voter_with_diverged_metadata() {
 }
 
 #[tokio::test]
-async fn status_ignores_lagging_observers() {
+async fn quorum_status_is_healthy_despite_a_lagging_observer() {
     let f = Fixture::new(&[1], &[9], &[9]).await;
     expect![[r#"
         {"ok":true,"leader":1,"leader_epoch":7,"high_watermark":42,"dynamic":true,"tolerated_failures":0,"replicas":[{"id":1,"role":"leader","caught_up":true,"log_end_offset":42,"lag":0,"directory_id":"AQEBAQEBAQEBAQEBAQEBAQ","endpoints":[]},{"id":9,"role":"observer","caught_up":false,"log_end_offset":40,"lag":2,"directory_id":"CQkJCQkJCQkJCQkJCQkJCQ","endpoints":[]}]}
@@ -318,7 +318,7 @@ async fn voter_is_not_added_if_another_running_node_has_its_node_id() {
 }
 
 #[tokio::test]
-async fn failed_unregistration_reports_whether_a_voter_was_removed() {
+async fn failed_controller_unregistration_reports_whether_the_voter_was_removed() {
     let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
     f.expect("remove 1003 --unregister", 1, "the voters are unchanged")
         .await;

@@ -63,7 +63,7 @@ impl Home {
         while !is_serving || feature_warnings == 0 {
             let line = timeout(PATIENCE, lines.next_line()).await;
             let line = line
-                .expect("a startup line is missing")
+                .expect("timed out waiting for the startup log lines")
                 .expect("output should be UTF-8");
             let line = line.expect("node should log that it is serving");
             if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {

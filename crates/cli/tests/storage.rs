@@ -51,7 +51,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn info_shows_the_directories_written_by_format() {
+async fn info_command_lists_the_log_directories_that_the_format_command_initialized() {
     let node = Node::new("log.retention.hours=1\nlog.retention.hour=1");
     let words = format!("format CONFIG --cluster-id {CLUSTER} --standalone");
     expect![[r#"
@@ -124,7 +124,7 @@ async fn info_shows_the_directories_written_by_format() {
 }
 
 #[tokio::test]
-async fn unformatted_missing_and_foreign_directories_are_reported() {
+async fn log_dirs_that_are_unformatted_missing_or_from_another_cluster_are_reported() {
     let node = Node::new("");
     let root = node.dir.path();
     fs::create_dir(root.join("a")).expect("directory should be created");
@@ -165,7 +165,7 @@ async fn unformatted_missing_and_foreign_directories_are_reported() {
 }
 
 #[tokio::test]
-async fn random_cluster_id_is_generated() {
+async fn format_writes_a_random_cluster_id_to_meta_properties() {
     let id = klamm("random-uuid").await;
     assert_eq!((id.code, id.stdout.trim_end().len()), (Some(0), 22));
     let node = Node::new("");
@@ -181,7 +181,7 @@ async fn random_cluster_id_is_generated() {
 }
 
 #[tokio::test]
-async fn format_usage_errors_exit_with_2() {
+async fn format_command_usage_errors_exit_with_code_2() {
     let node = Node::new("num.partitions=0\nmin.insync.replicas=0");
     let format = format!("format CONFIG --cluster-id {CLUSTER}");
     expect![[r#"

@@ -69,7 +69,7 @@ async fn ctrl_c_at_the_prompt_cancels_the_election() {
 }
 
 #[tokio::test]
-async fn yes_flag_and_scripts_skip_the_prompt() {
+async fn unclean_election_does_not_prompt_with_the_yes_flag_or_without_a_terminal() {
     let asked_nobody = |text: &str| !text.contains("[y/N]") && text.contains("may lose records");
     let one = cluster().await;
     let terminal = Terminal::start(&format!("{} --yes", unclean(&one)), SIZE);
@@ -116,7 +116,7 @@ async fn progress_bar_is_shown_during_a_batched_election_and_then_cleared() {
 }
 
 #[tokio::test]
-async fn ctrl_c_during_a_pause_reports_partial_results() {
+async fn ctrl_c_on_a_terminal_between_election_batches_reports_partial_results() {
     let cluster = cluster().await;
     let flags = "--election-type preferred --topic moved --partition all";
     let line = format!("elect {} {flags} --batch-size 1 --pause 1h", cluster.flag());
@@ -138,7 +138,7 @@ async fn ctrl_c_during_a_pause_reports_partial_results() {
 }
 
 #[tokio::test]
-async fn leaders_watch_refreshes_in_place_until_ctrl_c() {
+async fn leaders_watch_mode_redraws_the_terminal_in_place_until_ctrl_c() {
     let cluster = cluster().await;
     let line = format!("leaders {} --watch 100ms --topic moved", cluster.flag());
     let mut terminal = Terminal::start(&line, SIZE);
@@ -157,12 +157,12 @@ async fn leaders_watch_refreshes_in_place_until_ctrl_c() {
     assert_eq!(text.matches("\u{1b}[2J").count(), 1, "{text:?}");
     assert!(
         !text.contains("\u{1b}[?25l"),
-        "watch must not hide the cursor"
+        "leaders --watch must not hide the cursor"
     );
 }
 
 #[tokio::test]
-async fn watch_is_marked_stale_while_the_broker_hangs() {
+async fn leaders_watch_mode_marks_its_report_as_stale_while_a_metadata_request_hangs() {
     let cluster = cluster().await;
     let line = format!("leaders {} --watch 100ms --timeout 1h", cluster.flag());
     let mut terminal = Terminal::start(&line, SIZE);
@@ -173,7 +173,7 @@ async fn watch_is_marked_stale_while_the_broker_hangs() {
 }
 
 #[tokio::test]
-async fn watch_keeps_the_last_report_after_an_error() {
+async fn leaders_watch_mode_keeps_showing_the_last_report_after_a_metadata_error() {
     let cluster = cluster().await;
     let config = file("terminal.properties", "retries=0\n");
     let config = config.display();
@@ -194,7 +194,7 @@ async fn watch_keeps_the_last_report_after_an_error() {
 }
 
 #[tokio::test]
-async fn drill_status_is_redrawn_in_place_and_cleared() {
+async fn failover_drill_status_is_redrawn_in_place_and_cleared_before_the_report() {
     let line = "drill --partitions 6 --rate 200 --calm 3s";
     let mut terminal = Terminal::start(line, SIZE);
     terminal.expect("6 partitions, each with a leader").await;
@@ -215,7 +215,7 @@ async fn drill_status_is_redrawn_in_place_and_cleared() {
 }
 
 #[tokio::test]
-async fn ctrl_c_stops_the_drill_and_clears_its_status() {
+async fn ctrl_c_stops_the_failover_drill_and_clears_its_status_lines() {
     let mut terminal = Terminal::start("drill --calm 600s --rate 100", SIZE);
     terminal.expect("records/s acknowledged").await;
     terminal.press(CTRL_C).await;

@@ -41,7 +41,7 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 }
 
 #[tokio::test]
-async fn refused_connection_is_reported() {
+async fn connection_refused_by_the_bootstrap_server_is_reported() {
     // A socket that does not listen refuses connections, and keeps other tests off its port.
     let socket = TcpSocket::new_v4().expect("failed to create a socket");
     socket
@@ -90,7 +90,7 @@ async fn disconnect_during_api_versions_is_reported() {
 }
 
 #[tokio::test]
-async fn secured_listener_error_suggests_command_config() {
+async fn plaintext_connection_to_a_tls_or_sasl_listener_suggests_command_config() {
     let tls_alert = &[21, 3, 3, 0, 2, 2, 80];
     let tls_port = answering(tls_alert).await;
     let sasl = cluster().await;
@@ -125,7 +125,7 @@ async fn secured_listener_error_suggests_command_config() {
 }
 
 #[tokio::test]
-async fn bootstrap_address_of_an_http_server_is_reported() {
+async fn connection_error_says_when_the_bootstrap_address_is_an_http_server() {
     let port = answering(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -138,7 +138,7 @@ async fn bootstrap_address_of_an_http_server_is_reported() {
 }
 
 #[tokio::test]
-async fn non_kafka_response_is_reported() {
+async fn correlation_id_mismatch_error_suggests_that_the_server_is_not_kafka() {
     let port = answering(&[0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).await;
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
@@ -175,7 +175,7 @@ async fn election_timeout_suggests_checking_the_controller_quorum() {
 }
 
 #[tokio::test]
-async fn controller_timeout_reports_partial_results() {
+async fn elect_reports_partial_results_if_the_controller_returns_request_timed_out() {
     let cluster = cluster().await;
     cluster.server.on(|_, request: ElectLeadersRequest| {
         assert!(
@@ -275,7 +275,7 @@ async fn refused_with(code: ErrorCode) -> String {
 }
 
 #[tokio::test]
-async fn top_level_election_error_is_reported_with_advice() {
+async fn top_level_elect_leaders_error_code_is_reported_with_troubleshooting_advice() {
     let refused = refused_with(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
     expect![[r#"
         --- stderr
@@ -295,7 +295,7 @@ async fn top_level_election_error_is_reported_with_advice() {
 }
 
 #[tokio::test]
-async fn rejected_second_elect_leaders_request_fails_with_partial_results() {
+async fn elect_reports_partial_results_if_its_second_elect_leaders_request_is_rejected() {
     let many = vec![part(2, &[1, 2], &[2, 1]); 5_002];
     let cluster = FakeCluster::start(&[1, 2], &[("a", many)]).await;
     cluster.server.on(|_, request: ElectLeadersRequest| {

@@ -52,7 +52,7 @@ async fn admin(ready: &Value) -> Admin {
 }
 
 #[tokio::test]
-async fn up_serves_requests_until_sigint_and_then_deletes_its_temporary_directory() {
+async fn embedded_cluster_serves_requests_until_sigint_and_then_deletes_its_temp_dir() {
     let (child, ready) = up("--brokers 2").await;
     assert_eq!(ready["brokers"].as_array().map(Vec::len), Some(2));
     assert_eq!(ready["is_temporary"], true);
@@ -79,7 +79,7 @@ async fn up_serves_requests_until_sigint_and_then_deletes_its_temporary_director
 
 /// Its nodes have more files and sockets open than that.
 #[tokio::test]
-async fn up_raises_a_low_soft_limit_on_open_files() {
+async fn embedded_cluster_starts_despite_a_low_soft_limit_on_open_files() {
     let (child, _) = ready(start_within("-Sn 64", "up --port 0 --output json")).await;
     signal(&child, Signal::INT);
     let finished = finish(child).await;
@@ -88,7 +88,7 @@ async fn up_raises_a_low_soft_limit_on_open_files() {
 
 /// Each of 450 replicas has three files, and more clients come than there may be sockets.
 #[tokio::test]
-async fn up_serves_many_partitions_under_a_low_hard_limit_on_open_files() {
+async fn embedded_cluster_serves_many_partitions_under_a_low_hard_limit_on_open_files() {
     const PARTITIONS: i32 = 150;
     let (child, ready) = ready(start_within("-n 256", "up --port 0 --output json")).await;
     let admin = admin(&ready).await;
@@ -158,7 +158,7 @@ async fn up_serves_many_partitions_under_a_low_hard_limit_on_open_files() {
 }
 
 #[tokio::test]
-async fn up_keeps_topics_when_restarted_on_the_same_data_directory() {
+async fn embedded_cluster_keeps_topics_when_restarted_on_the_same_data_directory() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let flags = format!("--brokers 1 --dir {}", dir.path().display());
     let (child, ready) = up(&flags).await;
@@ -186,7 +186,7 @@ async fn up_keeps_topics_when_restarted_on_the_same_data_directory() {
 }
 
 #[tokio::test]
-async fn invalid_options_are_usage_errors() {
+async fn invalid_embedded_cluster_options_are_usage_errors() {
     for (flags, said) in [
         ("--brokers 0", "must be an integer from 1 to 99"),
         ("--controllers 0", "must be an integer from 1 to 9\n"),
@@ -216,7 +216,7 @@ async fn invalid_options_are_usage_errors() {
 
 /// Nobody who runs `klamm up` has written listeners or log.dirs.
 #[tokio::test]
-async fn up_startup_errors_refer_to_cli_flags_instead_of_broker_configs() {
+async fn embedded_cluster_startup_errors_refer_to_cli_flags_instead_of_broker_configs() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("failed to bind a free port");
     let address = taken.local_addr().expect("socket should be bound");
     let reason = std::net::TcpListener::bind(address).expect_err("port should already be in use");
@@ -294,7 +294,7 @@ async fn sigint_during_startup_leaves_no_temporary_files() {
 }
 
 #[tokio::test]
-async fn up_rejects_a_broker_count_below_that_of_the_existing_data_directory() {
+async fn embedded_cluster_refuses_to_restart_with_fewer_brokers_than_its_data_dir_has() {
     let temp = tempfile::tempdir().expect("failed to create a temporary directory");
     let dir = temp.path().display();
     let (child, _) = up(&format!("--brokers 2 --dir {dir}")).await;
@@ -312,7 +312,7 @@ async fn up_rejects_a_broker_count_below_that_of_the_existing_data_directory() {
 }
 
 #[tokio::test]
-async fn up_creates_topics_advertises_the_given_host_and_keeps_topics_on_restart() {
+async fn embedded_cluster_applies_the_topic_and_advertised_host_flags_across_restarts() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let flags = format!(
         "--brokers 2 --advertised-host localhost --dir {}",

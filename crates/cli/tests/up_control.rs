@@ -142,7 +142,7 @@ async fn killed_leader_fails_over_and_regains_leadership_by_preferred_election()
 }
 
 #[tokio::test]
-async fn injected_faults_apply_before_the_response_and_do_not_block_shutdown() {
+async fn control_api_injects_faults_synchronously_and_they_do_not_block_shutdown() {
     let up = Up::start("--brokers 4 --controllers 3").await;
     up.node(4, "stop").await;
     for (id, action) in [
@@ -206,7 +206,11 @@ async fn invalid_control_api_requests_return_the_cause_and_change_nothing() {
             actual == status && error.contains(cause),
             "{line} {body}: {actual} {response}"
         );
-        assert_eq!(up.statuses().await, before, "{line}");
+        assert_eq!(
+            up.statuses().await,
+            before,
+            "{line} must not change any node status"
+        );
         assert_eq!(
             up.ok("GET /api/state", "").await["client_faults"],
             json!([])
@@ -329,7 +333,11 @@ async fn control_api_rejects_a_bad_token_host_or_origin_and_an_oversized_body() 
         (format!("{valid}sec-fetch-site: same-site\r\n"), 403),
         (format!("{valid}content-length: 1000000000\r\n"), 413),
     ] {
-        assert_eq!(up.send(kill, &headers, "").await.0, status, "{headers}");
+        assert_eq!(
+            up.send(kill, &headers, "").await.0,
+            status,
+            "wrong HTTP status for headers {headers}"
+        );
     }
     let chunked = format!("{valid}transfer-encoding: chunked\r\n");
     let body = format!("1001\r\n{}\r\n0\r\n\r\n", " ".repeat(0x1001));
@@ -359,7 +367,7 @@ async fn closing_standard_input_stops_the_cluster_and_deletes_its_data() {
 }
 
 #[tokio::test]
-async fn shutdown_does_not_wait_for_a_killed_broker() {
+async fn embedded_cluster_shutdown_does_not_wait_for_a_killed_broker() {
     let flags = "--failover kafka --topic orders:3 --property broker.session.timeout.ms=600000";
     let up = Up::start(flags).await;
     up.node(1, "kill").await;
@@ -368,7 +376,7 @@ async fn shutdown_does_not_wait_for_a_killed_broker() {
 }
 
 #[tokio::test]
-async fn topic_config_is_applied_or_rejected() {
+async fn topic_config_flag_is_rejected_if_malformed_or_different_from_the_existing_topic() {
     let dir = tempfile::tempdir().unwrap();
     let topic = format!(
         "--brokers 1 --dir {} --topic orders:1",
@@ -390,7 +398,7 @@ async fn topic_config_is_applied_or_rejected() {
 }
 
 #[tokio::test]
-async fn occupied_control_port_is_an_error() {
+async fn embedded_cluster_fails_to_start_if_the_control_api_port_is_in_use() {
     let occupied = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = occupied.local_addr().unwrap();
     let finished = klamm(&format!("up --port 0 --control {address}")).await;

@@ -48,7 +48,7 @@ impl Shell<'_> {
             let report: Value = serde_json::from_str(&report).expect("output should be JSON");
             let partitions = report["partitions"]
                 .as_array()
-                .expect("value should be a JSON array")
+                .expect("partitions should be a JSON array")
                 .clone();
             let matching = partitions.iter().enumerate().filter(|(i, p)| holds(*i, p));
             if matching.count() == 6 {
@@ -62,7 +62,7 @@ impl Shell<'_> {
 }
 
 #[tokio::test]
-async fn documented_walk_through_drains_and_restores_a_broker() {
+async fn tutorial_commands_move_leaders_off_a_broker_and_back_as_documented() {
     let lines = PAGE.lines().zip(PAGE.lines().skip(1));
     let steps: Vec<_> = lines
         .filter_map(|(line, next)| Some((line.strip_prefix("$ ")?, next)))
@@ -77,7 +77,7 @@ async fn documented_walk_through_drains_and_restores_a_broker() {
         history,
     ] = steps[..]
     else {
-        panic!("the page's commands do not match this test: {steps:?}");
+        panic!("the tutorial's commands do not match this test: {steps:?}");
     };
     let directory = tempfile::tempdir().expect("failed to create a temporary directory");
     let mut shell = Shell {

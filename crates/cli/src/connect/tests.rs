@@ -23,13 +23,13 @@ fn server(list: &str) -> ConnectionArgs {
 
 #[track_caller]
 fn refused(args: &ConnectionArgs, text: &str, expected: &Expect) {
-    let problem = join(args, text).expect_err("input should be rejected");
+    let problem = join(args, text).expect_err("invalid connection settings should be rejected");
     assert_eq!(problem.exit(), crate::ui::exit::Exit::Misuse);
     expected.assert_eq(&problem.to_string());
 }
 
 #[test]
-fn flags_override_the_properties_file() {
+fn command_line_flags_override_the_client_properties_file() {
     let text = "bootstrap.servers=file:1\ndefault.api.timeout.ms=45000\nclient.id=ops";
     let (target, warnings) = join(&server("flag:2"), text).expect("config should be accepted");
     assert!(warnings.is_empty());
@@ -49,7 +49,7 @@ fn flags_override_the_properties_file() {
 }
 
 #[test]
-fn default_timeouts_match_apache_kafka() {
+fn default_client_timeouts_match_apache_kafka() {
     let (target, _) = join(&server("a:1"), "").expect("config should be accepted");
     assert_eq!(target.timeout(), Duration::from_secs(30));
     assert_eq!(
@@ -102,7 +102,7 @@ fn command_line_overrides_the_bootstrap_environment_variable() {
 }
 
 #[test]
-fn ignored_properties_produce_warnings() {
+fn unknown_and_unused_client_properties_produce_warnings() {
     let (_, warnings) =
         join(&server("a:1"), "foo=1\nssl.key.password=hunter2").expect("config should be accepted");
     expect![[r#"

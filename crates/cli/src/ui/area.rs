@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redraw_overwrites_the_previous_lines() {
+    fn terminal_status_redraw_overwrites_the_previous_lines() {
         let area = Area::default();
         let lines = ["a".to_owned(), "b".to_owned()];
         assert_eq!(area.anew(&lines), "\ra\x1b[K\r\nb\x1b[K\r\n\x1b[J");

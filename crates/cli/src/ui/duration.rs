@@ -110,7 +110,11 @@ mod tests {
         );
         for text in ["", "s", "-1s", "1s ago", "1us", "1mo", "30S"] {
             let write = "expected a number and a unit: 500ms, 30s, 5m or 1h";
-            assert_eq!(parse(text), Err(write.to_owned()), "{text:?}");
+            assert_eq!(
+                parse(text),
+                Err(write.to_owned()),
+                "duration {text:?} must be rejected"
+            );
         }
         let long = Err("too long: at most 24 days, such as 596h".to_owned());
         assert_eq!(parse("2147483648ms"), long);

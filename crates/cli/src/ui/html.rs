@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sixteen_brokers_have_distinct_colours() {
+    fn html_reports_give_sixteen_brokers_distinct_colours() {
         let brokers = Vec::from_iter((1..=16).map(BrokerId));
         let values = brokers.iter().map(|&id| {
             let class = colour(&brokers, id);

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn log_queue_overflow_is_dropped_and_reported_once() {
+    fn logger_drops_lines_when_its_queue_is_full_and_reports_the_count_once() {
         let queue = LogQueue::new(4);
         for line in ["a", "b", "c", "d", "e"] {
             queue.push(line);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_writes_are_reported_when_the_sink_recovers() {
+    fn logger_reports_lines_lost_to_write_errors_after_the_next_successful_write() {
         let queue = LogQueue::new(100);
         for line in ["a", "b"] {
             queue.push(line);

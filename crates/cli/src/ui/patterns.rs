@@ -200,7 +200,7 @@ mod tests {
     fn invalid_topic_names_are_rejected() {
         let error = |text: &str| {
             text.parse::<TopicArg>()
-                .expect_err("input should be rejected")
+                .expect_err("invalid topic name should be rejected")
         };
         assert_eq!(error(""), "topic name must not be empty");
         assert_eq!(

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn long_table_is_truncated_only_on_a_terminal() {
+    fn table_with_many_rows_is_truncated_only_on_a_terminal() {
         let table = "row\n".repeat(41);
         assert_eq!(first_rows(table.clone(), Look::default()), table);
         let terminal = Look {

@@ -125,7 +125,7 @@ async fn check_ignores_stale_metadata_from_the_bootstrap_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_detects_failed_nodes_before_they_are_fenced() {
+async fn health_check_detects_killed_controllers_and_a_killed_but_unfenced_broker() {
     let mut f = unfenced(3).await;
     let active = f.cluster.active_controller().await;
     let standbys = f.cluster.controllers().map(|(id, _)| id);
@@ -144,7 +144,7 @@ async fn check_detects_failed_nodes_before_they_are_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn excluded_topic_does_not_fail_the_stop_check() {
+async fn safe_to_stop_check_ignores_topics_that_match_the_exclude_topic_flag() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     f.create("scratch", &[&[2]]).await;
     f.expect("check --stop 2 --exclude-topic x", 1, "x matches no topic")
@@ -155,7 +155,7 @@ async fn excluded_topic_does_not_fail_the_stop_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stop_check_passes_during_elections_reassignments_and_topic_creation() {
+async fn safe_to_stop_check_passes_during_elections_reassignments_and_topic_creation() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     let (producer, is_done) = (producer(&f).await, AtomicBool::new(false));
     let load = async {
@@ -183,7 +183,7 @@ async fn stop_check_passes_during_elections_reassignments_and_topic_creation() {
 }
 
 #[tokio::test]
-async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
+async fn broker_address_that_leads_to_another_cluster_fails_check_only_in_strict_mode() {
     let apis = [
         (MetadataRequest::KEY, MetadataRequest::STABLE),
         (
@@ -233,7 +233,7 @@ async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_waits_for_the_settle_period_only_after_a_failure() {
+async fn check_waits_for_the_cluster_to_stay_healthy_only_after_a_failed_attempt() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check --wait 1h --settle 1h", 0, "healthy").await;
     f.kill(3).await;
@@ -246,7 +246,7 @@ async fn check_waits_for_the_settle_period_only_after_a_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn risk_warnings_do_not_fail_the_health_check() {
+async fn min_isr_and_empty_broker_warnings_do_not_fail_the_health_check() {
     let f = Fixture::new(&[&[1, 2]]).await;
     f.expect("check", 0, "topic t needs all 2 replicas").await;
     f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)

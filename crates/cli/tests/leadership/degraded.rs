@@ -61,7 +61,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_command_elects_a_dead_broker_before_it_is_fenced() {
+async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced() {
     let mut f = Fixture::with(&[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]], NO_FENCING).await;
     f.run("drain 1 --plan @p").await;
     f.reassign(2, &[1, 3, 2]).await;
@@ -96,7 +96,7 @@ async fn no_command_elects_a_dead_broker_before_it_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_continues_if_the_drained_broker_hangs() {
+async fn leadership_drain_completes_if_the_drained_broker_hangs_midway() {
     let mut f = Fixture::with(SKEWED, NO_FENCING).await;
     let child = f
         .start_until("drain 1 --plan @p --batch-size 6 --pause 2s", "wave 1 of")
@@ -111,7 +111,7 @@ async fn drain_continues_if_the_drained_broker_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_through_a_stale_broker_uses_the_current_assignment() {
+async fn drain_uses_the_current_assignment_if_the_bootstrap_broker_has_stale_metadata() {
     let mut f = Fixture::with(&[&[2, 1, 3], &[1, 3, 2]], NO_FENCING).await;
     f.cluster
         .part(BrokerId(3), EmbeddedCluster::CONTROLLER)
@@ -131,7 +131,7 @@ async fn drain_through_a_stale_broker_uses_the_current_assignment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_fails_while_the_broker_still_leads_a_selected_partition() {
+async fn drain_fails_if_the_broker_becomes_leader_of_a_topic_created_during_the_drain() {
     let mut f = Fixture::new(SKEWED).await;
     f.create("single", &[&[1]]).await;
     let drain = "drain 1 --plan @p --exclude-topic sing*";
@@ -186,7 +186,7 @@ async fn drain_and_restore_report_missing_acl_permissions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transfer_of_an_offline_partition_suggests_recover() {
+async fn leadership_transfer_of_an_offline_partition_suggests_the_recover_command() {
     let mut f = Fixture::new(&[&[1, 2]]).await;
     f.kill(2).await;
     f.kill(1).await;

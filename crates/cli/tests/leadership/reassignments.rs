@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stuck_reassignments_are_explained_and_cancelled() {
+async fn reassignments_to_a_down_broker_are_listed_as_stuck_and_can_be_cancelled() {
     let mut f = Fixture::new(&[&[1, 2] as &[i32]; 3]).await;
     f.expect("reassignments", 0, "no reassignments found").await;
     f.kill(3).await;

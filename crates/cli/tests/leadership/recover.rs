@@ -177,7 +177,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn recover_elects_the_best_logs_and_restores_the_order() {
+async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_order() {
     let f = Fixture::offline().await;
     expect![[r#"
         PARTITION  BROKER  STATE   EPOCH  END OFFSET  DISCARDS  RESULT
@@ -245,7 +245,7 @@ async fn recover_elects_the_best_logs_and_restores_the_order() {
 }
 
 #[tokio::test]
-async fn second_run_completes_an_interrupted_recovery() {
+async fn rerunning_an_interrupted_unclean_recovery_restores_the_original_replica_order() {
     let f = Fixture::offline().await;
     let mut journal = RecoveryJournal::default();
     f.abandon(&mut journal, 0, &[3, 2, 1]).await;
@@ -265,7 +265,7 @@ async fn second_run_completes_an_interrupted_recovery() {
 }
 
 #[tokio::test]
-async fn replicas_are_read_again_after_the_confirmation() {
+async fn unclean_recovery_rechecks_replica_logs_after_the_user_confirms() {
     let mut f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
     terminal.expect("Continue? [y/N] ").await;
@@ -293,7 +293,7 @@ async fn replicas_are_read_again_after_the_confirmation() {
 }
 
 #[tokio::test]
-async fn recovery_fails_if_a_broker_is_fenced_during_the_command() {
+async fn unclean_recovery_fails_if_a_broker_is_fenced_while_the_command_runs() {
     let mut f = Fixture::offline_with(&[
         ("broker.session.timeout.ms", "12000"),
         ("klamm.broker.connection.loss.grace.ms", "0"),
@@ -308,7 +308,7 @@ async fn recovery_fails_if_a_broker_is_fenced_during_the_command() {
 }
 
 #[tokio::test]
-async fn recovery_fails_if_an_unplanned_replica_is_elected() {
+async fn unclean_recovery_fails_if_a_concurrent_election_picks_another_replica() {
     let f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(RECOVER), (140, 50));
     terminal.expect("Continue? [y/N] ").await;
@@ -322,7 +322,7 @@ async fn recovery_fails_if_an_unplanned_replica_is_elected() {
 }
 
 #[tokio::test]
-async fn stale_broker_does_not_make_a_partition_offline() {
+async fn unclean_recovery_ignores_stale_metadata_that_shows_a_partition_as_offline() {
     let mut f = Fixture::offline().await;
     let controller = EmbeddedCluster::CONTROLLER;
     f.cluster.part(BrokerId(2), controller).unwrap();
@@ -340,7 +340,7 @@ async fn stale_broker_does_not_make_a_partition_offline() {
 }
 
 #[tokio::test]
-async fn missing_permissions_leave_partitions_unchanged() {
+async fn unclean_recovery_changes_nothing_without_topic_read_or_cluster_alter_acl() {
     let f = Fixture::offline().await;
     let command = format!("{RECOVER} --partition 0 --yes");
     f.deny(ResourceType::Topic, "t", Operation::Read).await;
@@ -359,7 +359,7 @@ async fn missing_permissions_leave_partitions_unchanged() {
 }
 
 #[tokio::test]
-async fn recovery_to_a_chosen_broker_reports_group_offsets_beyond_log_end() {
+async fn unclean_recovery_reports_committed_offsets_beyond_the_new_log_end_offset() {
     let f = Fixture::offline().await;
     f.create("__consumer_offsets", &[&[2, 3]]).await;
     f.commit(2, &[(0, 25), (2, 10)]).await;
@@ -375,7 +375,7 @@ async fn recovery_to_a_chosen_broker_reports_group_offsets_beyond_log_end() {
 }
 
 #[tokio::test]
-async fn group_that_the_user_may_not_describe_leaves_a_partition_unverified() {
+async fn recovery_reports_committed_offsets_as_unverified_without_group_describe_acl() {
     let f = Fixture::offline().await;
     f.create("__consumer_offsets", &[&[2, 3]]).await;
     f.commit(2, &[(0, 35)]).await;
@@ -389,7 +389,7 @@ async fn group_that_the_user_may_not_describe_leaves_a_partition_unverified() {
 }
 
 #[tokio::test]
-async fn lower_min_isr_is_not_advised_while_it_would_erase_an_elr() {
+async fn recovery_does_not_advise_lowering_min_isr_if_that_would_clear_a_needed_elr() {
     let orders: &[&[i32]] = &[&[1, 2, 3], &[1, 2, 3]];
     let mut f = Fixture::with(orders, &[("min.insync.replicas", "2")]).await;
     f.stop_all_and_restart_broker_2().await;
@@ -405,7 +405,7 @@ async fn lower_min_isr_is_not_advised_while_it_would_erase_an_elr() {
 }
 
 #[tokio::test]
-async fn unregistered_broker_is_removed_only_on_request() {
+async fn recovery_removes_an_unregistered_replica_only_with_the_remove_replica_flag() {
     let f = Fixture::offline().await;
     let unregister = UnregisterBrokerRequest {
         broker_id: 1,
@@ -456,7 +456,7 @@ async fn commands_after_recovery(min_isr: &str) -> String {
 }
 
 #[tokio::test]
-async fn recovery_report_lists_follow_up_admin_commands() {
+async fn unclean_recovery_prints_commands_to_abort_transactions_and_reset_group_offsets() {
     let (one, two) = tokio::join!(commands_after_recovery("1"), commands_after_recovery("2"));
     expect![[r#"
         kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
@@ -474,7 +474,7 @@ async fn recovery_report_lists_follow_up_admin_commands() {
 }
 
 #[tokio::test]
-async fn strict_recovery_verifies_the_cluster_in_each_wave() {
+async fn strict_recovery_aborts_if_describe_configs_is_denied_after_confirmation() {
     let f = Fixture::offline().await;
     let mut terminal = Terminal::start(&f.line(&format!("{RECOVER} --strict")), (80, 50));
     terminal.expect("Continue? [y/N] ").await;
@@ -494,7 +494,7 @@ async fn strict_recovery_verifies_the_cluster_in_each_wave() {
 }
 
 #[tokio::test]
-async fn recover_waits_for_a_dead_leader_that_is_not_fenced_yet() {
+async fn unclean_recovery_waits_for_a_dead_leader_that_is_not_fenced_yet() {
     let properties = [
         ("klamm.broker.connection.loss.grace.ms", "0"),
         ("broker.session.timeout.ms", "6000"),

@@ -107,7 +107,7 @@ impl Fixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_restarts_each_node_once_and_restores_partition_leaders() {
+async fn rolling_restart_restarts_each_node_once_and_restores_partition_leaders() {
     let mut f = Fixture::rollable().await;
     let before = f.partitions().await;
     let command = format!("{ROLL} --controllers --parallel 3 --settle 0s --strict");
@@ -143,7 +143,7 @@ async fn roll_restarts_each_node_once_and_restores_partition_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_aborts_if_a_node_restart_cannot_be_confirmed() {
+async fn rolling_restart_aborts_if_the_restart_command_fails_hangs_or_has_no_effect() {
     let f = Fixture::rollable().await;
     for (command, cause) in [
         ("false", "the restart command failed (exit status: 1)"),
@@ -179,7 +179,7 @@ async fn roll_aborts_if_a_node_restart_cannot_be_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_does_not_mistake_an_idle_disconnect_or_an_election_for_a_restart() {
+async fn rolling_restart_does_not_count_an_idle_disconnect_or_an_election_as_a_restart() {
     let f = Fixture::rollable_with(&[("connections.max.idle.ms", "2000")]).await;
     let mut roll = start(&f.line(&format!("{ROLL} 1 --wait 6s")));
     f.request_of(&mut roll).await.unwrap().exit(0);
@@ -190,7 +190,7 @@ async fn roll_does_not_mistake_an_idle_disconnect_or_an_election_for_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_does_not_stop_the_restart_command() {
+async fn ctrl_c_during_a_rolling_restart_does_not_kill_the_running_restart_command() {
     let f = Fixture::rollable().await;
     // A terminal signals both klamm and the command.
     let script = "kill -INT $PPID $$; kill -HUP $$; echo started";
@@ -250,7 +250,11 @@ impl SeededRoll {
             .line(&format!("{ROLL} {flags} --settle 300ms --wait 8s"));
         let (mut roll, deadline) = (start(&line), Instant::now() + 3 * PATIENCE);
         loop {
-            assert!(Instant::now() < deadline, "roll timed out: {:#?}", this.log);
+            assert!(
+                Instant::now() < deadline,
+                "rolling restart timed out: {:#?}",
+                this.log
+            );
             this.run_scheduled().await;
             if let Some(request) = this.f.next_request() {
                 this.handle(&request, &mut roll).await;
@@ -280,7 +284,7 @@ impl SeededRoll {
         self.requested = Some(node);
         assert!(
             !self.f.finished().contains(&node),
-            "a finished node must not be restarted again: {:#?}",
+            "a node must not be restarted again after its restart completed: {:#?}",
             self.log
         );
         let is_known = |since: Instant, by_command| by_command || now - since >= Self::BLIND_SPOT;
@@ -365,7 +369,7 @@ impl SeededRoll {
 
 /// `KLAMM_FULL=1` runs 100 seeds, ten at a time.
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_with_random_faults_never_stops_a_node_while_a_peer_is_down() {
+async fn rolling_restart_with_random_faults_never_stops_a_node_while_a_peer_is_down() {
     let is_full = std::env::var("KLAMM_FULL").is_ok_and(|it| it != "0");
     let seeds = Vec::from_iter(if is_full { 0..100 } else { 0..2 });
     for seeds in seeds.chunks(10) {

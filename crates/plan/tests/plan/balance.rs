@@ -100,26 +100,34 @@ fn leader_balance_matches_the_brute_force_optimum() {
         assert_eq!(
             score(&before, &leaders(&after), options.goal),
             best,
-            "seed {seed}"
+            "seed {seed}: leader balance must match the brute-force optimum"
         );
     }
 }
 
 #[test]
-fn balance_is_idempotent_and_restorable() {
+fn leader_balance_is_idempotent_and_can_be_undone() {
     for seed in 0..60 {
         for goal in [Goal::BrokersThenTopics, Goal::Brokers, Goal::Weight] {
             let before = healthy(&mut Rng::with_seed(seed), 300);
             let mut plan = balance(&before, &options(goal)).unwrap();
             let after = apply(&mut plan, &before);
-            assert_eq!(balanced(&after, &options(goal)), after, "seed {seed}");
-            assert_eq!(restore(&mut plan, &after), before, "seed {seed}");
+            assert_eq!(
+                balanced(&after, &options(goal)),
+                after,
+                "seed {seed}: a second balance must change nothing"
+            );
+            assert_eq!(
+                restore(&mut plan, &after),
+                before,
+                "seed {seed}: restore must undo the balance"
+            );
         }
     }
 }
 
 #[test]
-fn balance_is_not_undone_by_preferred_leader_election() {
+fn leader_balance_is_not_undone_by_preferred_leader_election() {
     for seed in 0..200 {
         let after = balanced(
             &degraded(&mut Rng::with_seed(seed), 30),
@@ -128,13 +136,17 @@ fn balance_is_not_undone_by_preferred_leader_election() {
         for partition in
             partitions(&after).filter(|p| !p.reassigning && p.isr.contains(&p.replicas[0]))
         {
-            assert_eq!(partition.leader, Some(partition.replicas[0]), "seed {seed}");
+            assert_eq!(
+                partition.leader,
+                Some(partition.replicas[0]),
+                "seed {seed}: an in-sync preferred replica must be the leader"
+            );
         }
     }
 }
 
 #[test]
-fn balance_respects_max_moves_and_never_increases_the_imbalance() {
+fn leader_balance_respects_max_moves_and_never_increases_the_imbalance() {
     for seed in 0..300 {
         for goal in [Goal::BrokersThenTopics, Goal::Brokers, Goal::Weight] {
             let before = degraded(&mut Rng::with_seed(seed), 40);
@@ -168,7 +180,7 @@ fn balance_with_max_moves_takes_leaders_from_the_busiest_broker_first() {
 }
 
 #[test]
-fn weighted_balance_gives_a_heavy_partition_a_dedicated_leader() {
+fn weighted_leader_balance_dedicates_a_broker_to_a_heavily_loaded_partition() {
     let mut before = cluster(2, &[&[1, 2][..]; 4]);
     before.partition_mut("t", 2).unwrap().weight = 3;
     let after = balanced(&before, &options(Goal::Weight));
@@ -194,14 +206,22 @@ fn balance_rejects_unknown_racks_unknown_brokers_and_excluding_all_brokers() {
 }
 
 #[test]
-fn superseding_balance_plan_can_be_restored_and_reapplied() {
+fn undoing_a_repeated_leader_balance_restores_the_state_before_the_first_run() {
     for seed in 0..100 {
         let before = healthy(&mut Rng::with_seed(seed), 30);
         let mut first = balance(&before, &BalanceOptions::default()).unwrap();
         let after = apply(&mut first, &before);
         let mut second = balance(&after, &BalanceOptions::default()).unwrap();
         second.supersede(&first, &after).unwrap();
-        assert_eq!(restore(&mut second, &after), before, "seed {seed}");
-        assert_eq!(apply(&mut second, &before), after, "seed {seed}");
+        assert_eq!(
+            restore(&mut second, &after),
+            before,
+            "seed {seed}: restore must undo both balance runs"
+        );
+        assert_eq!(
+            apply(&mut second, &before),
+            after,
+            "seed {seed}: reapplying the plan must give the balanced state"
+        );
     }
 }

@@ -12,7 +12,7 @@ fn kinds(findings: impl IntoIterator<Item = Finding>) -> Vec<FindingKind> {
 }
 
 #[test]
-fn stop_check_reports_partitions_that_would_be_offline_or_under_min_isr() {
+fn safe_to_stop_check_reports_partitions_that_would_be_offline_or_under_min_isr() {
     let mut cluster = cluster(4, &[&[1, 2, 3], &[4]]);
     cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(check_health(&cluster, None), []);
@@ -23,7 +23,7 @@ fn stop_check_reports_partitions_that_would_be_offline_or_under_min_isr() {
 }
 
 #[test]
-fn stop_check_counts_only_caught_up_voters() {
+fn safe_to_stop_check_counts_only_caught_up_voters_towards_the_quorum_majority() {
     let cluster = cluster(1, &[]);
     let mut quorum = Quorum::default();
     (quorum.voters, quorum.caught_up) = (ids(&[7, 8, 9]), ids(&[7, 8]));
@@ -36,7 +36,7 @@ fn stop_check_counts_only_caught_up_voters() {
 }
 
 #[test]
-fn regression_check_reports_only_new_health_problems() {
+fn cluster_health_comparison_reports_only_problems_that_did_not_exist_before() {
     let before = cluster(3, &[&[1, 2, 3]]);
     let mut after = before.clone();
     after.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
@@ -51,7 +51,7 @@ fn regression_check_reports_only_new_health_problems() {
     assert_eq!(
         regression(&before, &cluster(3, &[&[1, 2]])),
         None,
-        "a completed reassignment must not count as a regression"
+        "a completed reassignment must not count as a new health problem"
     );
 }
 
@@ -68,7 +68,7 @@ fn stopping_an_out_of_sync_replica_is_safe_unless_the_partition_is_offline() {
 }
 
 #[test]
-fn stop_check_uses_the_min_isr_config_of_the_next_leader() {
+fn safe_to_stop_check_uses_the_min_isr_config_of_the_broker_that_would_become_leader() {
     let mut cluster = cluster(3, &[&[1, 2, 3]]);
     let topic = cluster.topics.get_mut("t").unwrap();
     topic.min_isr = 3;

@@ -21,7 +21,7 @@ fn steps(plan: &Plan, cluster: &Cluster) -> Vec<Step> {
 }
 
 #[test]
-fn drain_orders_drained_replicas_last_and_reports_unmovable_leaders_as_blocked() {
+fn drain_puts_the_broker_last_in_replica_lists_and_reports_leaders_that_cannot_move() {
     for seed in 0..500 {
         let before = degraded(&mut Rng::with_seed(seed), 30);
         let brokers = &[1, 3][..=seed as usize % 2];
@@ -77,13 +77,13 @@ fn drain_spreads_leaders_as_evenly_as_brute_force() {
         assert_eq!(
             score(&before, &leaders(&after), Goal::default()),
             best,
-            "seed {seed}"
+            "seed {seed}: leaders must be spread as evenly as by brute force"
         );
     }
 }
 
 #[test]
-fn restore_reverts_a_drain_that_was_interrupted_and_replanned() {
+fn restore_undoes_a_leadership_drain_that_was_interrupted_and_rerun() {
     for seed in 0..500 {
         let rng = &mut Rng::with_seed(seed);
         let before = healthy(rng, 30);
@@ -113,13 +113,17 @@ fn restore_reverts_a_drain_that_was_interrupted_and_replanned() {
         for (partition, original) in partitions_mut(&mut now).zip(partitions(&before)) {
             partition.isr.clone_from(&original.isr);
         }
-        assert_eq!(restore(&mut plan, &now), before, "seed {seed}");
+        assert_eq!(
+            restore(&mut plan, &now),
+            before,
+            "seed {seed}: restore must undo the interrupted drain"
+        );
         assert_eq!(plan.state(), State::Restored);
     }
 }
 
 #[test]
-fn overlapping_drains_restore_in_reverse_order_or_report_the_conflict() {
+fn drains_that_share_partitions_are_undone_in_reverse_order_or_report_a_conflict() {
     for seed in 0..500 {
         let before = healthy(&mut Rng::with_seed(seed), 8);
         let mut first = drain(&before, &[1]);
@@ -127,16 +131,26 @@ fn overlapping_drains_restore_in_reverse_order_or_report_the_conflict() {
         let mut second = drain(&one, &[2]);
         let both = apply(&mut second, &one);
         let reversed = restore(&mut first.clone(), &restore(&mut second.clone(), &both));
-        assert_eq!(reversed, before, "seed {seed}");
+        assert_eq!(
+            reversed, before,
+            "seed {seed}: restoring in reverse order must undo both drains"
+        );
 
         let early = restore(&mut first, &both);
         let is_refused = steps(&first, &early).contains(&Step::Blocked(Obstacle::Reordered));
-        assert_eq!(is_refused, first.state() != State::Restored, "seed {seed}");
+        assert_eq!(
+            is_refused,
+            first.state() != State::Restored,
+            "seed {seed}: restore must be incomplete exactly if replicas were reordered"
+        );
         let mut end = restore(&mut second, &early);
         if is_refused {
             end = restore(&mut first, &end);
         }
-        assert_eq!(end, before, "seed {seed}");
+        assert_eq!(
+            end, before,
+            "seed {seed}: restoring both plans must undo both drains"
+        );
     }
 }
 
@@ -207,13 +221,13 @@ fn resumed_drain_spreads_leaders_as_evenly_as_an_uninterrupted_drain() {
         assert_eq!(
             evenness(&second.forecast(&now)),
             evenness(&complete),
-            "seed {seed}"
+            "seed {seed}: a resumed drain must spread leaders as evenly as an uninterrupted one"
         );
     }
 }
 
 #[test]
-fn retry_of_a_blocked_restore_detects_replicas_reordered_by_a_later_drain() {
+fn retried_restore_skips_a_partition_whose_replicas_a_later_drain_has_reordered() {
     let before = cluster(2, &[&[1, 2]]);
     let mut first = drain(&before, &[1]);
     let one = apply(&mut first, &before);
@@ -249,7 +263,7 @@ fn repeated_restore_skips_already_restored_partitions() {
 }
 
 #[test]
-fn any_sequence_of_drains_and_restores_can_be_undone() {
+fn restoring_all_plans_undoes_any_sequence_of_leadership_drains() {
     for seed in 0..300 {
         let rng = &mut Rng::with_seed(seed);
         let before = healthy(rng, 8);
@@ -295,9 +309,16 @@ fn any_sequence_of_drains_and_restores_can_be_undone() {
             }
             now = after;
         }
-        assert_eq!(now, before, "seed {seed}");
+        assert_eq!(
+            now, before,
+            "seed {seed}: restoring every plan must undo all drains"
+        );
         for (plan, _) in files.values() {
-            assert_eq!(plan.state(), State::Restored, "seed {seed}");
+            assert_eq!(
+                plan.state(),
+                State::Restored,
+                "seed {seed}: every plan must end in the Restored state"
+            );
         }
     }
 }
@@ -314,7 +335,7 @@ fn evenly_placed(brokers: i32) -> Cluster {
 }
 
 #[test]
-fn drained_brokers_are_still_detected_after_new_partitions_are_created() {
+fn drain_avoids_previously_drained_brokers_even_if_they_lead_newly_created_partitions() {
     for (brokers, drained) in [(3, &[1][..]), (6, &[1, 2])] {
         let mut now = evenly_placed(brokers);
         assert_eq!(drained_brokers(&now, None), ids(&[]));
@@ -337,7 +358,7 @@ fn drained_brokers_are_still_detected_after_new_partitions_are_created() {
 }
 
 #[test]
-fn partition_filter_limits_moves_but_not_drained_broker_detection() {
+fn drain_of_selected_partitions_still_avoids_previously_drained_brokers() {
     let before = evenly_placed(3);
     let mut now = apply(&mut drain(&before, &[1]), &before);
     let lists = [[2, 1, 3], [2, 1, 3], [1, 2, 3]];

@@ -7,7 +7,7 @@ use crate::{cluster, restore};
 const VERSION_1: &str = include_str!("version-1.json");
 
 #[test]
-fn version_1_plan_file_round_trips_and_can_be_restored() {
+fn version_1_plan_file_round_trips_and_restores_the_original_replica_order() {
     let mut plan = Plan::from_json(VERSION_1).unwrap();
     assert_eq!(plan.to_json(), VERSION_1);
     let interrupted = cluster(3, &[&[2, 3, 1], &[3, 2, 1], &[2, 1, 3]]);

@@ -15,7 +15,7 @@ fn view(cluster: &Cluster, broker: i32, status: BrokerStatus) -> View {
 }
 
 #[test]
-fn no_plan_makes_a_faulty_broker_the_leader_or_preferred_leader() {
+fn drain_balance_and_restore_never_make_a_faulty_broker_leader_or_preferred_leader() {
     for seed in 0..300 {
         let original = healthy(&mut fastrand::Rng::with_seed(seed), 20);
         let mut earlier = drain(&original, &ids(&[2]), &ids(&[]), None).unwrap();
@@ -48,7 +48,7 @@ fn no_plan_makes_a_faulty_broker_the_leader_or_preferred_leader() {
 }
 
 #[test]
-fn blocked_leadership_transfer_reports_the_cause() {
+fn leadership_transfer_is_blocked_by_a_hung_target_broker_or_an_offline_partition() {
     let mut now = cluster(2, &[&[1, 2]]);
     let plan = transfer(&now, "t", 0, BrokerId(2)).unwrap();
     let step = |cluster: &Cluster| plan.step(&plan.moves()[0], cluster);
@@ -64,7 +64,7 @@ fn blocked_leadership_transfer_reports_the_cause() {
 }
 
 #[test]
-fn failure_of_a_drained_or_already_faulty_broker_is_not_a_health_regression() {
+fn failure_of_a_drained_or_already_faulty_broker_does_not_count_as_a_new_problem() {
     let whole = cluster(3, &[&[2, 3, 1]]);
     let mut fenced = whole.clone();
     fenced.brokers.remove(&BrokerId(1));
@@ -98,7 +98,7 @@ fn failure_of_a_drained_or_already_faulty_broker_is_not_a_health_regression() {
 }
 
 #[test]
-fn drain_moves_a_leader_hidden_by_listener_not_found() {
+fn drain_moves_leadership_of_a_partition_whose_metadata_reports_listener_not_found() {
     let mut now = cluster(2, &[&[1, 2]]);
     now.brokers.remove(&BrokerId(1));
     let partition = now.partition_mut("t", 0).unwrap();
@@ -112,7 +112,7 @@ fn drain_moves_a_leader_hidden_by_listener_not_found() {
 }
 
 #[test]
-fn broker_with_unknown_log_dirs_is_assumed_to_lead_unauthorized_partitions() {
+fn broker_without_a_describe_log_dirs_result_is_assumed_to_lead_unauthorized_topics() {
     let mut view = View::new(cluster(3, &[]));
     for id in [1, 2] {
         view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(Vec::new());

@@ -29,25 +29,25 @@ fn partition(cluster: &Cluster) -> &Partition {
 }
 
 #[test]
-fn metadata_merge_prefers_a_higher_leader_epoch_over_the_majority() {
+fn merging_metadata_responses_prefers_a_higher_leader_epoch_over_the_majority() {
     let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(2, 3, &[3]));
     assert_eq!(merge(&[&old, &old, &new], &[]), (new, ids(&[1, 2])));
 }
 
 #[test]
-fn metadata_merge_prefers_the_leaders_shrunk_isr_over_the_majority() {
+fn merging_metadata_responses_prefers_the_leaders_shrunk_isr_over_the_majority() {
     let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(1, 1, &[1, 2]));
     assert_eq!(merge(&[&new, &old, &old], &[]), (new, ids(&[2, 3])));
 }
 
 #[test]
-fn metadata_merge_ignores_the_larger_isr_of_a_stale_leader() {
+fn merging_metadata_responses_ignores_the_larger_isr_of_a_stale_leader() {
     let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(1, 1, &[1, 2]));
     assert_eq!(merge(&[&old, &new, &new], &[]), (new, ids(&[1])));
 }
 
 #[test]
-fn metadata_merge_ignores_a_majority_that_lags_behind_the_metadata_log() {
+fn merging_metadata_responses_ignores_a_majority_that_lags_behind_the_metadata_log() {
     let old = snapshot(1, 1, &[1, 2, 3]);
     let mut new = old.clone();
     new.partition_mut("t", 0).unwrap().replicas = ids(&[2, 3, 1]);
@@ -55,13 +55,13 @@ fn metadata_merge_ignores_a_majority_that_lags_behind_the_metadata_log() {
 }
 
 #[test]
-fn metadata_merge_ignores_brokers_with_empty_metadata() {
+fn merging_metadata_responses_ignores_brokers_with_empty_metadata() {
     let (empty, full) = (Cluster::new("test"), snapshot(1, 1, &[1, 2, 3]));
     assert_eq!(merge(&[&empty, &empty, &full], &[]), (full, ids(&[1, 2])));
 }
 
 #[test]
-fn metadata_merge_ignores_leader_epochs_from_before_a_topic_was_recreated() {
+fn merging_metadata_responses_ignores_leader_epochs_from_before_a_topic_was_recreated() {
     let (mut deleted, created) = (snapshot(9, 3, &[3]), snapshot(0, 1, &[1, 2, 3]));
     deleted.topics.get_mut("t").unwrap().id = "AAAAAAAAAAAAAAAAAAAACA".parse().ok();
     let (merged, differing) = merge(&[&created, &created, &deleted], &[]);
@@ -70,7 +70,7 @@ fn metadata_merge_ignores_leader_epochs_from_before_a_topic_was_recreated() {
 }
 
 #[test]
-fn topic_on_which_all_brokers_agree_is_stored_once() {
+fn identical_topic_metadata_from_several_brokers_is_kept_in_memory_only_once() {
     let mut snapshots = Snapshots::default();
     let mut latest = Cluster::new("test");
     for id in 1..=3 {

@@ -87,7 +87,7 @@ fn recovery_plan_lists_each_replica_and_the_records_its_election_would_lose() {
 }
 
 #[test]
-fn recovery_with_equal_logs_needs_no_replica_reorder_even_during_a_reassignment() {
+fn unclean_recovery_during_a_reassignment_is_allowed_only_without_a_replica_reorder() {
     let mut case = Case::new();
     case.partition().reassigning = true;
     assert_eq!(case.election(), Err(RecoveryObstacle::Reassigning));
@@ -133,7 +133,7 @@ fn live_elr_member_or_last_known_leader_takes_precedence_over_replica_order() {
 }
 
 #[test]
-fn recovery_removes_only_stopped_brokers_and_only_when_it_reorders_replicas() {
+fn recovery_removes_replicas_only_from_stopped_brokers_and_only_if_it_must_reorder() {
     let mut case = Case::new();
     case.options.remove = ids(&[1, 2]);
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2])))));
@@ -180,7 +180,7 @@ fn recovery_keeps_the_replica_of_a_broker_that_restarts_before_the_removal() {
 }
 
 #[test]
-fn recovery_orders_the_specified_leader_before_a_broker_missing_from_metadata() {
+fn recovery_puts_the_chosen_leader_first_even_if_an_earlier_replica_is_not_in_metadata() {
     let mut case = Case::new();
     case.cluster.brokers.remove(&BrokerId(2));
     case.logs.insert(BrokerId(2), Err("no listener".to_owned()));
@@ -189,7 +189,7 @@ fn recovery_orders_the_specified_leader_before_a_broker_missing_from_metadata() 
 }
 
 #[test]
-fn recovery_journal_entry_is_ignored_after_an_external_partition_change() {
+fn recovery_discards_the_saved_replica_order_after_a_reassignment_or_topic_id_change() {
     let changes: [fn(&mut Case); 3] = [
         |case| case.partition().replicas = ids(&[2, 1, 3]),
         |case| case.partition().reassigning = true,
@@ -243,7 +243,11 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
                 elections += 1;
                 partition.replicas = election.order.unwrap_or(partition.replicas);
                 let winner = forecast_unclean(&case.cluster, &partition);
-                assert_eq!(winner, Ok(election.leader), "seed {seed}");
+                assert_eq!(
+                    winner,
+                    Ok(election.leader),
+                    "seed {seed}: the unclean election must elect the planned leader"
+                );
                 assert!(
                     is_best(election.leader),
                     "seed {seed}: the new leader must have the most recent log"
@@ -253,7 +257,7 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
             }
             Err(RecoveryObstacle::HasLeader) => assert!(
                 partition.leader.is_some(),
-                "seed {seed}: HasLeader was returned for a leaderless partition"
+                "seed {seed}: recovery must not report HasLeader for a leaderless partition"
             ),
             Err(RecoveryObstacle::NoLiveReplica) => assert!(
                 ends.is_empty(),
@@ -263,10 +267,10 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
                 let winner = forecast_unclean(&case.cluster, &partition).unwrap();
                 assert!(
                     !is_best(winner),
-                    "seed {seed}: Overruled was returned although the best log would be elected"
+                    "seed {seed}: recovery was refused although Kafka elects the most recent log"
                 );
             }
-            Err(other) => panic!("seed {seed}: unexpected recovery obstacle: {other}"),
+            Err(other) => panic!("seed {seed}: recovery was refused unexpectedly: {other}"),
         }
     }
     assert!(
@@ -276,7 +280,7 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
 }
 
 #[test]
-fn starting_broker_blocks_recovery_unless_another_leader_is_specified() {
+fn unclean_recovery_is_blocked_while_a_broker_starts_unless_another_leader_is_chosen() {
     let mut case = Case::new();
     let partition = case.partition();
     partition.reported_isr.clear();

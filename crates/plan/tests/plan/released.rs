@@ -22,7 +22,7 @@ fn read(text: &str) -> Plan {
 }
 
 #[test]
-fn applied_plan_from_an_earlier_release_can_be_restored() {
+fn drain_plan_file_from_an_earlier_release_restores_the_original_replica_order() {
     let mut plan = read(include_str!("b1773334/drain.json"));
     assert_eq!(
         restore(&mut plan, &cluster(DRAINED)),
@@ -31,7 +31,7 @@ fn applied_plan_from_an_earlier_release_can_be_restored() {
 }
 
 #[test]
-fn saved_plans_from_an_earlier_release_can_be_applied() {
+fn balance_and_transfer_plan_files_from_an_earlier_release_can_be_applied() {
     for (text, second) in [
         (include_str!("b1773334/balance.json"), [1, 2, 3]),
         (include_str!("b1773334/transfer.json"), [2, 3, 1]),

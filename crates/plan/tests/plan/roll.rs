@@ -36,7 +36,7 @@ fn plan(view: &View, named: &[i32], controllers: bool, stored: Option<&RollPlan>
 }
 
 #[test]
-fn roll_restarts_nodes_rack_by_rack_and_the_active_controller_last() {
+fn rolling_restart_proceeds_rack_by_rack_and_restarts_the_active_controller_last() {
     let mut view = view();
     let (brokers, all) = (plan(&view, &[], false, None), plan(&view, &[], true, None));
     assert_eq!(steps(brokers.clone(), &view, 10, 3), "1,4,7 2,5,8 3,6,9");
@@ -49,7 +49,7 @@ fn roll_restarts_nodes_rack_by_rack_and_the_active_controller_last() {
 }
 
 #[test]
-fn roll_resumes_from_the_progress_in_its_stored_plan() {
+fn rolling_restart_resumes_from_the_progress_saved_in_its_plan_file() {
     let view = view();
     let mut stored = plan(&view, &[1, 2, 3, 10], false, None);
     stored.nodes[0].state = RollState::Finished;
@@ -75,7 +75,7 @@ fn roll_resumes_from_the_progress_in_its_stored_plan() {
 }
 
 #[test]
-fn roll_is_infeasible_if_min_isr_needs_all_replicas_but_not_if_a_replica_lags() {
+fn rolling_restart_is_rejected_if_min_isr_needs_all_replicas_but_not_if_a_replica_lags() {
     let mut view = view();
     let plan = plan(&view, &[], true, None);
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
@@ -88,7 +88,7 @@ fn roll_is_infeasible_if_min_isr_needs_all_replicas_but_not_if_a_replica_lags() 
 }
 
 #[test]
-fn finished_roll_plan_rejects_a_mix_of_restarted_and_new_nodes() {
+fn reusing_a_finished_rolling_restart_plan_rejects_a_mix_of_restarted_and_new_nodes() {
     let view = view();
     let mut stored = plan(&view, &[1, 2], false, None);
     (stored.nodes.iter_mut()).for_each(|node| node.state = RollState::Finished);

@@ -32,7 +32,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 }
 
 #[test]
-fn faulty_broker_fails_the_stop_check_only_for_brokers_that_share_its_partitions() {
+fn faulty_broker_makes_it_unsafe_to_stop_only_the_brokers_that_share_its_partitions() {
     for status in [Stale, Hung, Silent, Slow] {
         let view = with_status(3, status);
         let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
@@ -48,7 +48,7 @@ fn faulty_broker_fails_the_stop_check_only_for_brokers_that_share_its_partitions
 }
 
 #[test]
-fn unreachable_broker_makes_only_the_checks_that_depend_on_it_unverified() {
+fn safe_to_stop_check_is_inconclusive_only_if_it_depends_on_an_unreachable_broker() {
     let mut view = with_status(3, Unreachable);
     let item = Unverified::new(Some(BrokerId(3)), "broker 3", "firewall");
     view.unverified.push(item);
@@ -58,7 +58,7 @@ fn unreachable_broker_makes_only_the_checks_that_depend_on_it_unverified() {
 }
 
 #[test]
-fn stop_check_fails_if_only_stale_brokers_are_reachable() {
+fn safe_to_stop_check_fails_if_only_brokers_with_stale_metadata_are_reachable() {
     let mut view = with_status(3, Stale);
     for id in [1, 2, 4] {
         broker(&mut view, id).status = Unreachable;
@@ -67,7 +67,7 @@ fn stop_check_fails_if_only_stale_brokers_are_reachable() {
 }
 
 #[test]
-fn unauthorized_partition_fails_the_stop_check_of_its_broker_unless_excluded() {
+fn broker_hosting_a_topic_without_describe_acl_is_unsafe_to_stop_unless_it_is_excluded() {
     let mut view = view();
     broker(&mut view, 4).hidden.insert(("secret".into(), 0));
     assert_eq!(causes(view.check_health()), [Cause::Unreadable]);
@@ -78,7 +78,7 @@ fn unauthorized_partition_fails_the_stop_check_of_its_broker_unless_excluded() {
 }
 
 #[test]
-fn stop_check_fails_without_a_controller_majority() {
+fn safe_to_stop_check_fails_without_a_controller_majority() {
     let mut quorum = Quorum::default();
     (quorum.voters, quorum.caught_up) = (ids(&[7, 8, 9]), ids(&[7]));
     let unavailable = Controllers::Unavailable("timeout".into());
@@ -91,7 +91,7 @@ fn stop_check_fails_without_a_controller_majority() {
 }
 
 #[test]
-fn replica_in_a_failed_directory_is_not_in_sync() {
+fn health_check_treats_a_replica_in_a_failed_log_dir_as_out_of_sync() {
     let mut view = view();
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
     let (mut good, mut failed) = (LogDir::default(), LogDir::default());
@@ -128,7 +128,7 @@ fn health_check_reports_the_cause_of_each_out_of_sync_replica() {
 }
 
 #[test]
-fn stop_check_assumes_that_a_follower_missing_from_metadata_may_be_in_sync() {
+fn safe_to_stop_check_assumes_that_a_follower_missing_from_metadata_may_be_in_sync() {
     let mut cluster = cluster(1, &[&[1, 2]]);
     cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
     let mut view = View::new(cluster);
@@ -161,7 +161,7 @@ fn health_check_attributes_an_offline_partition_to_its_starting_broker() {
 }
 
 #[test]
-fn stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replicas() {
+fn safe_to_stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replicas() {
     let mut view = view();
     for (min_isr, cause) in [(2, Cause::TooManyNodes), (3, Cause::TooFewReplicas)] {
         view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
@@ -171,7 +171,7 @@ fn stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replicas() {
 }
 
 #[test]
-fn stop_check_treats_the_suspect_leader_of_a_hung_follower_as_unavailable() {
+fn safe_to_stop_check_counts_the_leader_as_unavailable_if_it_may_be_stalling_a_follower() {
     let mut view = with_status(4, Hung);
     broker(&mut view, 4).suspect = Some(BrokerId(3));
     assert_eq!(

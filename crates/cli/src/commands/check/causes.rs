@@ -210,7 +210,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn advice_for_a_faulty_broker_depends_on_the_isr_of_its_partitions() {
+    fn check_advises_killing_a_faulty_broker_only_if_its_partitions_keep_their_min_isr() {
         for (isr, is_drained, advice) in [
             (&[1, 2, 3][..], true, "kill it, and"),
             (&[1, 2], false, "need it for their min ISR"),

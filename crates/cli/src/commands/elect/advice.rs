@@ -214,9 +214,12 @@ mod tests {
     const CAN_HAPPEN: [i16; 16] = [-1, 3, 7, 13, 17, 29, 31, 35, 41, 42, 44, 56, 80, 83, 84, 89];
 
     #[test]
-    fn every_elect_leaders_error_code_has_advice() {
+    fn every_elect_leaders_error_code_has_troubleshooting_advice() {
         let codes: Vec<_> = ADVICE.iter().map(|(code, _)| *code).collect();
-        assert_eq!(codes, CAN_HAPPEN, "codes must be sorted and unique");
+        assert_eq!(
+            codes, CAN_HAPPEN,
+            "advice must list each ElectLeaders error code once, in order"
+        );
         for (code, text) in ADVICE {
             assert!(
                 text.ends_with('.'),
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn preferred_election_failure_is_explained_from_metadata() {
+    fn preferred_election_error_says_whether_the_replica_is_down_or_not_in_the_isr() {
         let cluster = cluster(
             &[1, 2],
             &[("a", 0, 1, &[3, 1], &[1]), ("a", 1, 1, &[2, 1], &[1])],

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn json_syntax_errors_include_line_and_column() {
+    fn election_json_file_syntax_errors_include_line_and_column() {
         check(
             "",
             &expect![[r#"
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn json_schema_errors_include_line_and_column() {
+    fn election_json_file_schema_errors_include_line_and_column() {
         check(
             "[]",
             &expect![[r#"
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_topic_names_are_rejected() {
+    fn election_json_file_with_an_invalid_topic_name_is_rejected() {
         for (topic, cause) in [
             ("a b", "invalid character ' ' in topic name"),
             (r"a\u001b[2J", r"invalid character '\u{1b}' in topic name"),
@@ -250,7 +250,7 @@ mod tests {
         ] {
             let text = format!(r#"{{"partitions": [{{"topic": "{topic}", "partition": 0}}]}}"#);
             let problem = parse("list.json", &text)
-                .expect_err("input should be rejected")
+                .expect_err("invalid election JSON should be rejected")
                 .to_string();
             assert!(problem.contains(cause), "{problem}");
             assert!(!problem.contains('\x1b'), "{problem}");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_partition_is_reported_once() {
+    fn duplicate_partition_in_the_election_json_file_is_reported_once() {
         let text = r#"{"partitions": [{"topic": "a", "partition": 0}, {"topic": "a", "partition": 0},
             {"topic": "b", "partition": 0}, {"topic": "a", "partition": 0}]}"#;
         check(

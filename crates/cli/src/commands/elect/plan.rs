@@ -73,7 +73,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn partitions_that_need_an_election_depend_on_the_election_type() {
+    fn only_preferred_election_selects_partitions_that_have_a_non_preferred_leader() {
         let cluster = cluster(
             &[1, 2],
             &[

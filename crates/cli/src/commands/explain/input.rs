@@ -227,12 +227,12 @@ mod tests {
 
     impl Read for Unread {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-            panic!("the input must not be read")
+            panic!("an input above the size limit must not be read")
         }
     }
 
     #[test]
-    fn input_with_oversized_length_is_rejected_without_reading() {
+    fn input_file_above_the_size_limit_is_rejected_without_being_read() {
         let source = Source {
             name: "long.bin".to_owned(),
             path: None,

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn site_regeneration_removes_only_stale_generated_files() {
+    fn regenerating_the_static_site_deletes_only_obsolete_generated_files() {
         let root = std::env::temp_dir().join(format!("klamm-site-list-{}", std::process::id()));
         let site = root.join("site");
         let count = write(&site).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     /// Files must not be deleted through a directory that was replaced by a symbolic link.
     #[cfg(unix)]
     #[test]
-    fn stale_page_cleanup_does_not_follow_symlinks() {
+    fn static_site_cleanup_does_not_delete_files_through_symlinks() {
         let root = std::env::temp_dir().join(format!("klamm-site-link-{}", std::process::id()));
         let (site, mine) = (root.join("site"), root.join("mine"));
         fs::create_dir_all(&mine).unwrap();

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axis_has_at_most_seven_round_ticks() {
+    fn history_chart_time_axis_has_at_most_seven_ticks_at_round_times() {
         let start: Timestamp = "2026-03-01T22:58:07.250Z".parse().unwrap();
         let labels = |millis: i64| {
             let end = Timestamp::from_millisecond(start.as_millisecond() + millis).unwrap();

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn watch_redraw_overwrites_the_previous_screen_line_by_line() {
+    fn leaders_watch_mode_overwrites_the_previous_screen_line_by_line() {
         assert_eq!(
             screen("header", "one\n", 4, 24),
             "\x1b[Hhea…\x1b[K\r\n\x1b[K\r\none\x1b[K\r\n\x1b[J"
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn report_is_truncated_to_terminal_height_but_keeps_its_totals() {
+    fn leaders_report_is_truncated_to_the_terminal_height_but_keeps_its_totals() {
         let report = "row\n".repeat(50) + "\nwrapped\ntotals\n";
         for height in 0..=55 {
             let screen = screen("header", &report, 80, height);

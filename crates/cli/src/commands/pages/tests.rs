@@ -22,7 +22,7 @@ fn help(path: &[&str]) -> String {
 }
 
 #[test]
-fn help_texts_match_snapshots() {
+fn help_texts_match_the_golden_files() {
     expect_file!["../../../tests/snapshots/help.txt"].assert_eq(&help(&[]));
     expect_file!["../../../tests/snapshots/help-elect.txt"].assert_eq(&help(&["elect"]));
     expect_file!["../../../tests/snapshots/help-leaders.txt"].assert_eq(&help(&["leaders"]));
@@ -55,7 +55,7 @@ fn help_texts_match_snapshots() {
 }
 
 #[test]
-fn man_pages_cover_every_command_and_match_snapshots() {
+fn man_pages_cover_every_command_and_match_the_golden_files() {
     let pages = pages(Cli::command());
     let names: Vec<_> = pages.iter().map(|page| page.name.as_str()).collect();
     let commands = [

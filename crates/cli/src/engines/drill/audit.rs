@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn audit_detects_lost_duplicated_and_reordered_records() {
+    fn failover_drill_detects_lost_duplicated_and_reordered_records() {
         let all = vec![sent(&[true, true, false, true]), sent(&[true])];
         let sound = Audit {
             sent: 5,

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn drill_history_records_broker_and_leader_changes() {
+    fn failover_drill_records_broker_outages_and_leaderless_intervals() {
         let looks = [
             snapshot(0, &[1, 2, 3], &[(-1, 0, 3), (2, 0, 3)]),
             snapshot(10, &[1, 2, 3], &[(1, 1, 3), (2, 0, 3)]),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn drill_history_is_truncated_at_the_change_limit() {
+    fn failover_drill_records_a_bounded_number_of_cluster_state_changes() {
         let mut history = History::default();
         for n in 0..MAX_CHANGES as u64 + 5 {
             let is_online = n % 2 == 0;

@@ -185,7 +185,7 @@ mod tests {
     fn render(cluster: WatchState, look: Look) -> String {
         let mut live = live(cluster);
         live.known.insert(BrokerId(2));
-        let load = live.load.clone().expect("load counters should be set");
+        let load = live.load.clone().expect("producer counters should be set");
         live.lines(Duration::from_secs(3), "", look);
         for wait in [2, 4, 600] {
             load.sent_one();
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn drill_status_shows_leaders_and_throughput() {
+    fn failover_drill_status_shows_partition_leaders_and_throughput() {
         expect![[r#"
             |   4.0 s  waiting for failover
             | leaders  2 of 4 partitions without a leader for 210 ms: 1, 3
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn leaderless_duration_is_omitted_if_there_never_was_a_leader() {
+    fn drill_status_omits_the_leaderless_duration_if_a_partition_never_had_a_leader() {
         let state = WatchState::default();
         state.update(snapshot(0, &[1], &[(1, 1, 3), (-1, 0, 3)]));
         let text = render(state, Look::default());
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn drill_status_reports_an_unreachable_cluster() {
+    fn failover_drill_status_reports_an_unreachable_cluster() {
         let state = WatchState::default();
         state.unreachable(Duration::ZERO, "connection refused".into());
         let text = render(state, Look::default());

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drill_event_messages_describe_a_broker_restart() {
+    fn failover_drill_prints_broker_leader_and_isr_changes_during_a_broker_restart() {
         let looks = [
             snapshot(20, &[1, 3], &[(-1, 2, 2), (-1, 2, 2), (3, 2, 2)]),
             snapshot(350, &[1, 3], &[(3, 3, 2), (-1, 2, 2), (3, 2, 2)]),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn long_partition_list_is_truncated_with_a_count() {
+    fn leaderless_message_lists_ten_partitions_and_counts_the_rest() {
         let led: Vec<_> = (0..13).map(|_| (1, 1, 3)).collect();
         let lost: Vec<_> = (0..13).map(|_| (-1, 2, 3)).collect();
         let changes = changes(&snapshot(0, &[1], &led), &snapshot(1, &[1], &lost));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn short_partition_list_shows_individual_durations() {
+    fn failover_message_shows_per_partition_durations_only_for_a_few_partitions() {
         let formatted = |times: &[u64]| {
             let times = times.iter().map(|time| Duration::from_millis(*time));
             let times: Vec<_> = times.enumerate().collect();

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busiest_broker_tie_goes_to_the_lowest_id() {
+    fn drill_picks_the_broker_with_the_most_leaders_and_breaks_ties_by_lowest_id() {
         let led = [3, 2, -1, 2, 3].map(|leader| (leader, 1, 3));
         let counted = snapshot(0, &[], &led).leads([1, 2, 3].map(BrokerId));
         let expected = [(BrokerId(1), 0), (BrokerId(2), 2), (BrokerId(3), 2)];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_leader_epochs_are_ignored() {
+    fn drill_ignores_metadata_responses_with_a_stale_leader_epoch() {
         let before = snapshot(0, &[1, 2], &[(1, 5, 3), (2, 7, 3), (1, 1, 3)]);
         let now = snapshot(9, &[2], &[(-1, 6, 2), (1, 6, 3)]).after(&before);
         assert_eq!(now, snapshot(9, &[2], &[(-1, 6, 2), (2, 7, 3), (1, 1, 3)]));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn killed_broker_leads_no_partitions() {
+    fn drill_treats_the_partitions_led_by_a_killed_broker_as_leaderless() {
         let reported = snapshot(9, &[1, 2], &[(1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
         let expected = snapshot(9, &[2], &[(-1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
         assert_eq!(reported.without(BrokerId(1)), expected);

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drill_topic_min_isr_tolerates_one_offline_replica() {
+    fn failover_drill_topic_has_a_min_isr_that_tolerates_one_offline_replica() {
         let plan = |brokers| DrillTopic::plan(Some("rehearsal"), 12, brokers);
         let describe = |brokers| {
             plan(brokers)
@@ -153,7 +153,7 @@ mod tests {
         );
         for brokers in [0, 1] {
             let problem = plan(brokers)
-                .expect_err("plan should fail with fewer than two brokers")
+                .expect_err("drill should require at least two brokers")
                 .to_string();
             assert!(problem.contains("online"), "{problem}");
         }

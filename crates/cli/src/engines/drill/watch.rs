@@ -274,7 +274,7 @@ mod tests {
     const TIMES: usize = 2_000;
 
     #[test]
-    fn subscriber_misses_no_event_after_its_initial_snapshot() {
+    fn cluster_event_subscriber_receives_every_change_after_the_initial_state() {
         let state = Arc::new(WatchState::default());
         let listening = Arc::new(());
         let poller = std::thread::spawn({

@@ -173,7 +173,7 @@ mod tests {
 
     /// A thread that waits for a CPU has the same state as the one that calls [`silence`].
     #[test]
-    fn process_with_a_runnable_request_thread_is_not_silent() {
+    fn guard_does_not_consider_a_broker_frozen_while_a_request_thread_is_runnable() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let _connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let process = Process::open(std::process::id().cast_signed()).unwrap();
@@ -194,7 +194,10 @@ mod tests {
             match is_silent {
                 // Other tests in this process run brokers, whose threads count too.
                 true => eventually_blocking("a silent process", has_silence),
-                false => assert!(!has_silence(), "{runnable}"),
+                false => assert!(
+                    !has_silence(),
+                    "broker must not count as frozen while thread {runnable} is runnable"
+                ),
             }
         }
     }

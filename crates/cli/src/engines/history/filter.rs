@@ -124,7 +124,11 @@ mod tests {
         let now = "2026-03-03T00:00Z".parse().unwrap();
         for text in ["2026-03-01", "2026-03-01T01:00+01:00", "2d", "48h ago"] {
             let time = parse_time(text, now).unwrap();
-            assert_eq!(time.to_string(), "2026-03-01T00:00:00Z", "{text}");
+            assert_eq!(
+                time.to_string(),
+                "2026-03-01T00:00:00Z",
+                "time {text} was parsed incorrectly"
+            );
         }
         for text in ["", "5", "2026-02-30", "2026-03-01T01:00[Europe/Vienna]"] {
             assert!(

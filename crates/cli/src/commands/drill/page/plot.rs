@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axis_has_at_most_seven_round_ticks() {
+    fn drill_plot_time_axis_has_at_most_seven_ticks_at_round_durations() {
         let at = |seconds| ticks(Duration::from_secs_f64(seconds));
         assert_eq!(at(0.4), [Duration::ZERO]);
         let ten = [0, 2, 4, 6, 8, 10].map(Duration::from_secs);

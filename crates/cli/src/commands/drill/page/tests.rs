@@ -133,7 +133,7 @@ fn render(report: &Report, history: &History, sent: &[Vec<Sent>]) -> String {
 }
 
 #[test]
-fn drill_html_page_matches_the_snapshot() {
+fn drill_html_report_matches_the_golden_file() {
     let page = render(&report(), &history(), &sent());
     // Omit the style sheets and put each element on a line to keep the snapshot readable.
     let page = page.replace(BASE_STYLE, "").replace(STYLE, "");
@@ -172,7 +172,7 @@ fn drill_html_page_escapes_topic_names_events_and_failures() {
 }
 
 #[test]
-fn html_page_renders_empty_and_large_drills() {
+fn drill_html_report_renders_with_no_records_and_with_10000_partitions() {
     let none = Report {
         took: Duration::ZERO,
         leaders: Vec::new(),

@@ -68,7 +68,7 @@ fn check(report: &Report, format: Format, look: Look, expected: &Expect) {
 }
 
 #[test]
-fn table_shows_results_leader_counts_and_advice() {
+fn election_table_shows_partition_results_leader_counts_and_error_advice() {
     check(
         &mixed(),
         Format::Table,
@@ -116,7 +116,7 @@ fn table_shows_results_leader_counts_and_advice() {
 }
 
 #[test]
-fn table_without_failures_has_no_error_column() {
+fn election_table_without_failures_has_no_error_column() {
     let report = report(vec![row("orders.eu", 0, Outcome::Changed, 2, 1)]);
     check(
         &report,
@@ -138,7 +138,7 @@ fn table_without_failures_has_no_error_column() {
 }
 
 #[test]
-fn empty_result_prints_only_a_summary() {
+fn election_report_without_partitions_prints_only_a_summary() {
     let report = Report {
         brokers: None,
         is_all: true,
@@ -155,7 +155,7 @@ fn empty_result_prints_only_a_summary() {
 }
 
 #[test]
-fn coloured_table_is_truncated_to_terminal_width() {
+fn coloured_election_table_is_truncated_to_the_terminal_width() {
     let look = Look {
         colour: true,
         width: Some(60),
@@ -213,7 +213,7 @@ fn coloured_table_is_truncated_to_terminal_width() {
 }
 
 #[test]
-fn dry_run_output_uses_conditional_wording() {
+fn election_dry_run_reports_results_as_would_elect_or_would_fail() {
     let report = Report {
         dry_run: true,
         ..mixed()
@@ -235,7 +235,7 @@ fn dry_run_output_uses_conditional_wording() {
 }
 
 #[test]
-fn summary_reports_an_interruption() {
+fn election_summary_says_when_the_command_was_interrupted() {
     let report = Report {
         interrupted: true,
         ..mixed()
@@ -247,7 +247,7 @@ fn summary_reports_an_interruption() {
 }
 
 #[test]
-fn plain_output_has_one_line_per_partition() {
+fn plain_election_output_has_one_line_per_partition() {
     let mut report = mixed();
     report.rows[0].before = Leader::Unknown;
     check(
@@ -267,7 +267,7 @@ fn plain_output_has_one_line_per_partition() {
 }
 
 #[test]
-fn json_output_is_one_object_on_one_line() {
+fn json_election_output_is_one_object_on_one_line() {
     let mut report = mixed();
     report.rows.truncate(3);
     report.rows[1].after = Leader::Unknown;

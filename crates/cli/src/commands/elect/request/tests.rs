@@ -52,8 +52,8 @@ fn election_type_is_required_and_case_insensitive() {
         let args = args(&format!("--election-type {text} --all-topic-partitions"));
         assert_eq!(args.map(|args| args.election_type), Ok(election));
     }
-    let error =
-        args("--election-type wrong --all-topic-partitions").expect_err("input should be rejected");
+    let error = args("--election-type wrong --all-topic-partitions")
+        .expect_err("invalid or missing --election-type should be rejected");
     expect![[r#"
         error: invalid value 'wrong' for '--election-type <TYPE>'
           [possible values: preferred, unclean]
@@ -61,7 +61,8 @@ fn election_type_is_required_and_case_insensitive() {
         For more information, try '--help'.
     "#]]
     .assert_eq(&error);
-    let error = args("--all-topic-partitions").expect_err("input should be rejected");
+    let error = args("--all-topic-partitions")
+        .expect_err("invalid or missing --election-type should be rejected");
     expect![[r#"
         error: the following required arguments were not provided:
           --election-type <TYPE>
@@ -74,7 +75,7 @@ fn election_type_is_required_and_case_insensitive() {
 }
 
 #[test]
-fn partition_selection_flags_combine_as_in_kafka_leader_election() {
+fn elect_validates_partition_selection_flags_like_kafka_leader_election_sh() {
     check(
         &[
             "",
@@ -187,7 +188,7 @@ fn topic_flag_accepts_multiple_names_and_globs() {
 }
 
 #[test]
-fn connection_and_batching_flags_are_validated() {
+fn elect_rejects_conflicting_or_invalid_connection_and_batching_flags() {
     check(
         &[
             "--all-topic-partitions --bootstrap-server a:1 --bootstrap-controller b:1",
@@ -230,7 +231,7 @@ fn connection_and_batching_flags_are_validated() {
 }
 
 #[test]
-fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
+fn elect_with_bootstrap_controller_rejects_flags_that_need_the_metadata_api() {
     let shown: String = [
         "--all-topic-partitions",
         "--topic a --partition 0",
@@ -290,7 +291,7 @@ fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
 }
 
 #[test]
-fn topic_selection_is_resolved_against_cluster_metadata() {
+fn topic_names_and_globs_expand_to_the_matching_partitions_in_cluster_metadata() {
     let none: &[i32] = &[];
     let cluster = cluster(
         &[1],

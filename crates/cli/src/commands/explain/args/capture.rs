@@ -113,14 +113,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closed_and_open_ended_ranges_are_parsed() {
+    fn packet_capture_filter_parses_closed_and_open_ended_ranges() {
         for (text, from, to) in [
             ("5", 5, 5),
             ("5..20", 5, 20),
             ("..7", 0, 7),
             ("3..", 3, u64::MAX),
         ] {
-            assert_eq!(numbers(text), Ok(Range(from, to)), "{text}");
+            assert_eq!(
+                numbers(text),
+                Ok(Range(from, to)),
+                "range {text} was parsed incorrectly"
+            );
         }
         assert_eq!(nanos("1.5..3"), Ok(Range(1_500_000_000, 3_000_000_000)));
         for text in ["", "x", "5..3", "1..2..3", "-1..2"] {

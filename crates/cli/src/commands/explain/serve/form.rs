@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn pasted_and_uploaded_byte_dumps_are_parsed() {
+    fn web_decoder_parses_a_pasted_hex_dump_and_an_uploaded_byte_array() {
         let pasted = DecodeRequest::from_form(b"text=0000:+00c8++..", FormFields::default());
         let uploaded =
             DecodeRequest::from_file("\u{feff}[0, -56]".into(), FormFields::parse("name=a.txt"));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn selected_message_kind_overrides_content_detection() {
+    fn message_kind_selected_in_the_web_form_overrides_format_auto_detection() {
         for (query, form, len) in [
             ("kind=request", Form::Log, 61),
             ("kind=response-body&api=43", Form::Frames, 61),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_form_input_returns_an_escaped_error() {
+    fn invalid_web_form_input_returns_an_html_escaped_error() {
         let of = |text: &str| DecodeRequest::from_form(text.as_bytes(), FormFields::default());
         for (text, said) in [
             ("text=", "The input is empty"),

@@ -40,7 +40,7 @@ async fn handle(mut client: DuplexStream) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_with_incomplete_request_headers_times_out() {
+async fn connection_with_incomplete_http_headers_times_out() {
     for said in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
         let (mut client, connection) = connect(&server());
         client.write_all(said).await.unwrap();
@@ -54,7 +54,7 @@ async fn connection_with_incomplete_request_headers_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_times_out_if_client_does_not_read_the_response() {
+async fn http_connection_times_out_if_the_client_does_not_read_the_response() {
     let (mut client, connection) = connect(&server());
     client.write_all(GET).await.unwrap();
     connection.await.unwrap();

@@ -33,7 +33,7 @@ fn check(filter: &Filter, partitions: bool, format: Format, look: Look, expected
 }
 
 #[test]
-fn broker_report_renders_in_every_format() {
+fn leader_counts_per_broker_render_as_table_plain_text_and_json() {
     let all = Filter::default();
     check(
         &all,
@@ -107,7 +107,7 @@ fn whitespace_in_rack_is_escaped_in_plain_output() {
 }
 
 #[test]
-fn partition_report_renders_in_every_format() {
+fn partition_leader_list_renders_as_table_plain_text_and_json() {
     let all = Filter::default();
     check(
         &all,
@@ -150,7 +150,7 @@ fn partition_report_renders_in_every_format() {
 }
 
 #[test]
-fn unhealthy_values_are_coloured() {
+fn leaders_table_highlights_down_brokers_leader_imbalance_and_shrunk_isrs() {
     let look = Look {
         colour: true,
         width: None,
@@ -203,7 +203,7 @@ fn unknown_elr_is_shown_as_a_dash() {
 }
 
 #[test]
-fn filters_select_brokers_and_partitions() {
+fn leaders_report_is_filtered_by_topic_broker_and_partition_state() {
     let names = |filter: Filter| {
         let snapshot = Snapshot::new(example(), &filter);
         let brokers: Vec<_> = snapshot

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeline_keeps_only_the_latest_state_changes() {
+    fn cluster_timeline_drops_the_oldest_state_changes_at_its_size_limit() {
         let mut lane = Lane::default();
         for at_ms in 0..1000 {
             lane.set(at_ms, at_ms / 10);

@@ -80,7 +80,7 @@ async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> Rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
+async fn drill_consumer_ignores_the_stale_log_of_a_network_partitioned_leader() {
     let started = EmbeddedCluster::builder()
         .brokers(3)
         .property("broker.session.timeout.ms", "3000")
@@ -123,7 +123,7 @@ async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_back_skips_only_the_leaderless_partition() {
+async fn drill_consumer_skips_a_leaderless_partition_and_reads_the_others() {
     let started = EmbeddedCluster::builder().brokers(2).start().await;
     let mut cluster = started.expect("cluster should start");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();

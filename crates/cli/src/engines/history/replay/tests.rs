@@ -100,7 +100,7 @@ fn fencing(broker_id: i32, fenced: i8) -> Record {
 }
 
 #[test]
-fn failover_is_attributed_to_the_next_broker_metadata_record() {
+fn history_infers_the_failover_cause_from_the_next_record_in_the_metadata_log() {
     let log_dirs = vec![Uuid::from_bytes([9; 16])];
     for (event, cause) in [
         (fencing(1, FENCE), BrokerFenced),
@@ -136,7 +136,7 @@ fn failover_is_attributed_to_controlled_shutdown_not_later_fencing() {
 }
 
 #[test]
-fn failover_cause_is_unknown_without_an_adjacent_broker_record() {
+fn failover_cause_is_unknown_unless_the_next_metadata_record_explains_it() {
     for records in [
         &[elect(2, &[2])][..],
         &[elect(2, &[2]), fencing(3, FENCE)],
@@ -144,12 +144,16 @@ fn failover_cause_is_unknown_without_an_adjacent_broker_record() {
         &[elect(2, &[2]), record!(NoOpRecord {}), fencing(1, FENCE)],
         &[elect(2, &[1, 2]), fencing(1, FENCE)],
     ] {
-        assert_eq!(causes(records), [Unknown], "{records:?}");
+        assert_eq!(
+            causes(records),
+            [Unknown],
+            "failover cause must be unknown for {records:?}"
+        );
     }
 }
 
 #[test]
-fn preferred_election_is_not_attributed_to_an_adjacent_event() {
+fn history_does_not_attribute_a_preferred_election_to_a_nearby_broker_fencing() {
     let records = [
         elect(2, &[1, 2]),
         fencing(1, UNFENCE),
@@ -160,7 +164,7 @@ fn preferred_election_is_not_attributed_to_an_adjacent_event() {
 }
 
 #[test]
-fn leaderless_partition_recovers_by_unfencing_or_unclean_election() {
+fn history_attributes_an_offline_partitions_new_leader_to_unfencing_or_unclean_election() {
     for (broker, election, cause) in [
         (1, elect(1, &[1]), BrokerUnfenced),
         (3, elect(1, &[1]), Unknown),
@@ -223,7 +227,7 @@ fn history_includes_only_committed_metadata_transactions() {
 }
 
 #[test]
-fn history_is_filtered_by_topic_partition_broker_and_time() {
+fn leader_change_history_is_filtered_by_topic_partition_broker_and_time() {
     let records = [
         elect(2, &[2, 3]),
         elect(3, &[1, 3]),
@@ -241,7 +245,11 @@ fn history_is_filtered_by_topic_partition_broker_and_time() {
         ),
         ("--limit 2", &[1, 2]),
     ] {
-        assert_eq!(offsets(flags, &records), expected, "{flags}");
+        assert_eq!(
+            offsets(flags, &records),
+            expected,
+            "wrong leader changes listed with {flags}"
+        );
     }
     // Evidence outside the time range still counts.
     let latest = history("--limit 1 --until 1970-01-01T00:00:03Z", &records);
@@ -265,7 +273,7 @@ fn isr_changes() -> [Record; 8] {
 }
 
 #[test]
-fn isr_changes_are_listed_on_request() {
+fn history_lists_isr_changes_only_with_the_isr_flag_or_an_isr_cause_filter() {
     let records = isr_changes();
     assert_eq!(causes(&records), []);
     let changes = history("--isr", &records).changes;
@@ -286,7 +294,7 @@ fn isr_changes_are_listed_on_request() {
 }
 
 #[test]
-fn cause_filter_and_limit_apply_after_cause_attribution() {
+fn history_cause_filter_selects_leader_changes_before_the_limit_is_applied() {
     let records = [
         elect(2, &[2]),
         fencing(1, FENCE),
@@ -300,14 +308,22 @@ fn cause_filter_and_limit_apply_after_cause_attribution() {
         ("--cause broker_restarted,broker_fenced", &[0, 2]),
         ("--cause unclean_election", &[2]),
     ] {
-        assert_eq!(offsets(flags, &records), expected, "{flags}");
-        assert_eq!(history(flags, &records).omitted, 0, "{flags}");
+        assert_eq!(
+            offsets(flags, &records),
+            expected,
+            "wrong leader changes listed with {flags}"
+        );
+        assert_eq!(
+            history(flags, &records).omitted,
+            0,
+            "no matching change may be omitted with {flags}"
+        );
         assert_eq!(history(flags, &records).summary.unclean_elections, 1);
     }
 }
 
 #[test]
-fn summary_ranks_brokers_by_isr_departures() {
+fn history_summary_ranks_brokers_by_how_often_they_left_an_isr() {
     let records = [&[elect(1, &[1]), elect(1, &[1, 2])], &isr_changes()[..]].concat();
     let expected = json!([
         {"broker": 3, "count": 2, "shrinks": 1},
@@ -315,7 +331,10 @@ fn summary_ranks_brokers_by_isr_departures() {
     ]);
     for flags in ["", "--isr --limit 1", "--broker 1 --cause created"] {
         let summary = summary(&history(flags, &records));
-        assert_eq!(summary["isr_departures"], expected, "{flags}");
+        assert_eq!(
+            summary["isr_departures"], expected,
+            "wrong ISR removal counts with {flags}"
+        );
     }
     for flags in ["--topic other", "--since 1970-01-01T00:00:06Z"] {
         assert_eq!(history(flags, &records).summary.isr_departures, []);
@@ -323,7 +342,7 @@ fn summary_ranks_brokers_by_isr_departures() {
 }
 
 #[test]
-fn leaderless_time_counts_overlaps_once_and_is_clipped_to_the_time_range() {
+fn total_leaderless_time_merges_overlapping_outages_within_the_requested_time_range() {
     let leaderless = record!(PartitionRecord {
         topic_id: TOPIC_ID,
         partition_id: 1,
@@ -359,7 +378,11 @@ fn leaderless_time_counts_overlaps_once_and_is_clipped_to_the_time_range() {
         ("--since 1970-01-02", (0, 1, 1, Some((0, 0)))),
         ("--until 1969-12-31", (0, 0, 0, None)),
     ] {
-        assert_eq!(totals(flags, &records), expected, "{flags}");
+        assert_eq!(
+            totals(flags, &records),
+            expected,
+            "wrong leaderless time totals with {flags}"
+        );
     }
     records[5] = record!(RemoveTopicRecord { topic_id: TOPIC_ID });
     assert_eq!(totals("", &records), (4_000, 2, 0, Some((0, 3_000))));

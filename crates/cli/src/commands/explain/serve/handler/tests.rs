@@ -66,7 +66,7 @@ fn pages_and_assets_have_a_content_security_policy() {
         "/assets/klamm.css",
     ] {
         let reply = request("GET", path, &[HOST], "");
-        assert_eq!(reply.status, 200, "{path}");
+        assert_eq!(reply.status, 200, "GET {path} must succeed");
         assert!(!reply.policy.contains("unsafe"));
     }
     let localhost = request("GET", "/", &[("host", "localhost:4711")], "");
@@ -83,7 +83,11 @@ fn unexpected_host_header_is_rejected() {
         &[("host", "127.0.0.1:80")],
         &[HOST, evil],
     ] {
-        assert_eq!(request("GET", "/", headers, "").status, 421, "{headers:?}");
+        assert_eq!(
+            request("GET", "/", headers, "").status,
+            421,
+            "Host headers {headers:?} must be rejected"
+        );
     }
     let absolute = request("GET", "http://not/", &[HOST], "");
     assert_eq!(absolute.status, 421);
@@ -101,7 +105,11 @@ fn path_traversal_and_unknown_routes_are_rejected() {
         "/assets/klamm.css/",
         "/index.html%00",
     ] {
-        assert_eq!(request("GET", path, &[HOST], "").status, 404, "{path}");
+        assert_eq!(
+            request("GET", path, &[HOST], "").status,
+            404,
+            "GET {path} must return 404"
+        );
     }
     assert_eq!(request("DELETE", "/", &[HOST], "").status, 405);
     assert_eq!(request("POST", "/", &[HOST], "").status, 404);
@@ -118,7 +126,7 @@ fn cross_origin_post_is_rejected() {
         ("sec-fetch-site", "same-site"),
     ] {
         let reply = request("POST", "/decode.html", &[HOST, TEXT, header], &body);
-        assert_eq!(reply.status, 403, "{header:?}");
+        assert_eq!(reply.status, 403, "POST with {header:?} must be forbidden");
     }
     let own = ("origin", "http://127.0.0.1:4711");
     let reply = request("POST", "/decode.html", &[HOST, TEXT, own], &body);
@@ -129,7 +137,7 @@ fn cross_origin_post_is_rejected() {
 }
 
 #[test]
-fn posted_frame_is_decoded_and_decoding_errors_are_shown() {
+fn web_decoder_decodes_a_posted_kafka_request_or_shows_the_decoding_error() {
     let reply = decoded_text(REQUEST);
     assert!(
         reply
@@ -155,7 +163,7 @@ fn posted_frame_is_decoded_and_decoding_errors_are_shown() {
 }
 
 #[test]
-fn user_input_is_html_escaped() {
+fn web_decoder_escapes_html_in_user_input() {
     let hostile = "<img src=x onerror=alert(1)>\"'";
     let hex: String = hostile.bytes().map(|byte| format!("{byte:02x}")).collect();
     // ApiVersions v3 with markup in its client ID and software name.
@@ -178,7 +186,7 @@ fn user_input_is_html_escaped() {
 }
 
 #[test]
-fn secrets_are_redacted_by_default() {
+fn web_decoder_redacts_sasl_authenticate_bytes_by_default() {
     // SaslAuthenticate v0 with the bytes of `secret`.
     let frame = "0000001400240000000000070000000000067365637265740a";
     let frame = &frame[..frame.len() - 2];
@@ -203,7 +211,10 @@ impl Body for Endless {
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        assert!(self.may_be_read, "the body must not be read");
+        assert!(
+            self.may_be_read,
+            "a body with an oversized Content-Length must not be read"
+        );
         let chunk = Bytes::from_static(&[b'0'; 1 << 16]);
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
@@ -216,7 +227,7 @@ impl Body for Endless {
 }
 
 #[test]
-fn oversized_request_body_is_rejected() {
+fn oversized_http_request_body_is_rejected_with_413() {
     let said = Endless {
         says: MOST_INPUT_BYTES as u64 + 1,
         may_be_read: false,
