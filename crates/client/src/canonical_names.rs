@@ -73,7 +73,7 @@ mod tests {
     use crate::ClientBuilder;
 
     #[test]
-    fn bootstrap_alias_expands_to_verified_canonical_names() {
+    fn bootstrap_dns_alias_expands_to_canonical_names_that_resolve_to_the_same_ip() {
         let address = |last| IpAddr::from([192, 0, 2, last]);
         let expanded = expand(
             &ServerAddress::parse_list("alias:1,unknown:2").unwrap(),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn connect_timeout_error_reports_the_full_timeout_if_90_percent_of_it_elapsed() {
+    async fn connect_timeout_error_rounds_the_elapsed_time_up_to_the_configured_timeout() {
         let second = Duration::from_secs(1);
         let reported = |deadline: &Deadline, millis| {
             let cause = Cause::ConnectTimeout {

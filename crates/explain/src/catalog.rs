@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn apis_are_found_by_name_and_key() {
+    fn api_lookup_accepts_an_api_name_or_a_numeric_api_key() {
         for text in [
             "ElectLeaders",
             "electleaders",

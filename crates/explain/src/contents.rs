@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn internal_topics_are_detected_by_name_and_directory() {
+    fn internal_topic_is_recognized_from_its_topic_name_or_partition_directory_name() {
         for (contents, topic) in Contents::TOPICS {
             assert_eq!(Contents::of_topic(topic), contents);
             assert_eq!(Contents::of_directory(&format!("{topic}-0")), contents);

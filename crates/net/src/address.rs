@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn address_list_error_points_out_wrong_separators_and_quotes() {
+    fn address_list_parse_error_explains_a_wrong_separator_or_stray_quotes() {
         for (text, advice) in [
             ("a:1 b:2", "commas"),
             ("a:1;b:2", "commas"),

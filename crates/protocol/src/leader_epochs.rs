@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_and_prefix_deletion_remove_leader_epoch_entries() {
+    fn leader_epoch_cache_drops_entries_when_the_log_is_truncated_from_the_start_or_end() {
         let mut all = epochs(&[(2, 10), (4, 20), (7, 30)]);
         assert_eq!(all.of(Offset(9)), None);
         assert_eq!(all.of(Offset(29)), Some(LeaderEpoch(4)));

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn search_for_the_last_leader_epoch_of_a_log_skips_epochs_without_records() {
+    fn last_leader_epoch_lookup_skips_epochs_without_records() {
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..20, 7), (Some(3), 3));
         assert_eq!(search(&[(0, 0), (3, 10), (6, 20)], 0..21, 7), (Some(6), 3));
     }

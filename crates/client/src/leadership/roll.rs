@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_host_must_be_a_host_name_or_ip_address() {
+    fn rolling_restart_accepts_only_a_valid_host_name_or_ip_address_for_a_node() {
         let host = |text: &str| valid_host(&ServerAddress::new(text, 9093));
         for valid in ["kafka-1.example.com", "10.0.0.1", "::1"] {
             assert_eq!(host(valid).as_deref(), Some(valid));

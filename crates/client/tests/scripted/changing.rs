@@ -21,7 +21,7 @@ use klamm_protocol::messages::list_partition_reassignments::*;
 use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_created_expanded_and_deleted() {
+async fn admin_client_sends_create_topics_create_partitions_and_delete_topics_requests() {
     let cluster = Cluster::new(1);
     cluster.broker(1).on(|_, request: CreateTopicsRequest| {
         let [first, second] = &request.topics[..] else {
@@ -122,7 +122,7 @@ async fn topics_are_created_expanded_and_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reassignments_are_started_cancelled_and_listed() {
+async fn admin_client_starts_cancels_and_lists_partition_reassignments() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)

@@ -143,7 +143,7 @@ async fn consumer_skips_control_records_and_honours_the_isolation_level() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumer_follows_leader_hint_without_a_metadata_request() {
+async fn consumer_uses_current_leader_from_the_fetch_response_without_a_metadata_request() {
     let (cluster, log) = two_brokers();
     log.append(&["0"], 0, None);
     let mut consumer = consumer(&cluster, |_| {}).await;

@@ -20,7 +20,7 @@ const DONE: ErrorCode = ErrorCode::NONE;
 const NOT_NEEDED: ErrorCode = ErrorCode::ELECTION_NOT_NEEDED;
 
 #[tokio::test(start_paused = true)]
-async fn elect_leaders_result_is_available_per_partition_and_for_all_partitions() {
+async fn elect_leaders_returns_a_separate_result_for_each_partition() {
     let cluster = Cluster::new(1);
     cluster
         .broker(1)
@@ -136,7 +136,7 @@ async fn cluster_authorization_failed_fails_the_whole_elect_leaders_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn elect_leaders_is_sent_to_the_already_connected_broker_not_the_controller() {
+async fn elect_leaders_reuses_the_open_broker_connection() {
     let cluster = Cluster::new(3);
     cluster.metadata().controller_id = 2;
     cluster
@@ -177,7 +177,7 @@ async fn elect_leaders_is_resent_to_the_current_controller_after_not_controller(
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_is_resent_to_the_controller_after_not_controller_even_with_zero_retries() {
+async fn not_controller_error_redirects_elect_leaders_even_with_zero_retries() {
     let cluster = Cluster::new(2);
     cluster.metadata().controller_id = 2;
     cluster
@@ -281,7 +281,7 @@ async fn elect_leaders_is_retried_after_a_disconnect_mid_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn elect_leaders_keeps_successful_partition_results_after_request_timed_out() {
+async fn elect_leaders_keeps_partial_results_from_a_request_timed_out_response() {
     let timed_out = ErrorCode::REQUEST_TIMED_OUT;
     let cluster = Cluster::new(1);
     let mut asked = 0;

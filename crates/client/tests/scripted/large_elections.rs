@@ -73,7 +73,7 @@ async fn elect_leaders_for_all_partitions_is_split_into_batches_after_policy_vio
 }
 
 #[tokio::test(start_paused = true)]
-async fn unclean_election_split_into_batches_requests_only_leaderless_partitions() {
+async fn batched_unclean_election_includes_only_leaderless_partitions() {
     let cluster = Cluster::new(2);
     cluster.add_topic("a", [2, -1, 1, -1]);
     let batches = refusing(&cluster, 10_001);
@@ -155,7 +155,7 @@ async fn elect_leaders_returns_a_policy_violation_that_is_unrelated_to_request_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn elect_leaders_for_too_many_partitions_fails_with_bootstrap_controllers() {
+async fn oversized_cluster_wide_elect_leaders_fails_when_using_bootstrap_controllers() {
     let network = FakeNetwork::new();
     let controller = FakeServer::offering(&modern());
     controller.on(|_, _: DescribeClusterRequest| {

@@ -154,7 +154,7 @@ async fn unsupported_elect_leaders_api_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bootstrap_fails_if_the_server_lacks_the_required_broker_or_controller_api() {
+async fn bootstrap_fails_if_the_server_does_not_support_a_required_api() {
     let cluster = Cluster::new(1);
     let controller = modern_but(ApiKey::METADATA, VersionRange::NONE);
     cluster

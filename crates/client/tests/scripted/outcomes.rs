@@ -101,7 +101,7 @@ async fn producer_reports_a_record_as_not_written_if_it_was_rejected_before_the_
 /// A leader accepts any sequence number from an unknown producer. If the first batch were lost
 /// while the second was in flight, the two would be reordered.
 #[tokio::test(start_paused = true)]
-async fn producer_pipelines_only_after_the_first_batch_is_acknowledged() {
+async fn producer_keeps_one_batch_in_flight_until_a_partitions_first_batch_is_acknowledged() {
     for (answered, sent) in [(0, 1), (1, 6)] {
         let cluster = Cluster::new(1);
         cluster.add_topic("a", [1, 1]);

@@ -145,7 +145,7 @@ async fn producer_bumps_its_epoch_after_the_broker_loses_producer_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_follows_leader_hint_without_backoff() {
+async fn producer_retries_on_the_current_leader_from_the_produce_response_without_backoff() {
     let (cluster, logs) = two_brokers();
     cluster.broker(1).on(|_, request: ProduceRequest| {
         let mut answer = answer(&request, |_, _| {
@@ -172,7 +172,7 @@ async fn producer_follows_leader_hint_without_backoff() {
     delivery.await.unwrap();
     assert!(
         start.elapsed() < Duration::from_millis(50),
-        "following the leader hint took too long: {:?}",
+        "retrying on the new leader took too long: {:?}",
         start.elapsed()
     );
     assert_eq!(logs.values(0), ["1"]);
@@ -217,7 +217,7 @@ async fn producer_fails_over_from_an_unresponsive_or_disconnected_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_fails_over_from_an_isolated_leader_with_stale_metadata() {
+async fn producer_finds_the_new_leader_even_if_the_old_leader_serves_stale_metadata() {
     // Broker 9 is another address of broker 1.
     for bootstrap in [1, 9] {
         let (cluster, logs) = two_brokers();
@@ -344,7 +344,7 @@ async fn batch_is_split_on_message_too_large() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn producer_supports_old_broker_versions() {
+async fn producer_works_with_brokers_that_support_only_old_produce_versions() {
     for (version, offset) in [(3, Some(Offset(0))), (7, Some(Offset(0)))] {
         let offers = modern_but(ApiKey::PRODUCE, VersionRange::new(0, version));
         let cluster = Cluster::offering(1, &offers);

@@ -178,7 +178,7 @@ async fn admin_call_is_reported_as_not_applied_if_the_api_versions_handshake_fai
 }
 
 #[tokio::test(start_paused = true)]
-async fn non_idempotent_request_is_retried_if_it_was_not_applied() {
+async fn create_topics_is_retried_after_not_controller_and_connection_failures() {
     let cluster = Cluster::new(2);
     let moving = cluster.clone();
     cluster.broker(1).on(move |_, _: CreateTopicsRequest| {

@@ -161,7 +161,7 @@ async fn consumer_poll_fails_if_sasl_reauthentication_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sasl_login_retries_a_rejected_non_ascii_password_decoded_as_latin_1() {
+async fn sasl_plain_login_falls_back_to_latin_1_if_a_non_ascii_password_is_rejected() {
     let (utf8, latin1) = ("a§", "aÂ§");
     for (stored, expected) in [
         (utf8, &[utf8, utf8][..]),

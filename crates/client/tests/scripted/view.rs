@@ -306,7 +306,7 @@ async fn health_check_reports_a_broker_as_stale_if_it_stops_fetching_the_metadat
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_of_an_unresponsive_broker_depends_on_whether_it_fetches_the_metadata_log() {
+async fn health_check_uses_metadata_log_fetches_to_tell_a_stopped_broker_from_an_unreachable_one() {
     let refuse: fn(&Cluster) = |it| it.network.remove(&broker(2));
     let filter: fn(&Cluster) = |it| it.network.swallow(&broker(2));
     let hang: fn(&Cluster) = |it| it.broker(2).on(|_, _: MetadataRequest| Reply::Silence);
@@ -398,7 +398,7 @@ async fn unresponsive_brokers_do_not_count_towards_the_concurrent_metadata_reque
 }
 
 #[tokio::test(start_paused = true)]
-async fn recovery_reports_a_replica_as_unreadable_if_its_live_broker_is_not_advertised() {
+async fn unclean_recovery_reports_a_replica_as_unreadable_if_metadata_omits_its_running_broker() {
     let cluster = healthy(&modern(), 1);
     cluster.add_topic("offline", [-1]);
     cluster.metadata().brokers.remove(1);
@@ -478,7 +478,7 @@ async fn health_check_passes_if_the_leaders_log_is_truncated_during_the_check() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_a_broker_is_unsafe_if_it_hosts_a_topic_without_a_describe_acl() {
+async fn stopping_a_broker_is_unsafe_if_it_hosts_a_topic_that_the_client_cannot_describe() {
     let cluster = healthy(&modern(), 1);
     set_logs(&cluster, 3, &["deleted", "secret"]);
     for server in &cluster.brokers {
@@ -513,7 +513,7 @@ async fn stopping_a_broker_is_unsafe_if_it_hosts_a_topic_without_a_describe_acl(
 }
 
 #[tokio::test(start_paused = true)]
-async fn safety_of_stopping_a_broker_is_unverified_if_describe_log_dirs_returns_nothing() {
+async fn safe_to_stop_check_is_inconclusive_if_describe_log_dirs_returns_no_directories() {
     let cluster = healthy(&modern(), 1);
     let denied = |_, _: DescribeLogDirsRequest| Reply::Answer(Default::default());
     cluster.broker(1).on(denied);
@@ -521,7 +521,7 @@ async fn safety_of_stopping_a_broker_is_unverified_if_describe_log_dirs_returns_
 }
 
 #[tokio::test(start_paused = true)]
-async fn min_isr_check_depends_on_each_brokers_min_insync_replicas_and_kafka_version() {
+async fn safe_to_stop_check_uses_each_brokers_own_min_insync_replicas() {
     let cluster = healthy(&modern(), 1);
     set_min_isr(&cluster, 2, Ok("2"));
     let mixed = view(&cluster).await;

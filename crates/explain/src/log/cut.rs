@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_log_segment_tail_is_classified_as_truncated_zeroed_or_corrupt() {
+    fn unparsable_bytes_at_the_end_of_a_log_segment_are_classified_by_cause() {
         for step in [1, 1000] {
             for len in 1..EMPTY_BATCH.len() {
                 let segment = [&EMPTY_BATCH[..], &EMPTY_BATCH[..len]].concat();

@@ -346,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_three_significant_digits() {
+    fn durations_are_formatted_with_three_significant_digits() {
         for (nanos, text) in [
             (0, "0 ns"),
             (999, "999 ns"),

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn narrow_terminal_truncates_the_widest_column() {
+    fn widest_table_column_is_truncated_to_fit_a_narrow_terminal() {
         let look = Look {
             colour: false,
             width: Some(44),

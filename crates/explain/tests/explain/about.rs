@@ -4,7 +4,7 @@ use klamm_explain::{Place, about, schema};
 use klamm_protocol::{ErrorCode, schemas};
 
 #[test]
-fn every_message_field_and_error_has_a_description() {
+fn every_protocol_message_field_and_error_code_has_a_description() {
     let mut missing = Vec::new();
     for text in schemas::ALL {
         let schema = schema(text.name).unwrap();

@@ -124,7 +124,7 @@ fn truncated_log_segments_are_decoded_up_to_the_truncation_point() {
         if let Some(tail) = tail {
             assert!(
                 log_tail(&tail, Look::default()).contains("byte"),
-                "description of the incomplete batch must mention bytes: {tail:?}"
+                "description of the incomplete batch must state its size in bytes: {tail:?}"
             );
             if let Tail::Cut { piece, .. } = tail {
                 let tree = decode::records(
@@ -138,7 +138,7 @@ fn truncated_log_segments_are_decoded_up_to_the_truncation_point() {
                     assert_eq!(
                         result,
                         Ok(None),
-                        "batch truncated to {len} bytes must decode without an error"
+                        "reading the records of a batch truncated to {len} bytes must not fail"
                     );
                 }
             }
@@ -219,7 +219,7 @@ fn consumer_subscription_in_join_group_is_decoded() {
 }
 
 #[test]
-fn envelope_response_is_decoded_only_if_its_request_is_known() {
+fn envelope_response_payload_is_decoded_only_if_the_forwarded_api_is_known() {
     use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
     let api = ApiVersion {
         key: ApiKey::ELECT_LEADERS,

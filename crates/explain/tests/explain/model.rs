@@ -14,7 +14,7 @@ fn options() -> Options {
 }
 
 #[test]
-fn decoded_tree_covers_every_byte_and_matches_the_message_values() {
+fn decoded_field_tree_covers_every_byte_of_the_encoded_message() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {

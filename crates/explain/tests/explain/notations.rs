@@ -89,7 +89,7 @@ fn hex_dump_printed_by_explain_parses_back_to_the_original_bytes() {
 }
 
 #[test]
-fn tcpdump_hex_output_is_parsed_as_a_packet_capture_or_a_single_tcp_payload() {
+fn tcpdump_hex_output_is_parsed_as_a_packet_capture() {
     for dump in dumps("packets") {
         let mut messages = Vec::new();
         let sink = |event| {
@@ -145,7 +145,7 @@ fn byte_array_literals_of_common_programming_languages_are_parsed() {
 }
 
 #[test]
-fn leading_group_of_plain_hex_input_is_not_mistaken_for_a_hex_dump_offset() {
+fn plain_hex_input_is_not_mistaken_for_a_hex_dump_with_an_offset_column() {
     for text in [
         "00000010  00 12 00 00",
         "00000000 0000\n00000002 0005",
@@ -212,7 +212,7 @@ fn parsing_random_text_as_hex_or_base64_yields_no_more_bytes_than_the_input() {
 }
 
 #[test]
-fn request_without_a_size_prefix_is_decoded_but_a_truncated_request_is_an_error() {
+fn missing_size_prefix_of_a_request_is_not_confused_with_truncation() {
     let first = |bytes| {
         Stream::new(bytes, None, &Options::default())
             .next()

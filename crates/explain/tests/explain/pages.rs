@@ -97,7 +97,7 @@ fn resolved(path: &str, link: &str) -> String {
 }
 
 #[test]
-fn every_html_page_is_within_the_size_limit() {
+fn every_generated_html_page_is_within_the_page_size_budget() {
     for site in SITES {
         let assets: usize = site.assets().iter().map(|asset| asset.content.len()).sum();
         for page in site.pages() {
@@ -161,7 +161,7 @@ fn html_hex_dump_and_field_table_match_the_frame_in_every_api_version() {
         let is_latest = key.coded_versions().max == key.stable_versions().max;
         assert!(
             !is_latest || html.contains(shown.as_str()),
-            "{key}: the page must show the latest version"
+            "{key}: the HTML page must show the latest API version"
         );
     }
     assert_eq!(count, 618);

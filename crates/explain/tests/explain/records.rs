@@ -240,7 +240,7 @@ fn metadata_log_records_are_decoded() {
 }
 
 #[test]
-fn remote_log_metadata_record_is_decoded_after_its_frame_version_prefix() {
+fn remote_log_metadata_topic_records_are_decoded() {
     // RemotePartitionDeleteMetadataRecord v0: "t", and zeros in all other fields.
     let value = [&[1, 2, 0, 2, b't'][..], &[0; 35]].concat();
     let mut builder = BatchBuilder::new(BatchOptions::default());

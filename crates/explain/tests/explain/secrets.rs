@@ -66,7 +66,7 @@ fn password_in_a_truncated_sasl_authenticate_request_is_redacted() {
 }
 
 #[test]
-fn values_of_unknown_broker_configs_are_masked() {
+fn values_of_unknown_broker_configs_are_redacted() {
     const BROKER: i8 = 4;
     const BROKER_LOGGER: i8 = 8;
     for (resource_type, name, is_masked) in [

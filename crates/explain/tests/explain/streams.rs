@@ -99,7 +99,7 @@ fn frames_after_a_v0_sasl_handshake_response_are_decoded_as_sasl_tokens() {
 /// A server responds to an unsupported ApiVersions version in version 0 (KIP-511), whether or not
 /// klamm supports the requested version.
 #[test]
-fn unsupported_version_error_is_decoded_as_api_versions_v0() {
+fn api_versions_response_with_unsupported_version_error_is_decoded_as_v0() {
     let v0 = ApiVersion {
         key: ApiKey::API_VERSIONS,
         version: 0,

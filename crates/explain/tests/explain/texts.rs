@@ -88,7 +88,7 @@ fn diff_between_two_api_versions_lists_the_schema_changes() {
 }
 
 #[test]
-fn hex_dump_is_coloured_by_frame_section() {
+fn hex_dump_uses_different_colours_for_the_size_prefix_header_body_and_tagged_fields() {
     let look = Look {
         colour: true,
         width: None,
@@ -123,7 +123,7 @@ fn text_output_for_a_truncated_frame_shows_where_decoding_stopped() {
 }
 
 #[test]
-fn error_code_is_described_by_number_or_name() {
+fn error_code_description_is_looked_up_by_number_or_name() {
     expect![[r#"
         ELECTION_NOT_NEEDED (84)
         The partition already has the requested leader.

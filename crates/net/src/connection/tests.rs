@@ -183,7 +183,7 @@ async fn large_concurrent_requests_and_responses_do_not_deadlock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropping_the_last_handle_closes_the_connection() {
+async fn connection_closes_when_its_last_clone_is_dropped() {
     let (near, far) = duplex(1_000);
     let connection = Connection::on(Box::new(near), address(), ConnectionOptions::default());
     let clone = connection.clone();
@@ -191,7 +191,7 @@ async fn dropping_the_last_handle_closes_the_connection() {
     let mut frames = FrameReader::new(far, 1_000);
     assert!(
         timeout(SECOND, frames.next()).await.is_err(),
-        "the connection must stay open while another handle to it exists"
+        "the connection must stay open while a clone of it exists"
     );
     drop(clone);
     assert_eq!(frames.next().await.unwrap(), None);

@@ -68,7 +68,7 @@ async fn frame_reader_does_not_allocate_the_declared_frame_size_before_data_arri
         let capacity = frames.buffer.capacity();
         assert!(
             capacity <= most * 1024,
-            "buffer grew too large: {capacity} bytes after writing {come} more bytes"
+            "frame read buffer grew too large: {capacity} bytes after {come} more bytes arrived"
         );
     }
 }
@@ -106,7 +106,7 @@ async fn invalid_frame_sizes_and_non_kafka_protocols_get_descriptive_errors() {
 }
 
 #[tokio::test]
-async fn buffer_segments_stay_in_order_across_partial_writes() {
+async fn vectored_write_keeps_buffers_in_order_across_partial_writes() {
     let parts: Vec<_> = (0..100u8)
         .map(|n| (n, Bytes::from(vec![n; 1_500])))
         .collect();
@@ -133,7 +133,7 @@ async fn buffer_segments_stay_in_order_across_partial_writes() {
 }
 
 #[tokio::test]
-async fn frame_read_with_preallocation_gets_its_own_buffer() {
+async fn preallocated_frame_does_not_share_the_frame_readers_buffer() {
     let long = vec![7; 100_000];
     for chunk in [5, 1_000, 1 << 20] {
         let mut frames = reader(framed(&[&long, b"next"]), chunk);

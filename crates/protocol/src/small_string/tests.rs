@@ -40,7 +40,7 @@ fn small_string_constructors_produce_equal_strings() {
 }
 
 #[test]
-fn inline_small_string_copies_only_the_given_length_from_a_longer_buffer() {
+fn small_string_built_from_a_buffer_prefix_ignores_the_remaining_bytes() {
     for text in texts() {
         for after in [
             &[][..],

@@ -194,7 +194,7 @@ fn zero_copy_fetch_response_encoding_matches_the_in_memory_encoding() {
 }
 
 #[test]
-fn zero_copy_fetch_response_encoding_rejects_a_wrong_number_of_record_lengths() {
+fn zero_copy_fetch_response_encoding_requires_one_length_per_records_field() {
     let response = fetched(&[Some(0), Some(0), None]);
     for said in [0, 1, 3] {
         let elsewhere = vec![Some(5); said];

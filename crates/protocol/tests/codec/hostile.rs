@@ -24,7 +24,7 @@ fn truncated_message_is_a_decode_error() {
 }
 
 #[test]
-fn corrupt_message_that_decodes_can_be_reencoded() {
+fn corrupted_message_either_fails_to_decode_or_can_be_reencoded() {
     let seed = seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     for subject in subjects() {

@@ -29,7 +29,7 @@ pub(crate) fn subjects() -> Vec<Subject> {
     assert_eq!(
         codecs.len(),
         schemas.len(),
-        "every schema with a valid version must have a codec"
+        "every message schema with a valid version must have a generated codec"
     );
     codecs
         .into_iter()

@@ -86,7 +86,7 @@ fn faulty(id: i32, status: BrokerStatus) -> Cause {
 }
 
 #[tokio::test(start_paused = true)]
-async fn health_check_attributes_stalled_replication_to_the_leader_or_the_follower() {
+async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
     let lagging = |id| Cause::ReplicasLagging(BrokerId(id));
     let stalled = Cause::ReplicationStalled {
         leader: BrokerId(1),
@@ -183,7 +183,7 @@ async fn broker_that_hangs_on_describe_log_dirs_is_reported_as_slow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broker_is_reported_as_unverified_if_its_advertised_address_reaches_another_broker() {
+async fn health_check_detects_an_advertised_listener_that_points_to_another_broker() {
     let alias: fn(&Cluster) = |it| it.network.add(&broker(2), it.broker(1));
     let shared: fn(&Cluster) = |it| it.metadata().brokers[1].host = broker(1).host().into();
     for (misdirect, may_describe, status) in [
@@ -233,7 +233,7 @@ async fn unclean_recovery_is_blocked_while_a_fenced_broker_is_starting_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unclean_recovery_in_zookeeper_mode_reports_that_it_cannot_detect_starting_brokers() {
+async fn unclean_recovery_warns_that_starting_brokers_cannot_be_detected_in_zookeeper_mode() {
     let cluster = healthy(&zookeeper_mode(), 1);
     cluster.metadata().brokers.remove(1);
     cluster.metadata().topics[0].partitions[0].leader_id = -1;
@@ -243,7 +243,7 @@ async fn unclean_recovery_in_zookeeper_mode_reports_that_it_cannot_detect_starti
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttled_fetch_is_retried_and_then_fails_with_a_quota_error() {
+async fn persistently_throttled_replica_log_fetch_fails_with_throttling_quota_exceeded() {
     let quota = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     for (rejections, expected) in [(3, Ok(None)), (usize::MAX, Err(quota))] {
         let cluster = healthy(&modern(), 1);

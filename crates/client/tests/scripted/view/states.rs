@@ -33,7 +33,7 @@ fn cluster(case: &str) -> Cluster {
             elect_second_replica(&cluster);
         }
         "is fenced while it loads its logs" => drop(cluster.metadata().brokers.remove(2)),
-        _ => panic!("the documented broker fault has no test case: {case}"),
+        _ => panic!("no test case for this fault in the manual's table of broker states: {case}"),
     }
     cluster
 }

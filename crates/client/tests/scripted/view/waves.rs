@@ -88,7 +88,7 @@ fn set_disk(cluster: &Cluster, disk: Disk) -> Arc<Mutex<usize>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batched_leader_elections_stop_if_a_log_directory_with_replicas_fails_or_hangs() {
+async fn batched_leader_election_aborts_if_a_log_directory_that_holds_replicas_fails_or_hangs() {
     for (disk, finding, elected) in [
         (Disk::Works, None, 3),
         (Disk::SpareFails, None, 3),

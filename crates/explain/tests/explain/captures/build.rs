@@ -103,7 +103,8 @@ impl Connection {
 
 /// The smallest instance of a message, with a correlation id and, in a request, the client id `me`.
 pub(crate) fn frame(api: ApiVersion, direction: Direction, id: i32) -> Bytes {
-    let frame = smallest_frame(api, direction).expect("API version should exist");
+    let frame = smallest_frame(api, direction)
+        .expect("failed to build a minimal frame for the API version");
     let mut frame = frame.to_vec();
     if direction == Direction::Request {
         frame[8..12].copy_from_slice(&id.to_be_bytes());

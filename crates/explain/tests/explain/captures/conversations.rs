@@ -146,7 +146,7 @@ fn tcp_port_reuse_in_a_packet_capture_is_treated_as_a_new_connection() {
 }
 
 #[test]
-fn non_kafka_traffic_is_classified_and_ignored() {
+fn non_kafka_connection_in_a_packet_capture_yields_no_messages_or_errors() {
     for (client, carries) in [
         (
             &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"[..],
@@ -167,7 +167,7 @@ fn non_kafka_traffic_is_classified_and_ignored() {
 }
 
 #[test]
-fn capture_decoder_drops_the_oldest_unanswered_sasl_token_at_the_in_flight_limit() {
+fn capture_decoder_tracks_at_most_10000_sasl_tokens_that_await_a_response() {
     let handshake = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
         version: 0,
@@ -373,7 +373,7 @@ fn captured_tcp_rst_for_an_unknown_connection_is_ignored() {
 }
 
 #[test]
-fn capture_summary_reports_failure_even_if_the_error_list_is_truncated() {
+fn capture_summary_reports_a_decode_error_even_after_more_than_20_notices() {
     let api = latest(ApiKey::METADATA);
     let mut connection = Connection::open(40_000, [1, 2]);
     connection.exchange(api, 0, 1448);

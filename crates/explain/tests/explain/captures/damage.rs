@@ -131,7 +131,7 @@ fn packets_missing_from_a_capture_are_reported_as_lost_bytes() {
 /// After a gap, payload bytes can resemble the header of a response to any pending request, with
 /// any size. The real responses that follow must still be decoded.
 #[test]
-fn responses_after_packet_loss_are_decoded_despite_payload_that_resembles_a_header() {
+fn capture_decoder_is_not_misled_by_header_like_payload_bytes_after_packet_loss() {
     let metadata = latest(ApiKey::METADATA);
     let decoy = |size: u32, id: i32| {
         let mut bytes = vec![0; 60];
@@ -186,7 +186,7 @@ fn response_that_spans_several_tcp_segments_is_reassembled_after_packet_loss() {
         let last = read
             .messages
             .last()
-            .expect("capture should contain messages");
+            .expect("packet capture should contain at least one decoded Kafka message");
         assert_eq!(
             last.answers,
             Some(3),
@@ -217,7 +217,7 @@ fn packet_loss_at_the_end_of_a_capture_is_detected_from_tcp_acks() {
         let gone = connection
             .segments
             .pop()
-            .expect("request segment should exist")
+            .expect("connection should contain the TCP segment of the last request")
             .data
             .len();
         assert_eq!(read(&pcap(&connection.segments)).lost(), 0);
@@ -261,7 +261,7 @@ fn tcp_fin_sequence_number_is_not_counted_as_a_lost_byte() {
 }
 
 #[test]
-fn truncated_pcap_is_reported_at_every_length() {
+fn pcap_file_truncated_in_the_middle_of_a_packet_is_an_error() {
     let segments = conversations(2, 3, 120);
     let file = pcap(&segments);
     let whole = read(&file);
@@ -316,7 +316,7 @@ fn decoding_a_corrupt_pcap_file_never_panics() {
 
 /// Segments after a gap wait for bytes that may never arrive, so their buffer must be bounded.
 #[test]
-fn tcp_reassembly_reports_a_gap_as_lost_once_its_buffer_is_full() {
+fn tcp_reassembly_stops_waiting_for_a_missing_segment_when_its_buffer_is_full() {
     let mut segments = conversations(1, 1, 1448);
     let gap = segments[0].clone();
     for index in 0..10_000u32 {

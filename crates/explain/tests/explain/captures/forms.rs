@@ -75,7 +75,7 @@ fn supported_link_layers_decode_to_the_same_messages() {
 
 /// Padding, an offloaded length, fragments, other protocols.
 #[test]
-fn capture_decoder_accepts_padded_and_tso_packets_and_counts_ip_fragments() {
+fn capture_decoder_accepts_ip_packets_with_padding_or_a_zero_total_length() {
     let mut file = pcap_header(101);
     for (index, segment) in segments().iter().enumerate() {
         let mut packet = segment.ipv4();
@@ -214,7 +214,7 @@ fn pcapng_is_read_in_both_byte_orders() {
 }
 
 #[test]
-fn truncated_pcapng_is_reported_at_every_length() {
+fn truncated_pcapng_file_is_decoded_up_to_the_truncation_point() {
     let file = pcapng(Order(false), 6, 1_000_000);
     let whole = read(&file).messages;
     let mut ends = 0;

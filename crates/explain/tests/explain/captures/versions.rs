@@ -61,7 +61,7 @@ fn captured_api_versions_response_with_unsupported_version_error_is_decoded_as_v
 /// The server supports a newer version than klamm. The rest of its response cannot be decoded, but
 /// is not corrupt.
 #[test]
-fn response_in_an_unknown_version_is_not_reported_as_corrupt() {
+fn captured_response_with_an_unknown_api_version_is_not_reported_as_corrupt() {
     let version = ApiKey::API_VERSIONS.coded_versions().max + 1;
     let mut connection = Connection::open(40_000, [1, 2]);
     let mut request = smallest(latest(ApiKey::API_VERSIONS), Direction::Request, 7).to_vec();

@@ -153,7 +153,7 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
         assert_eq!(
             all_tell(bytes, &ask, &tree),
             [is_told; 3],
-            "{place}: output must show the secret only if requested"
+            "{place}: output must contain the secret only if redaction is disabled"
         );
     }
     for len in 0..bytes.len() {
@@ -204,7 +204,7 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
         assert_eq!(
             [told[0], told[1], page],
             [is_told; 3],
-            "{place}: capture output must show the secret only if requested"
+            "{place}: capture output must contain the secret only if redaction is disabled"
         );
         let lines = [
             text::summary(&summary, Default::default()),
@@ -337,7 +337,7 @@ fn secrets_in_metadata_records_are_redacted() {
                     assert_eq!(
                         log_tells(&bytes, &options),
                         [is_told; 4],
-                        "{place}: log output must show the secret only if requested"
+                        "{place}: log output must contain the secret only if redaction is disabled"
                     );
                     let ask = Ask {
                         contents: Some(Contents::Metadata),
@@ -348,7 +348,7 @@ fn secrets_in_metadata_records_are_redacted() {
                     assert_eq!(
                         page_tells(&html),
                         is_told,
-                        "{place}: HTML must show the secret only if requested"
+                        "{place}: HTML must contain the secret only if redaction is disabled"
                     );
                 }
                 for len in 0..bytes.len() {

@@ -48,7 +48,7 @@ async fn result_of_a_slow_dns_lookup_is_cached_for_later_connection_attempts() {
 }
 
 #[tokio::test]
-async fn dns_cache_is_used_after_a_temporary_failure_but_cleared_if_the_host_is_not_found() {
+async fn dns_resolver_falls_back_to_cached_addresses_only_after_a_temporary_failure() {
     let (resolver, replies) = scripted(NEVER);
     let failure = || Err(io::Error::other("temporary failure"));
     for (reply, expected) in [

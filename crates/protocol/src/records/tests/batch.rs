@@ -24,7 +24,7 @@ fn built(options: BatchOptions, values: &[&[u8]]) -> RecordBatch {
 }
 
 #[test]
-fn batch_iterator_stops_at_an_incomplete_tail_without_error() {
+fn batch_iterator_stops_without_error_at_a_truncated_last_batch() {
     let one = built(options(), &[b"a", b"b"]);
     let two = built(
         BatchOptions {

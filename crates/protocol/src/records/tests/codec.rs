@@ -65,7 +65,7 @@ fn compressed_output_starts_with_zeroed_space_for_the_batch_header() {
 }
 
 #[test]
-fn snappy_writes_xerial_framing_and_also_reads_raw_blocks() {
+fn snappy_codec_writes_xerial_framing_and_reads_both_xerial_and_raw_snappy() {
     let text = b"snappy, snappy, snappy".repeat(3000);
     let stream = compress(SNAPPY.into(), &text, 0).unwrap();
     assert_eq!(stream[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
@@ -82,7 +82,7 @@ fn snappy_writes_xerial_framing_and_also_reads_raw_blocks() {
 
 /// The five-byte length prefix declares 0xffffffff bytes.
 #[test]
-fn snappy_block_with_an_impossible_length_is_rejected() {
+fn snappy_block_that_declares_a_4_gib_uncompressed_length_is_rejected() {
     let result = decompress(
         SNAPPY,
         2,

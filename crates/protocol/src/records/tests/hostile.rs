@@ -188,7 +188,7 @@ fn unknown_compression_codec_is_reported() {
 /// A small batch that decompresses to 20 MiB.
 #[cfg(feature = "compression")]
 #[test]
-fn decompression_bomb_stops_at_the_limit() {
+fn decompression_bomb_is_rejected_at_the_decompressed_size_limit() {
     let zeros = vec![0; 20 << 20];
     for compression in &CODECS[1..] {
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -224,7 +224,7 @@ fn decompression_bomb_stops_at_the_limit() {
 /// Memory use must not depend on a length that the gzip header declares.
 #[test]
 #[cfg(feature = "compression")]
-fn gzip_decoder_does_not_allocate_the_extra_field_length_declared_in_the_header() {
+fn gzip_header_that_declares_a_large_extra_field_does_not_cause_a_large_allocation() {
     let batch = batch(Compression::Gzip);
     let mut body = batch.body().to_vec();
     // Declare an extra field of 65,535 bytes without including it.
@@ -281,7 +281,10 @@ proptest! {
     })]
 
     #[test]
-    fn arbitrary_record_bytes_never_panic(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {
+    fn parsing_random_bytes_as_record_batches_never_panics(
+        bytes in vec(any::<u8>(), 0..300),
+        magic in 0..3u8,
+    ) {
         read_anything(bytes.clone().into(), LIMIT);
         // Repeat with a valid batch length and magic.
         let mut bytes = bytes;
@@ -294,7 +297,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_compressed_body_never_panics(
+    fn decompressing_a_record_batch_with_a_random_body_never_panics(
         body in vec(any::<u8>(), 0..300),
         keep in 0..40usize,
         index in 0..CODECS.len(),

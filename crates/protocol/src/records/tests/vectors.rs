@@ -161,7 +161,7 @@ fn v0_and_v1_message_sets_written_by_the_java_client_are_decoded() {
 /// The frame declares a window size of 128 MiB.
 #[cfg(feature = "compression")]
 #[test]
-fn zstd_level_22_batch_is_read_within_a_small_decompression_limit() {
+fn small_batch_compressed_at_zstd_level_22_does_not_exceed_the_decompression_limit() {
     let batch = one_batch("zstd22");
     let records = batch.records(DecompressLimit(1000)).unwrap();
     assert_eq!(
@@ -223,7 +223,7 @@ fn control_batches_are_read_and_written() {
 
 #[cfg(feature = "compression")]
 #[test]
-fn compacted_batches_keep_their_offset_range() {
+fn compacted_record_batches_match_those_written_by_apache_kafka() {
     let source = one_batch("v2-gzip");
     let empty = source.without_records();
     assert_eq!(empty.bytes(), &vector("compact-empty"));

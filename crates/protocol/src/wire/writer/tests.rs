@@ -149,7 +149,7 @@ fn tagged_field_is_prefixed_with_its_size() {
 }
 
 #[test]
-fn encoder_references_large_buffers_without_copying_and_keeps_their_order() {
+fn encoder_does_not_copy_large_byte_fields() {
     let long = Bytes::from(vec![1; Sink::SHARE_MIN]);
     let short = Bytes::from(vec![2; Sink::SHARE_MIN - 1]);
     let parts = [&long, &short, &long];
@@ -209,7 +209,7 @@ fn buffer_preallocation_hint_does_not_change_the_encoded_length() {
 }
 
 #[test]
-fn only_the_first_encode_error_is_returned() {
+fn encoder_returns_the_first_error_if_several_fields_fail_to_encode() {
     let result = written(0, |writer| {
         writer.refuse(EncodeError::Tag(1));
         writer.i64(1);
