@@ -112,7 +112,7 @@ fn coordinator_defers_responses_and_side_effects_until_its_records_are_committed
 }
 
 #[test]
-fn coordinator_write_timeout_fails_requests_but_side_effects_still_run_on_commit() {
+fn coordinator_runs_side_effects_on_commit_even_after_the_request_timed_out() {
     let mut log = Log::default();
     let mut runtime = run(&mut log);
     assert_eq!(runtime.deadline(), Some(TIMEOUT));
@@ -135,7 +135,7 @@ fn coordinator_fails_only_uncommitted_requests_on_not_enough_replicas() {
 }
 
 #[test]
-fn coordinator_reloads_its_state_after_a_failed_write_only_if_it_is_not_transactional() {
+fn failed_non_transactional_write_reloads_the_coordinator_state_from_the_log() {
     let error = Some(ErrorCode::MESSAGE_TOO_LARGE);
     let mut runtime = run(&mut Log {
         error,

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kerberos_service_principal_first_tries_the_same_host_name_as_the_java_client() {
+    fn kerberos_client_tries_the_java_clients_service_principal_host_name_first() {
         let of = |host| candidates(host, |_| Some("reverse.test".into()));
         assert_eq!(of("Alias.test."), [Exact("alias.test".into()), Canonical]);
         assert_eq!(of("192.0.2.1"), [Exact("reverse.test".into()), Canonical]);

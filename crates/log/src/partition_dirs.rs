@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn listing_partitions_skips_stray_directories_and_removes_deleted_ones() {
+    fn partition_listing_removes_directories_marked_for_deletion_and_skips_stray_ones() {
         let root = tempfile::tempdir().unwrap();
         let dirs = PartitionDirs::of(root.path());
         let long = dir(&"t".repeat(249), 3);

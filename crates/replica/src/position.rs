@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_log_is_never_a_superset_of_a_log_with_records() {
+    fn empty_log_with_a_higher_end_offset_is_not_assumed_to_contain_another_replicas_records() {
         assert!(!at(None, 1000).extends(at(Some(2), 500), None));
         assert!(at(None, 1000).extends(at(None, 500), None));
         assert!(at(Some(2), 1000).extends(at(None, 500), None));
@@ -207,7 +207,7 @@ mod tests {
     proptest! {
         /// In each epoch one replica leads and appends, and the other may copy a prefix of its log.
         #[test]
-        fn log_comparison_by_leader_epochs_matches_a_record_by_record_comparison(
+        fn log_divergence_computed_from_leader_epochs_matches_a_record_by_record_comparison(
             epochs in prop::collection::vec((0..2usize, 0..4usize, prop::option::of(0..30usize)), 0..12)
         ) {
             let mut logs = [Vec::new(), Vec::new()];

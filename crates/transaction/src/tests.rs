@@ -210,7 +210,7 @@ fn transaction_completes_once_every_marker_is_acknowledged() {
 }
 
 #[test]
-fn transaction_markers_wait_for_a_leaderless_partition_but_not_a_deleted_topic() {
+fn transaction_commit_waits_for_a_leaderless_partition_until_its_topic_is_deleted() {
     let mut fixture = Fixture::new(2, 0);
     fixture.add(producer(1, 0), LEADERLESS).unwrap();
     fixture.end(producer(1, 0), true).unwrap();
@@ -243,7 +243,7 @@ fn init_producer_id_aborts_the_open_transaction_and_fences_the_old_producer() {
 }
 
 #[test]
-fn producer_epoch_bump_is_idempotent_even_when_it_overflows() {
+fn init_producer_id_retry_is_idempotent_even_when_the_producer_epoch_overflows() {
     for (epoch, expected) in [(3, granted(1, 4)), (i16::MAX - 1, granted(2, 0))] {
         let mut fixture = Fixture::new(2, epoch);
         assert_eq!(fixture.init(Some(producer(1, epoch))), expected);
@@ -269,7 +269,7 @@ fn commit_at_the_max_producer_epoch_assigns_a_new_producer_id_that_survives_fail
 }
 
 #[test]
-fn timed_out_transaction_is_aborted_and_its_producer_can_recover() {
+fn coordinator_aborts_a_transaction_after_its_timeout() {
     for (epoch, expected) in [(3, granted(1, 4)), (i16::MAX - 1, granted(2, 0))] {
         let mut fixture = Fixture::new(2, epoch);
         fixture.add(producer(1, epoch), 0).unwrap();
@@ -329,7 +329,7 @@ fn invalid_transaction_requests_write_no_records() {
 }
 
 #[test]
-fn oversized_transaction_record_fails_init_producer_id_and_add_partitions_but_not_aborts() {
+fn oversized_transaction_state_record_fails_the_request_but_does_not_block_an_abort() {
     let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
     for level in 0..=2 {
         let mut fixture = Fixture::new(level, 0);

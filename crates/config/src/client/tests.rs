@@ -68,7 +68,7 @@ fn default_api_timeout_is_raised_to_a_longer_request_timeout() {
 }
 
 #[test]
-fn api_timeout_below_the_default_request_timeout_is_accepted() {
+fn default_api_timeout_ms_may_be_lower_than_the_default_request_timeout_ms() {
     let (settings, _) =
         read("default.api.timeout.ms=20000").expect("client config should be valid");
     assert_eq!(settings.default_api_timeout, Duration::from_secs(20));
@@ -109,7 +109,7 @@ fn max_backoff_config_below_the_initial_backoff_causes_a_warning() {
 }
 
 #[test]
-fn client_settings_reject_unsupported_and_unknown_security_protocols() {
+fn plaintext_only_client_settings_reject_other_security_protocols() {
     error(
         "client.id=x\nsecurity.protocol=SASL_SSL",
         &expect![

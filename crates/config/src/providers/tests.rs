@@ -41,7 +41,7 @@ fn resolve(entries: &str) -> Properties {
 }
 
 #[test]
-fn config_provider_references_are_substituted_without_recursion() {
+fn config_provider_references_are_substituted_but_not_inside_provider_values() {
     for (template, expected) in [
         ("${e:ZONE}", "north"),
         ("${e::ZONE}", "north"),

@@ -157,7 +157,7 @@ const RETENTION: KeyTable = KeyTable {
 };
 
 #[test]
-fn suggested_replacement_for_an_unknown_config_key_states_its_different_time_unit() {
+fn warning_for_log_retention_days_suggests_log_retention_ms_and_states_its_unit() {
     let warning = RETENTION.no_such_key("log.retention.days");
     assert!(
         warning.contains("log.retention.ms, in milliseconds"),
@@ -166,7 +166,7 @@ fn suggested_replacement_for_an_unknown_config_key_states_its_different_time_uni
 }
 
 #[test]
-fn config_error_hides_a_password_property_embedded_in_another_value() {
+fn config_error_hides_a_password_that_was_joined_to_the_previous_property_by_mistake() {
     for joint in [" ", "\\\n", " a=b "] {
         let text = format!("log.retention.ms=5{joint}ssl.key.password=hunter2");
         let properties = Properties::parse("file", &text).unwrap();
@@ -182,7 +182,7 @@ fn config_error_hides_a_password_property_embedded_in_another_value() {
 }
 
 #[test]
-fn invalid_value_error_reports_the_unresolved_config_provider_reference() {
+fn invalid_config_error_explains_why_its_config_provider_reference_is_unresolved() {
     let mut properties = Properties::parse("file", "log.retention.ms=${env:X}").unwrap();
     let failed = Resolution::Failed("X is not set".into());
     properties

@@ -162,7 +162,7 @@ fn member_that_never_rejoins_is_removed_after_the_rebalance_timeout() {
 }
 
 #[test]
-fn pending_member_that_never_rejoins_delays_the_rebalance_until_its_session_timeout() {
+fn rebalance_waits_for_a_pending_member_only_until_its_session_timeout() {
     let mut h = Harness::new();
     let leader = h.stable_member(b"");
     let pending: JoinGroupResponse = h.call(Request::JoinGroup(join("", &["range"])), 4);
@@ -178,7 +178,7 @@ fn pending_member_that_never_rejoins_delays_the_rebalance_until_its_session_time
 }
 
 #[test]
-fn new_members_extend_the_initial_rebalance_delay_and_vote_on_the_protocol() {
+fn initial_rebalance_delay_is_extended_when_more_members_join() {
     let mut h = Harness::with(|it| it.initial_rebalance_delay = Duration::from_secs(3));
     let preferences = [&["a", "b"][..], &["c", "b", "a"], &["b", "a"]];
     let [first, ..] = preferences.map(|it| h.send(Request::JoinGroup(join("", it)), 3));

@@ -85,7 +85,7 @@ fn consumer_group_reassigns_a_partition_only_after_its_owner_revokes_it() {
 }
 
 #[test]
-fn previous_member_epoch_is_valid_only_for_partitions_that_are_still_assigned() {
+fn previous_member_epoch_is_accepted_only_if_the_member_still_owns_the_partitions() {
     let mut h = Harness::revoking();
     h.beat(heartbeat("a", 2, &[0, 1])).unwrap();
     h.reload();
@@ -256,7 +256,7 @@ fn rejected_upgrade_to_the_consumer_protocol_leaves_the_classic_group_stable() {
 }
 
 #[test]
-fn full_classic_group_upgrades_to_the_consumer_protocol_only_if_a_static_member_rejoins() {
+fn classic_group_at_max_size_upgrades_to_consumer_protocol_only_if_a_static_member_rejoins() {
     let mut h = Harness::with(|it| it.consumer_max_size = 1);
     h.send(static_join("", "pod"), 9);
     assert_eq!(
@@ -269,7 +269,7 @@ fn full_classic_group_upgrades_to_the_consumer_protocol_only_if_a_static_member_
 }
 
 #[test]
-fn deferred_downgrade_to_classic_selects_a_protocol_that_all_members_support() {
+fn downgrade_to_a_classic_group_selects_an_assignor_that_all_members_support() {
     let mut h = Harness::new();
     let dynamic_join = || Request::JoinGroup(join("b", &["sticky", "range"]));
     h.beat(static_heartbeat("a", 0)).unwrap();

@@ -149,7 +149,7 @@ fn rejected_offset_commits_write_no_records() {
 }
 
 #[test]
-fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
+fn non_empty_group_rejects_offset_commits_from_a_stale_generation_or_unknown_member() {
     let mut h = Harness::new();
     let id = h.stable_member(b"").member_id;
     assert_eq!(h.commit(commit(&id, 1, 0, 5), 9), ErrorCode::NONE);
@@ -167,7 +167,7 @@ fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
 }
 
 #[test]
-fn pending_transactional_offset_causes_unstable_offset_commit_and_does_not_expire() {
+fn offset_fetch_returns_unstable_offset_commit_until_the_transaction_completes() {
     for (is_commit, expected) in [(true, 9), (false, 5)] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -185,7 +185,7 @@ fn pending_transactional_offset_causes_unstable_offset_commit_and_does_not_expir
 }
 
 #[test]
-fn transaction_marker_does_not_undo_a_later_offset_commit_or_deletion() {
+fn transactional_offset_does_not_override_a_later_offset_commit_or_offset_delete() {
     let mut h = Harness::new();
     h.commit_in_transaction(9);
     h.commit(commit("", -1, 0, 5), 9);
@@ -198,7 +198,7 @@ fn transaction_marker_does_not_undo_a_later_offset_commit_or_deletion() {
 }
 
 #[test]
-fn offset_retention_of_subscribed_topics_starts_when_a_classic_group_is_empty() {
+fn offsets_of_subscribed_topics_expire_only_after_the_classic_group_becomes_empty() {
     let mut h = Harness::new();
     h.create_topic("unsubscribed", Uuid::from_bytes([2; 16]), 1);
     let member = h.stable_member(b"");
@@ -279,7 +279,7 @@ fn topic_deletion_removes_committed_and_pending_transactional_offsets() {
 }
 
 #[test]
-fn coordinator_reload_drops_the_stale_offset_of_a_recreated_topic_but_keeps_its_new_one() {
+fn coordinator_reload_drops_only_the_offsets_committed_before_a_topic_was_recreated() {
     for (is_commit, expected) in [(true, vec![9]), (false, vec![])] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -294,7 +294,7 @@ fn coordinator_reload_drops_the_stale_offset_of_a_recreated_topic_but_keeps_its_
 }
 
 #[test]
-fn most_specific_max_message_bytes_config_limits_the_offset_commit_size() {
+fn offset_commit_size_limit_follows_topic_then_broker_then_cluster_max_message_bytes() {
     let mut h = Harness::with(|it| it.broker = BrokerId(1));
     let (ok, too_large) = (ErrorCode::NONE, ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
     let (broker_key, topic_key) = ("message.max.bytes", "max.message.bytes");

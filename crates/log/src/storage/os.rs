@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn disabling_fsync_affects_only_that_directory_handle() {
+    fn disabling_fsync_on_one_directory_handle_does_not_affect_other_handles() {
         let temporary = tempfile::tempdir().unwrap();
         let root = temporary.path().join("data");
         assert_eq!(calls_fsync(&root, Fsync::Disabled), [false; 2]);

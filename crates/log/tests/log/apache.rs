@@ -150,13 +150,13 @@ fn assert_detected(log: &Log, transactional: &[bool], max_bytes: usize) {
         assert_eq!(
             slice.has_transactional_batch().unwrap(),
             transactional[from..][..complete].contains(&true),
-            "wrong has_transactional_batch() for {max_bytes} bytes at {from} of {transactional:?}"
+            "wrong has_transactional_batch() at offset {from}, {max_bytes} bytes: {transactional:?}"
         );
     }
 }
 
 #[test]
-fn log_read_reports_whether_it_has_transactional_batches_after_truncation_or_restart() {
+fn transactional_batch_detection_stays_correct_after_log_truncation_or_restart() {
     let mut rng = fastrand::Rng::with_seed(1);
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();

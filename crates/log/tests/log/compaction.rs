@@ -358,7 +358,7 @@ fn compacted_log() -> Fixture {
 }
 
 #[test]
-fn recovery_point_in_a_compaction_gap_loses_no_records() {
+fn log_recovery_loses_no_records_if_the_recovery_point_offset_was_compacted_away() {
     let Fixture { dir, log, .. } = compacted_log();
     let expected = all(&log);
     for point in (0..=log.end().0).map(Offset) {
@@ -372,7 +372,7 @@ fn recovery_point_in_a_compaction_gap_loses_no_records() {
 }
 
 #[test]
-fn compacted_log_recovers_during_and_after_a_truncation() {
+fn compacted_log_recovers_after_a_complete_or_interrupted_truncation() {
     let template = compacted_log();
     for target in 0..template.log.end().0 {
         let Fixture { dir, mut log, .. } = template.copy();
@@ -463,7 +463,7 @@ fn compaction_preserves_the_compression_codec_and_a_producers_last_batch() {
 }
 
 #[test]
-fn dirty_ratio_and_compaction_lags_decide_when_to_compact() {
+fn compaction_starts_according_to_min_cleanable_dirty_ratio_and_min_and_max_compaction_lag() {
     let mut fixture = Fixture::new();
     for key in 0..4 {
         fixture.write(None, Compression::None, &[(key, Some(0))]);

@@ -163,7 +163,7 @@ impl Written {
 /// last batch that was not flushed, it looks like a torn end. Not covered by the CRC are a batch's
 /// base offset and leader epoch: `Written::may_be` says when they are believed.
 #[test]
-fn recovery_reports_or_truncates_every_detectable_bit_flip() {
+fn detectable_bit_flip_in_a_batch_fails_log_recovery_or_truncates_that_batch() {
     for count in [7, 8] {
         let log = written(count);
         for options in BOTH {
@@ -227,7 +227,7 @@ fn flip_all(log: &Written, known: Known, options: LogOptions) {
                     assert_eq!(
                         unsure_from,
                         has_moved.then_some(was),
-                        "{case}: recovery must flag the offset as uncertain only if it changed"
+                        "{case}: recovery must flag a base offset as suspect only if it changed"
                     );
                 }
                 Err(e) => panic!("{case}: expected a corruption error, got {e}"),

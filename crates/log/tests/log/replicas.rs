@@ -34,7 +34,7 @@ fn new_leader_epoch_is_checkpointed_before_its_first_batch() {
 }
 
 #[test]
-fn begin_epoch_lazily_defers_the_leader_epoch_checkpoint_until_the_first_append() {
+fn leader_epoch_checkpoint_write_can_be_deferred_until_the_first_append() {
     let dir = MemDir::default();
     let checkpoint = || String::from_utf8(dir.bytes("leader-epoch-checkpoint").unwrap()).unwrap();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
@@ -205,7 +205,7 @@ fn offsets(log: &klamm_log::Log) -> Vec<i64> {
 }
 
 #[test]
-fn log_truncation_and_record_deletion_remove_out_of_range_producer_snapshots() {
+fn producer_snapshots_are_deleted_when_their_offsets_are_no_longer_in_the_log() {
     let dir = MemDir::default();
     let mut log = log_of_ten(&dir);
     for offset in [2, 4, 6, 8, 10] {

@@ -20,7 +20,7 @@ fn append(log: &mut Log, timestamp: i64) {
 }
 
 #[test]
-fn deferred_segment_roll_and_its_producer_snapshot_do_not_fsync() {
+fn append_does_not_fsync_on_a_segment_roll_if_the_flush_is_deferred() {
     for operation in [Operation::Sync, Operation::SyncDir] {
         let dir = MemDir::default();
         let mut log = deferring(&dir, Recover::All);

@@ -90,7 +90,7 @@ fn sendfile_stops_at_the_end_of_an_externally_truncated_segment() {
 }
 
 #[test]
-fn log_slice_taken_before_a_truncation_never_returns_the_records_appended_after_it() {
+fn pending_log_read_fails_instead_of_returning_records_appended_after_a_truncation() {
     for (to, is_reset) in [(2, false), (0, false), (4, true)] {
         let root = tempfile::tempdir().unwrap();
         let mut log = on_disk(root.path());

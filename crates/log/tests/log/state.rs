@@ -152,7 +152,7 @@ fn corrupt_state_file_error_includes_the_file_name() {
         }
         assert!(
             errors > good.len() / 2,
-            "{name}: only {errors} corruptions were detected"
+            "{name}: parser must reject most corrupted files, but rejected only {errors}"
         );
         for bad in [
             "",
@@ -205,7 +205,7 @@ fn quorum_state_file_is_replaced_atomically() {
 }
 
 #[test]
-fn directory_lock_excludes_other_processes_and_a_second_lock_in_the_same_process() {
+fn directory_lock_excludes_a_second_lock_from_the_same_or_another_process() {
     const DIR_VARIABLE: &str = "KLAMM_TEST_LOCKED_DIR";
     let assert_held = |dir: &std::path::Path| {
         let error = DirLock::acquire(dir).unwrap_err();

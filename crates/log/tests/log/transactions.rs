@@ -44,7 +44,7 @@ fn assert_complete(log: &Log) {
 }
 
 #[test]
-fn transaction_index_stays_correct_after_truncation_deletion_and_crashes() {
+fn transaction_index_stays_correct_after_log_truncation_record_deletion_and_a_crash() {
     for seed in 0..40 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();

@@ -52,7 +52,7 @@ fn last_epoch_of_an_empty_log_is_the_epoch_of_its_snapshot() {
 /// Two Raft logs share a prefix and have no epoch in common after it. A follower must find the
 /// divergence point, however many rounds that takes.
 #[test]
-fn repeated_follower_truncation_stops_where_its_log_diverges_from_the_leaders() {
+fn follower_truncation_never_removes_records_that_match_the_leaders_log() {
     let logs: &[&[i32]] = &[
         &[],
         &[1],
@@ -108,7 +108,7 @@ fn truncation_lowers_the_flushed_offset() {
 }
 
 #[test]
-fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
+fn deleting_the_log_below_a_snapshot_keeps_later_offsets_fetchable() {
     let whole = log(&[1, 1, 3, 3, 3, 6]);
     for (epoch, offset) in [(1, 1), (1, 2), (3, 4), (3, 5), (6, 6)] {
         let id = at(epoch, offset);
@@ -133,7 +133,7 @@ fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
             assert_eq!(
                 trimmed.locate(place),
                 expected,
-                "fetch position {place} must be redirected to snapshot {id} only if it is earlier"
+                "Fetch at {place} must be redirected to snapshot {id} only if it is below it"
             );
         }
     }
@@ -142,7 +142,7 @@ fn deleting_the_log_before_a_snapshot_keeps_later_fetch_positions_valid() {
 }
 
 #[test]
-fn installing_a_snapshot_resets_the_log_and_ignores_earlier_flushes() {
+fn flush_started_before_a_snapshot_install_does_not_mark_later_appends_as_flushed() {
     let mut log = log(&[1, 1, 2]);
     log.append(LeaderEpoch(2), Offset(9));
     let before = log.register_append();

@@ -152,7 +152,7 @@ fn follower_requests_the_leaders_start_and_end_offsets_after_offset_out_of_range
 
 /// A leader does not know it, and says that the offset is out of range.
 #[test]
-fn follower_truncates_and_refetches_records_with_a_corrupt_leader_epoch() {
+fn follower_discards_a_batch_with_a_corrupt_leader_epoch_and_fetches_it_again() {
     let mut replica = follower();
     replica
         .log
@@ -252,7 +252,7 @@ fn follower_truncates_fully_if_its_log_start_offset_exceeds_the_leaders_log_end_
 }
 
 #[test]
-fn empty_follower_outside_the_isr_truncates_fully_to_the_leaders_log_start_offset() {
+fn empty_follower_outside_the_isr_resets_its_log_to_the_leaders_log_start_offset() {
     for leader_start in [0, 10, 100, 110] {
         let mut replica = follower_with(empty_log(100), &[1], &[]);
         outputs(&mut replica);

@@ -261,7 +261,7 @@ fn high_watermark_ignores_a_follower_removed_from_the_isr_until_it_catches_up_ag
 
 /// Who waits for a record is answered also where nothing comes any more but the time.
 #[test]
-fn follower_outside_the_isr_holds_back_the_high_watermark_only_for_replica_lag_time_max() {
+fn caught_up_follower_outside_the_isr_delays_the_high_watermark_up_to_replica_lag_time_max() {
     let mut replica = leader(&[0, 1]);
     fetch(&mut replica, 2, 0).unwrap();
     let refused = Err(ErrorCode::INELIGIBLE_REPLICA);
@@ -300,7 +300,7 @@ fn lowering_min_isr_advances_the_high_watermark_without_a_new_fetch_or_produce()
 }
 
 #[test]
-fn fetch_fails_with_a_wrong_leader_epoch_or_on_a_follower_or_offline_replica() {
+fn fetch_is_served_only_by_an_online_leader_with_a_matching_leader_epoch() {
     let mut replica = leader(&[0, 1]);
     let consumer = |isolation| Reader::Consumer {
         isolation,
@@ -330,7 +330,7 @@ fn fetch_fails_with_a_wrong_leader_epoch_or_on_a_follower_or_offline_replica() {
 }
 
 #[test]
-fn fetch_reports_the_diverging_epoch_or_offset_out_of_range() {
+fn replica_fetch_is_validated_against_its_last_fetched_epoch_and_the_log_start_offset() {
     let mut epochs = LeaderEpochs::default();
     epochs.assign(LeaderEpoch(1), Offset(0));
     epochs.assign(LeaderEpoch(3), Offset(10));

@@ -62,7 +62,7 @@ proptest! {
 /// The answer of the controller was here before the metadata log told the same: what was asked for
 /// after it may still be carried out, so it counts.
 #[test]
-fn pending_isr_change_survives_a_redundant_metadata_update() {
+fn pending_isr_member_still_holds_back_the_high_watermark_after_a_redundant_metadata_update() {
     let mut world = World::new();
     for step in [
         Step::Fetch(1),

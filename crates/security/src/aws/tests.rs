@@ -53,7 +53,9 @@ fn resolve(
     std::fs::write(&file, PROFILES).expect("failed to write the AWS config file");
     let (url, path) = (
         mock(steps),
-        file.path().to_str().expect("path should be UTF-8"),
+        file.path()
+            .to_str()
+            .expect("AWS config file path should be UTF-8"),
     );
     let mocks = [
         ("AWS_CONFIG_FILE", path),
@@ -93,8 +95,11 @@ fn aws_credentials_are_resolved_from_every_supported_source() {
     );
 
     let token = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
-    std::fs::write(&token, "jwt\n").expect("failed to write the token file");
-    let token = token.path().to_str().expect("path should be UTF-8");
+    std::fs::write(&token, "jwt\n").expect("failed to write the web identity token file");
+    let token = token
+        .path()
+        .to_str()
+        .expect("web identity token file path should be UTF-8");
     let web_identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", token),
         ("AWS_ROLE_ARN", "arn:x"),
@@ -151,7 +156,7 @@ fn home(files: &[(&str, &str)]) -> tempfile::TempDir {
     std::fs::create_dir(home.path().join(".aws")).expect("failed to create the .aws directory");
     for (name, text) in files {
         std::fs::write(home.path().join(name), text)
-            .expect("failed to write a file in the home directory");
+            .expect("failed to write an AWS profile file in the temporary home directory");
     }
     home
 }
@@ -173,7 +178,12 @@ fn aws_profile_files_are_located_and_parsed_as_in_the_java_sdk() {
         ("other", &section("default", "OTHER")),
     ]);
     let base = [
-        ("HOME", home.path().to_str().expect("path should be UTF-8")),
+        (
+            "HOME",
+            home.path()
+                .to_str()
+                .expect("home directory path should be UTF-8"),
+        ),
         ("AWS_CONFIG_FILE", ""),
     ];
     for (variable, expected) in [
@@ -232,7 +242,7 @@ fn system_properties_select_the_same_aws_identity_as_in_java() {
 }
 
 #[test]
-fn aws_profile_role_is_assumed_only_with_a_credential_source() {
+fn aws_profile_assumes_its_role_only_if_credential_source_is_set() {
     let profile = |name| [("awsProfileName", name)];
     assert_eq!(resolve(&profile("mfa"), &[], &[]), "MFA");
     assert_eq!(
@@ -252,7 +262,7 @@ fn aws_profile_role_is_assumed_only_with_a_credential_source() {
 }
 
 #[test]
-fn aws_region_in_the_broker_host_name_takes_precedence() {
+fn aws_region_in_the_broker_host_name_overrides_the_aws_region_variable() {
     let env = Environment::for_test(&[("AWS_REGION", "us-east-1")]);
     let provider =
         Provider::new(&Default::default(), &env).expect("AWS provider config should be valid");
@@ -281,12 +291,17 @@ fn aws_region_in_the_broker_host_name_takes_precedence() {
 }
 
 #[test]
-fn active_aws_profile_region_overrides_aws_default_region_and_the_jaas_profile() {
+fn region_of_the_active_aws_profile_takes_precedence_over_fallback_regions() {
     let home = home(&[(
         ".aws/config",
         "[default]\nregion=a\n[profile jaas]\nregion=b",
     )]);
-    let home = ("HOME", home.path().to_str().expect("path should be UTF-8"));
+    let home = (
+        "HOME",
+        home.path()
+            .to_str()
+            .expect("home directory path should be UTF-8"),
+    );
     let (other, fallback) = (("AWS_PROFILE", "other"), ("AWS_DEFAULT_REGION", "c"));
     for (variables, expected) in [([home, fallback], "a"), ([home, other], "b")] {
         let region = region::configured(Some("jaas"), &Environment::for_test(&variables));

@@ -76,7 +76,7 @@ fn redirect_to_the_same_origin_repeats_the_request() {
         let last = requests
             .try_iter()
             .last()
-            .expect("server should receive a request");
+            .expect("mock HTTP server should receive the redirected request");
         assert!(
             last.contains("hunter2") && last.ends_with("a=b"),
             "redirected request must keep its credentials and body: {last}"
@@ -141,7 +141,7 @@ fn endless_http_response_times_out() {
     let error = endpoint
         .send("GET", "", &[], "")
         .err()
-        .expect("request should time out");
+        .expect("HTTP request should time out on an endless response");
     assert!(
         error.to_string().ends_with("timed out"),
         "expected a timeout, got {error}"
@@ -258,7 +258,7 @@ fn http_response_is_parsed_only_when_complete() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn only_the_strimzi_option_disables_token_endpoint_hostname_verification() {
+fn token_endpoint_hostname_verification_can_be_disabled_only_with_the_strimzi_login_handler() {
     const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearer";
     const STRIMZI: &str = "io.strimzi.kafka.oauth.client.JaasClientOauth";
     let (acceptor, trusted) = tls_acceptor();

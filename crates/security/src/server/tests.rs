@@ -28,7 +28,7 @@ fn sasl_plain_accepts_only_a_configured_user_with_the_correct_password() {
 }
 
 #[test]
-fn sasl_plain_accepts_non_ascii_credentials_read_as_utf8_or_as_latin1() {
+fn sasl_plain_accepts_non_ascii_credentials_that_the_client_decoded_as_utf8_or_latin1() {
     let users = PlainUsers::new([("ops", "a§"), ("é", "b"), ("ö", "c"), ("Ã¶", "d")]);
     for (message, is_accepted) in [
         ("\0ops\0a§", true),
@@ -191,7 +191,7 @@ fn read(
 }
 
 #[test]
-fn most_specific_listener_config_applies_and_unused_keys_are_reported() {
+fn listener_prefixed_sasl_configs_override_broker_wide_configs() {
     let text = "sasl.enabled.mechanisms=GSSAPI
         listener.name.a.sasl.enabled.mechanisms=SCRAM-SHA-256, SCRAM-SHA-512
         connections.max.reauth.ms=1

@@ -211,7 +211,7 @@ fn connect(
 }
 
 #[test]
-fn tls_handshake_omits_pkcs12_key_store_certificates_outside_the_keys_chain() {
+fn tls_handshake_sends_only_the_private_keys_certificate_chain_from_a_pkcs12_key_store() {
     let root = ca().issue("root", None);
     let issuer = ca().issue("issuer", Some(&root));
     let namesake = ca().issue("issuer", Some(&root));
@@ -227,7 +227,7 @@ fn tls_handshake_omits_pkcs12_key_store_certificates_outside_the_keys_chain() {
 }
 
 #[test]
-fn pkcs12_trust_store_trusts_only_trusted_entries_and_key_entry_leaf_certificates() {
+fn pkcs12_trust_store_does_not_trust_the_issuers_of_its_private_key_entries() {
     let (root, trusted) = (ca().issue("root", None), ca().issue("trusted", None));
     let [first, second, sibling] = ["a", "b", "c"].map(|name| leaf().issue(name, Some(&root)));
     let customer = leaf().issue("customer", Some(&trusted));
@@ -345,7 +345,7 @@ fn tls_handshake_error_explains_why_the_certificate_was_rejected() {
 }
 
 #[test]
-fn unsupported_wildcard_san_error_shows_the_san_and_does_not_suggest_skipping_verification() {
+fn hostname_verification_error_for_an_unsupported_wildcard_certificate_shows_its_san() {
     for (pattern, host) in [("*.headless", "b0.headless"), ("*.*.ns.svc", "a.b.ns.svc")] {
         let mut template = leaf();
         template.dns_name = Some(pattern);
@@ -389,7 +389,7 @@ fn tls_version_and_cipher_suite_are_negotiated_as_in_java() {
 }
 
 #[test]
-fn dhe_cipher_suite_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
+fn dhe_cipher_suite_is_usable_only_if_openssl_supports_it() {
     const DHE: &str = "TLS_DHE_RSA_WITH_AES_128_GCM_SHA256";
     let mut template = leaf();
     template.is_rsa = true;
@@ -418,7 +418,7 @@ fn dhe_cipher_suite_is_negotiated_or_rejected_at_startup_if_openssl_lacks_it() {
 }
 
 #[test]
-fn client_warns_of_unsupported_cipher_suites_but_not_of_default_ssl_and_login_classes() {
+fn client_warns_about_unsupported_entries_in_ssl_cipher_suites() {
     let (_, warnings) = load(
         "security.protocol=SASL_SSL
         ssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_TYPO,TLS_EMPTY_RENEGOTIATION_INFO_SCSV
@@ -437,7 +437,7 @@ fn client_warns_of_unsupported_cipher_suites_but_not_of_default_ssl_and_login_cl
 }
 
 #[test]
-fn tls_client_uses_trust_store_overrides_and_never_falls_back_to_system_roots() {
+fn tls_client_applies_a_dynamic_trust_store_update_unless_it_is_empty() {
     let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
     let options = options([presenting(&old), trusting(&[&old])]);
     let client = TlsClient::reloading(&options, &Environment::for_test(&[])).unwrap();
@@ -454,7 +454,7 @@ fn tls_client_uses_trust_store_overrides_and_never_falls_back_to_system_roots() 
 }
 
 #[test]
-fn key_store_and_trust_store_reload_independently_if_one_is_invalid() {
+fn invalid_key_store_does_not_block_a_trust_store_reload_and_vice_versa() {
     let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
     let server = listener([presenting(&old), trusting(&[&old])]);
     let set = |parts: [Settings; 2]| {

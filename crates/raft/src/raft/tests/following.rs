@@ -147,7 +147,7 @@ fn follower_refuses_to_truncate_below_its_high_watermark() {
 }
 
 #[test]
-fn begin_quorum_epoch_is_accepted_for_a_newer_epoch_and_fenced_for_an_older_one() {
+fn begin_quorum_epoch_with_an_older_epoch_returns_fenced_leader_epoch() {
     let (mut world, _) = follower();
     let refused = answers(world.request(1, begin_epoch(3, 3)));
     let Response::BeginQuorumEpoch(response) = &refused[0].response else {
@@ -166,7 +166,7 @@ fn begin_quorum_epoch_is_accepted_for_a_newer_epoch_and_fenced_for_an_older_one(
 }
 
 #[test]
-fn second_leader_in_the_same_epoch_is_reported_and_not_followed() {
+fn follower_reports_and_ignores_a_second_leader_in_the_same_epoch() {
     let (mut world, _) = follower();
     let outputs = world.request(1, begin_epoch(4, 3));
     assert!(matches!(

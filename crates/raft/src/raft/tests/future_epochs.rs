@@ -32,7 +32,7 @@ fn leader_bumps_its_epoch_so_that_an_observer_with_a_higher_epoch_can_fetch() {
 }
 
 #[test]
-fn leader_does_not_bump_its_epoch_for_a_replica_with_a_longer_log_or_a_near_max_epoch() {
+fn leader_ignores_a_higher_fetch_epoch_from_a_replica_with_a_longer_log_or_near_max_epoch() {
     for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
         let mut world = World::new([1]);
         world.elected();

@@ -141,6 +141,6 @@ fn raft_invariants_hold_under_random_peer_messages() {
     }
     assert!(
         led.min(stalled).min(installed) > 100,
-        "test covers too few cases: {led} as leader, {stalled} disk stalls, {installed} snapshots"
+        "fuzzer coverage is too low: {led} as leader, {stalled} disk stalls, {installed} snapshots"
     );
 }

@@ -44,7 +44,7 @@ fn fetch_returns_records_from_the_fetch_offset() {
 }
 
 #[test]
-fn leader_reports_a_voter_whose_log_end_offset_decreased() {
+fn leader_emits_a_diagnostic_when_a_voters_log_end_offset_decreases() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let mut fetch_from = |replica, offset| {
@@ -146,7 +146,7 @@ fn invalid_fetch_requests_return_the_same_errors_as_apache_kafka() {
 }
 
 #[test]
-fn diverging_replica_receives_the_diverging_epoch() {
+fn fetch_response_to_a_diverged_replica_includes_the_diverging_epoch() {
     let mut start = formatted([1]);
     start.log.append(LeaderEpoch(2), Offset(10));
     let mut world = World::start(settings(1), start);
@@ -373,7 +373,7 @@ fn high_watermark_advances_only_once_a_majority_of_voters_has_the_records() {
 }
 
 #[test]
-fn leader_without_a_majority_resigns_and_lists_preferred_successors() {
+fn leader_resigns_with_end_quorum_epoch_when_a_majority_stops_fetching() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let epoch = world.raft.epoch();

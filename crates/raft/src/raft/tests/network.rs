@@ -99,7 +99,7 @@ impl Network {
             self.step();
             condition(self)
         });
-        elapsed.expect("condition should hold within 20 simulated seconds")
+        elapsed.expect("simulated quorum did not reach the awaited state within 20 seconds")
     }
 
     pub(super) fn run(&mut self, millis: u64) {

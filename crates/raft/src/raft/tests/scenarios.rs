@@ -81,7 +81,7 @@ fn follower_that_cannot_reach_a_healthy_leader_causes_no_leader_change() {
 }
 
 #[test]
-fn elections_back_off_while_leaders_advertise_unreachable_addresses() {
+fn raft_elections_back_off_if_every_voter_advertises_an_unreachable_address() {
     let mut network = Network::default();
     for id in 1..=3 {
         let mut settings = settings(id);
@@ -120,7 +120,7 @@ fn successive_leader_failovers_are_not_delayed_by_election_backoff() {
 
 /// KAFKA-15489, and KAFKA-19605 for the busy loop.
 #[test]
-fn leader_without_a_majority_resigns_and_nodes_retry_requests_with_backoff() {
+fn raft_nodes_retry_requests_with_backoff_after_the_quorum_loses_its_majority() {
     let mut network = Network::dynamic(2);
     network.start(9, settings(9), Start::default());
     network.kill(3 - network.leader().unwrap());
@@ -179,7 +179,7 @@ fn restarted_observer_follows_a_leader_that_is_missing_from_its_voter_set() {
 
 /// KAFKA-16535.
 #[test]
-fn add_raft_voter_succeeds_only_if_the_endpoint_reaches_that_voter() {
+fn add_raft_voter_fails_if_the_endpoint_is_unreachable_or_belongs_to_another_node() {
     let mut network = Network::dynamic(1);
     for id in 5..=7 {
         network.start(id, settings(id), Start::default());
@@ -215,7 +215,7 @@ fn removed_leader_commits_its_removal_and_becomes_an_observer() {
 }
 
 #[test]
-fn removal_of_the_leader_from_the_voter_set_completes_even_if_it_resigns_before_commit() {
+fn remove_raft_voter_for_the_leader_completes_even_if_the_leader_resigns_before_commit() {
     let mut network = Network::dynamic(2);
     let leader = network.leader().unwrap();
     network.frozen.insert(3 - leader);
@@ -348,7 +348,7 @@ fn kraft_version_upgrade_uses_the_directory_ids_that_voters_reported() {
 }
 
 #[test]
-fn kraft_version_upgrade_does_not_use_the_directory_id_of_a_replaced_disk() {
+fn kraft_version_upgrade_is_rejected_if_a_voter_fetches_with_a_changed_directory_id() {
     let mut network = Network::new(3, &static_voters(1..=3), 0);
     let (leader, now) = (network.leader().unwrap(), network.now);
     let follower = leader % 3 + 1;

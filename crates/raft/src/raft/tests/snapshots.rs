@@ -59,7 +59,7 @@ fn answer(
 }
 
 #[test]
-fn snapshot_id_must_be_committed_and_match_the_log() {
+fn snapshot_is_rejected_if_its_offset_is_uncommitted_or_its_epoch_does_not_match_the_log() {
     let mut world = leader();
     let end = world
         .raft
@@ -238,7 +238,7 @@ fn snapshot_is_fetched_in_chunks_and_replaces_the_log() {
             outputs[..],
             [Output::WriteSnapshot(_), Output::InstallSnapshot(_)]
         ),
-        "the last chunk must only write and install the snapshot: {outputs:?}"
+        "last chunk must cause only a snapshot write and a snapshot install: {outputs:?}"
     );
     assert!(world.wait(10_000).is_empty());
     // The snapshot's voter set takes effect.

@@ -72,7 +72,7 @@ fn leader_with_a_stalled_disk_is_replaced_and_rejoins_as_a_follower() {
 }
 
 #[test]
-fn leader_with_a_stalled_disk_does_not_resign_if_the_others_lack_a_majority() {
+fn leader_with_a_stalled_disk_does_not_resign_if_the_other_voters_are_not_a_majority() {
     for count in 1..=3 {
         let mut network = Network::dynamic(count);
         let leader = network.leader().unwrap();
@@ -171,7 +171,7 @@ fn process_pause_during_a_flush_is_not_mistaken_for_a_stalled_disk() {
 }
 
 #[test]
-fn leaders_last_caught_up_timestamp_in_describe_quorum_lags_while_its_flush_hangs() {
+fn describe_quorum_does_not_report_the_leader_as_caught_up_while_its_fsync_hangs() {
     let mut world = waiting_for_flush();
     let appended_ms = world.now.timestamp_ms;
     let request = Request::DescribeQuorum(DescribeQuorumRequest {

@@ -121,7 +121,7 @@ fn invalid_vote_requests_return_the_same_errors_as_apache_kafka() {
 }
 
 #[test]
-fn pre_vote_changes_no_state_and_is_rejected_with_a_live_leader() {
+fn pre_vote_is_rejected_once_the_voter_has_fetched_from_a_leader() {
     let mut world = voter_1();
     assert!(granted(&mut world, vote(3, (3, 10), true)));
     assert!(!granted(&mut world, vote(3, (3, 9), true)));

@@ -82,7 +82,7 @@ fn loss_of_leadership_invalidates_transaction_verification_guards() {
 }
 
 #[test]
-fn transaction_v2_verification_survives_the_previous_transactions_marker() {
+fn previous_transactions_marker_does_not_invalidate_a_transaction_v2_verification_guard() {
     let replica = &mut with_open_transaction(0);
     let guard = verify(replica, 1, 0, 2);
     assert_eq!(abort(replica, 1, 3, 2), ErrorCode::NONE);

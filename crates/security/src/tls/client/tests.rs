@@ -93,7 +93,7 @@ fn tls_client_verifies_the_host_name_and_sends_it_as_sni() -> TestResult {
 }
 
 #[test]
-fn tls_config_error_hides_a_password_property_embedded_in_another_value() {
+fn tls_config_error_hides_a_password_that_was_joined_to_the_previous_property_by_mistake() {
     for key in [
         "security.protocol",
         "ssl.truststore.location",
