@@ -242,7 +242,7 @@ fn system_properties_select_the_same_aws_identity_as_in_java() {
 }
 
 #[test]
-fn aws_profile_assumes_its_role_only_if_credential_source_is_set() {
+fn aws_profile_role_arn_is_ignored_without_a_source_profile_or_credential_source() {
     let profile = |name| [("awsProfileName", name)];
     assert_eq!(resolve(&profile("mfa"), &[], &[]), "MFA");
     assert_eq!(
