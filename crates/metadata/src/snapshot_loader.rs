@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_partitions_load_in_any_order() {
+    fn snapshot_loader_accepts_partition_records_in_any_order() {
         let ascending = load(&[0, 1, 2, 3]).unwrap();
         assert_eq!(ascending.topics().partition_count(), 8);
         for order in [[1, 0, 3, 2], [3, 2, 1, 0], [0, 2, 3, 1]] {

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn release_version_parses_to_its_latest_metadata_version() {
+    fn kafka_release_version_maps_to_the_latest_metadata_version_of_that_release() {
         let parse = |text: &str| {
             text.parse::<MetadataVersion>()
                 .map(|version| version.to_string())

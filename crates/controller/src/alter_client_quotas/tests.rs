@@ -85,7 +85,7 @@ fn alter_client_quotas_writes_records_only_for_changed_values() {
 }
 
 #[test]
-fn only_user_client_id_and_ip_quota_entities_are_accepted() {
+fn client_quota_entity_type_must_be_user_client_id_or_ip() {
     let rate = [(RATE, Some(5.0))];
     let connections = [("connection_creation_rate", Some(5.0))];
     for right in [

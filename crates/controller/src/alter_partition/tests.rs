@@ -273,7 +273,7 @@ fn alter_partition_applies_only_the_first_entry_of_a_duplicate_partition() {
 }
 
 #[test]
-fn alter_partition_returns_new_leader_elected_if_a_completed_reassignment_removes_the_leader() {
+fn alter_partition_returns_new_leader_elected_if_completing_a_reassignment_moves_leadership() {
     let mut fixture = cluster();
     fixture.change(
         "t",

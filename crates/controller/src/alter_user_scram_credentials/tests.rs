@@ -127,7 +127,7 @@ fn invalid_scram_credentials_are_rejected() {
 }
 
 #[test]
-fn scram_alterations_beyond_10_000_per_request_fail_without_metadata_transactions() {
+fn scram_request_is_limited_to_10_000_changes_if_metadata_transactions_are_unsupported() {
     // This version has SCRAM but no metadata transactions, so the limit is 10,000 records.
     let mut fixture = Fixture::new(0);
     fixture.feature("metadata.version", 11);

@@ -87,7 +87,7 @@ fn replica_assigned_to_an_offline_log_directory_leaves_the_isr() {
 
 /// The log in the new directory may be incomplete, so the move must not elect the replica.
 #[test]
-fn replica_moved_from_a_failed_directory_is_not_elected() {
+fn offline_replica_is_not_elected_when_it_is_assigned_to_a_healthy_log_directory() {
     for (before, leader) in [
         (directory::LOST, -1),
         (OFFLINE, -1),
@@ -116,7 +116,7 @@ fn replica_moved_from_a_failed_directory_is_not_elected() {
 }
 
 #[test]
-fn assign_replicas_to_dirs_rejects_unknown_duplicate_or_unhosted_partitions() {
+fn assign_replicas_to_dirs_returns_an_error_for_each_invalid_partition() {
     let fixture = cluster();
     let t = topic_id("t");
     let directories = [

@@ -72,7 +72,7 @@ fn empty_partition_change_produces_no_record() {
 }
 
 #[test]
-fn failed_last_isr_member_moves_to_the_elr_or_stays_in_the_isr_if_elr_is_disabled() {
+fn last_isr_member_leaves_the_isr_on_failure_only_if_elr_is_enabled() {
     let partition = from(&partition(&[1, 2], &[1]));
     let fail = |elr_enabled| {
         let rules = ChangeRules {
@@ -224,7 +224,7 @@ fn replica_removed_by_a_reassignment_is_not_added_to_the_elr() {
 }
 
 #[test]
-fn reassignment_gives_added_replicas_a_log_directory_and_keeps_existing_assignments() {
+fn reassignment_keeps_the_log_directories_of_existing_replicas() {
     let mut record = partition(&[1, 2], &[1, 2]);
     let dir = |number| Uuid::from_bytes([number; 16]);
     record.directories = vec![dir(1), dir(2)];

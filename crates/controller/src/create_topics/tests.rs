@@ -293,7 +293,7 @@ fn create_topics_returns_a_separate_error_for_each_topic() {
 }
 
 #[test]
-fn topic_configs_are_validated_and_written_before_the_partition_records() {
+fn create_topics_writes_config_records_only_for_valid_topic_configs() {
     let fixture = Fixture::new(1);
     let kinds = |decision: &Decision<CreateTopicsResponse>| {
         let kinds = decision.records.iter().map(|record| record.kind().1);

@@ -107,7 +107,7 @@ fn create_delegation_token_sets_the_owner_renewers_expiry_time_and_hmac() {
 }
 
 #[test]
-fn create_delegation_token_fails_if_unauthorized_unsupported_or_disabled() {
+fn create_delegation_token_returns_the_matching_error_code_for_each_rejected_request() {
     let fixture = Fixture::new(0);
     let code = |decision: Decision<CreateDelegationTokenResponse>| {
         let code = ErrorCode(decision.response.error_code);
@@ -153,7 +153,7 @@ fn create_delegation_token_fails_if_unauthorized_unsupported_or_disabled() {
 }
 
 #[test]
-fn renew_delegation_token_caps_the_period_and_rejects_expired_tokens_and_non_renewers() {
+fn renew_delegation_token_extends_an_unexpired_token_only_for_its_owner_or_a_renewer() {
     let (fixture, hmac) = cluster();
     assert_eq!(
         renew(&fixture, &hmac, asks(ALICE, NOW + 50), 0),

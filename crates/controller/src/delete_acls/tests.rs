@@ -211,7 +211,7 @@ fn acl_filter_with_an_unknown_type_deletes_nothing() {
 }
 
 #[test]
-fn delete_acls_returns_policy_violation_if_too_many_filters_match_the_same_acls() {
+fn delete_acls_limits_how_often_overlapping_filters_may_match_the_same_acls() {
     let mut fixture = Fixture::new(0);
     let mut rng = Rng::with_seed(1);
     for number in 1..=1_000u128 {

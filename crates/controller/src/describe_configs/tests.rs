@@ -204,7 +204,7 @@ fn describe_configs_rejects_invalid_resources() {
 }
 
 #[test]
-fn invalid_stored_configs_are_ignored_and_negative_retention_is_unlimited() {
+fn invalid_dynamic_broker_config_falls_back_to_the_next_config_source() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     fixture.config.properties = [("log.retention.hours".into(), "-1".into())].into();
@@ -247,7 +247,7 @@ fn describe_configs_returns_a_duplicate_resource_once_with_all_requested_keys() 
 }
 
 #[test]
-fn describe_configs_limits_the_number_of_non_topic_resources() {
+fn describe_configs_limits_the_number_of_non_topic_resources_per_request() {
     let resources = (0..=MAX_NON_TOPIC_RESOURCES)
         .map(|name| resource(CLIENT_METRICS, &name.to_string(), None))
         .chain([resource(TOPIC, "t", None)]);

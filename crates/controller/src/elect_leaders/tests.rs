@@ -206,7 +206,7 @@ fn elect_leaders_with_a_null_topic_list_selects_every_partition_that_needs_an_el
 }
 
 #[test]
-fn elect_leaders_returns_empty_results_for_empty_lists() {
+fn elect_leaders_with_an_empty_topic_or_partition_list_elects_no_leaders() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     assert_eq!(answers(&decide(&fixture, PREFERRED, Some(&[]))), []);

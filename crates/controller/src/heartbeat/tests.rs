@@ -111,7 +111,7 @@ fn heartbeat_with_a_stale_epoch_or_unknown_broker_is_rejected() {
 }
 
 #[test]
-fn controlled_shutdown_waits_until_brokers_see_the_new_leaders() {
+fn controlled_shutdown_waits_until_other_brokers_have_replayed_the_leader_changes() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1], &[1]]);
     let begun = cluster.beat(shut_down, 1);
@@ -216,7 +216,7 @@ fn repeated_heartbeat_during_controlled_shutdown_triggers_no_unclean_election() 
 }
 
 #[test]
-fn broker_without_leaderships_may_shut_down_immediately() {
+fn controlled_shutdown_completes_immediately_if_the_broker_leads_no_partitions() {
     let mut cluster = Cluster::new(2);
     cluster.fixture.topic("t", &[&[2, 1]]);
     let decision = cluster.beat(shut_down, 1);
@@ -226,7 +226,7 @@ fn broker_without_leaderships_may_shut_down_immediately() {
 }
 
 #[test]
-fn heartbeat_with_want_fence_fences_the_broker_and_allows_immediate_shutdown() {
+fn broker_heartbeat_with_want_fence_fences_the_broker_immediately() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let fenced = cluster.beat(|request| request.want_fence = true, 1);

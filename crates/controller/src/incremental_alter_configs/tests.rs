@@ -159,7 +159,7 @@ fn setting_an_unchanged_config_value_writes_a_config_record_only_for_broker_reso
             assert_eq!(
                 decision.records.len(),
                 expected,
-                "wrong record count for resource '{name}' in request {time}"
+                "wrong number of ConfigRecords for resource '{name}' in request number {time}"
             );
             fixture.apply_decision(&decision);
         }
@@ -230,7 +230,7 @@ fn incremental_alter_configs_rejects_invalid_resources() {
 }
 
 #[test]
-fn incremental_alter_configs_returns_one_error_for_a_duplicate_resource_of_a_supported_type() {
+fn incremental_alter_configs_returns_one_error_for_a_resource_that_is_listed_twice() {
     let fixture = cluster();
     let set = &[("k", SET, Some("v"))];
     for (kind, name, answers) in [
@@ -305,7 +305,7 @@ fn changing_min_isr_clears_the_elr() {
 }
 
 #[test]
-fn cordoning_a_directory_requires_a_request_forwarded_by_a_broker() {
+fn adding_to_cordoned_log_dirs_is_rejected_unless_a_broker_forwarded_the_request() {
     let mut fixture = cluster();
     let requested = |value| vec![resource(NODE, "1", &[("cordoned.log.dirs", SET, value)])];
     let code = |fixture: &Fixture, value, forwarded| {

@@ -92,7 +92,7 @@ fn fencing_a_broker_before_session_expiry_does_not_defer_elections_of_unrelated_
 }
 
 #[test]
-fn unclean_election_is_deferred_until_the_fenced_broker_is_unfenced_or_its_session_expires() {
+fn deferral_of_unclean_elections_ends_when_the_broker_is_unfenced_or_its_session_expires() {
     let (mut fixture, mut awaited) = lost(1);
     assert_eq!(awaited.next_deadline(), Some(at(9)));
     assert!(!awaited.end_sessions(fixture.image.cluster(), at(8)));

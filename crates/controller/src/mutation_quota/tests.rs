@@ -122,13 +122,13 @@ fn quota_entity_type_determines_which_clients_share_a_token_bucket() {
         let shares = others.map(|(user, client)| cluster.charge(user, client, 1).is_err());
         assert_eq!(
             shares, expected,
-            "wrong clients share the quota of {entity:?}"
+            "wrong set of clients throttled by the quota of {entity:?}"
         );
     }
 }
 
 #[test]
-fn mutation_quota_bounds_its_token_buckets_without_evicting_a_throttled_client() {
+fn throttled_client_stays_throttled_when_the_mutation_quota_bucket_cache_is_full() {
     let mut cluster = Cluster::new(&[(CLIENT_ID, None)], 1.0);
     assert_eq!(cluster.charge("alice", "app", 20), Ok(()));
     for client_id in 0..MAX_BUCKETS + 10 {

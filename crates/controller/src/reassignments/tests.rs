@@ -278,7 +278,7 @@ fn successful_reassignment_responses_have_a_null_error_message() {
 }
 
 #[test]
-fn cancelling_a_reassignment_does_not_elect_a_removed_last_known_leader() {
+fn cancelled_reassignment_does_not_elect_an_adding_replica_that_was_the_last_known_leader() {
     let mut fixture = cluster();
     assert_eq!(move_to(&mut fixture, Some(&[4, 5])), ErrorCode::NONE);
     let offline = PartitionChangeRecord {

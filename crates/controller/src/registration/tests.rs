@@ -89,7 +89,7 @@ fn reregistration_of_the_same_incarnation_keeps_its_epoch_and_state() {
 }
 
 #[test]
-fn duplicate_broker_registration_is_rejected_until_session_expiry_or_disconnection() {
+fn duplicate_broker_id_is_rejected_until_the_old_incarnation_disconnects_or_times_out() {
     let fixture = Fixture::new(1);
     let other = request(1, 9);
     let sessions = sessions(&fixture);

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_controller_incarnation_registers_once() {
+    fn controller_writes_one_register_controller_record_per_incarnation() {
         let mut image = Image::new();
         assert_eq!(registration(&image, &controller(1)), None);
         // Brokers of 3.6-IV2 do not know the record.

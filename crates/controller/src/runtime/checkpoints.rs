@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn in_memory_committed_image_is_kept_on_bulk_partition_creation_or_in_a_small_cluster() {
+    fn small_cluster_or_bulk_partition_creation_keeps_the_committed_metadata_image_checkpoint() {
         for (record, partitions) in [
             (
                 Record::from(PartitionChangeRecord::default()),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn bulk_partition_change_in_a_very_large_cluster_drops_older_in_memory_image_copies() {
+    fn bulk_partition_change_in_a_large_cluster_discards_the_metadata_image_checkpoints() {
         let mut checkpoints = Checkpoints::new(Replay::new(Image::new(), Offset(1)));
         write(&mut checkpoints, 1, INTERVAL_BYTES, 2);
         write(&mut checkpoints, LARGE_WRITE_RECORDS, 1, 3);

@@ -237,7 +237,7 @@ fn remove_topic(name: &str) -> Record {
 }
 
 #[test]
-fn controller_responds_and_reports_leader_changes_only_after_the_records_commit() {
+fn controller_defers_responses_and_leader_change_events_until_the_records_are_committed() {
     let mut node = Node::active();
     node.fence_broker_1();
     node.write(vec![remove_topic("orders")]).unwrap();
@@ -308,7 +308,7 @@ fn controller_that_resigns_before_its_first_commit_writes_no_snapshot() {
 }
 
 #[test]
-fn partition_leader_change_is_reported_if_it_commits_in_a_later_controller_epoch() {
+fn partition_leader_change_event_is_emitted_if_its_record_commits_after_a_quorum_election() {
     let mut node = Node::active();
     node.fence_broker_1();
     node.raft.resign(node.raft.epoch(), node.now);
@@ -326,7 +326,7 @@ fn partition_leader_change_is_reported_if_it_commits_in_a_later_controller_epoch
 }
 
 #[test]
-fn voter_without_a_high_watermark_responds_to_reads_immediately() {
+fn controller_responds_to_read_requests_before_it_knows_the_quorum_high_watermark() {
     let mut node = Node::new(3, &Fixture::new(0));
     node.drain();
     assert_eq!(node.raft.high_watermark(), None);
@@ -337,7 +337,7 @@ fn voter_without_a_high_watermark_responds_to_reads_immediately() {
 }
 
 #[test]
-fn committed_features_exclude_an_uncommitted_upgrade() {
+fn feature_upgrade_is_not_reported_as_finalized_until_its_record_is_committed() {
     let mut node = Node::active();
     let before = node.runtime.image().features().clone();
     let upgrade = FeatureLevelRecord {
@@ -353,7 +353,7 @@ fn committed_features_exclude_an_uncommitted_upgrade() {
 }
 
 #[test]
-fn controller_sends_no_vote_response_and_appends_nothing_if_persisting_quorum_state_fails() {
+fn controller_does_not_respond_to_a_vote_request_if_it_cannot_persist_the_quorum_state() {
     for is_full in [false, true] {
         let mut node = Node::new(1, &Fixture::new(0));
         node.storage.is_full = is_full;
@@ -376,7 +376,7 @@ fn controller_sends_no_vote_response_and_appends_nothing_if_persisting_quorum_st
 }
 
 #[test]
-fn broker_is_not_fenced_while_requests_received_before_its_session_expiry_are_queued() {
+fn broker_session_does_not_expire_while_an_earlier_heartbeat_may_still_be_queued() {
     let mut node = Node::active();
     for millis in (0..20_000).step_by(100) {
         assert!(node.tick(millis, Some(millis.min(8_999))).is_empty());
@@ -390,7 +390,7 @@ fn broker_is_not_fenced_while_requests_received_before_its_session_expiry_are_qu
 }
 
 #[test]
-fn expired_brokers_with_many_partitions_are_fenced_one_per_event_loop_iteration() {
+fn controller_fences_one_broker_per_event_loop_iteration_if_each_has_many_partitions() {
     let mut fixture = Fixture::new(3);
     fixture.topic("orders", &vec![&[1, 2, 3][..]; 10_000]);
     let mut node = Node::new(1, &fixture);
@@ -407,7 +407,7 @@ fn expired_brokers_with_many_partitions_are_fenced_one_per_event_loop_iteration(
 }
 
 #[test]
-fn long_controller_pause_is_reported_and_fences_no_broker() {
+fn controller_pause_longer_than_the_session_timeout_does_not_fence_brokers() {
     let mut node = Node::active();
     assert!(matches!(node.tick(12_000, None)[..], [Output::Stalled(_)]));
 }
@@ -469,7 +469,7 @@ fn bootstrap_records_are_written_in_one_metadata_transaction_at_any_batch_size()
 }
 
 #[test]
-fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
+fn controller_does_not_write_bootstrap_records_to_a_non_empty_metadata_log() {
     let Node {
         runtime,
         mut storage,
@@ -491,7 +491,7 @@ fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
 }
 
 #[test]
-fn broker_is_fenced_during_request_processing_and_the_stale_request_result_is_discarded() {
+fn controller_discards_the_result_of_an_in_progress_request_if_it_fences_a_broker_meanwhile() {
     let mut node = Node::active();
     let is_active = |image: &Image| image.cluster().is_active(BrokerId(1));
     let basis = node.runtime.begin_decision();

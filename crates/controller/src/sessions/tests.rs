@@ -76,7 +76,7 @@ fn broker_is_caught_up_once_it_has_replayed_its_registration_record() {
 }
 
 #[test]
-fn controlled_shutdown_completes_when_all_active_brokers_have_caught_up() {
+fn controlled_shutdown_completes_when_all_active_brokers_reach_its_metadata_offset() {
     let mut fixture = Fixture::new(3);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     fixture.apply(

@@ -125,7 +125,7 @@ fn update_features_returns_per_feature_results_only_before_v2() {
 }
 
 #[test]
-fn update_features_rejects_unsupported_levels_and_a_mismatched_upgrade_type() {
+fn update_features_rejects_invalid_upgrades_and_downgrades() {
     let fixture = cluster(33);
     let told = |feature, level, kind, part: &str| {
         let text = refused(&fixture, feature, level, kind);

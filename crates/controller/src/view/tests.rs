@@ -5,7 +5,7 @@ const TOPIC: i8 = 2;
 const NODES: i8 = 4;
 
 #[test]
-fn topic_config_overrides_node_cluster_and_static_configs() {
+fn topic_config_takes_precedence_over_dynamic_and_static_broker_configs() {
     let key = "unclean.leader.election.enable";
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
@@ -77,7 +77,7 @@ fn only_min_isr_and_unclean_leader_election_configs_affect_leader_elections() {
                 .any(|now| *now != seen(&plain()));
             assert_eq!(
                 is_seen, is_read,
-                "{key} on {name:?} must affect elections only if it is an election config"
+                "{key} on {name:?} must affect leader elections only if ElectionConfig lists it"
             );
         }
     }

@@ -87,7 +87,7 @@ fn guard_does_not_fence_a_broker_for_a_brief_pause_overload_or_slow_disk() {
 }
 
 #[test]
-fn guard_promptly_fences_a_crashed_frozen_or_disk_hung_broker_with_one_heartbeat_request() {
+fn guard_promptly_fences_a_broker_after_a_crash_process_freeze_or_disk_hang() {
     for_each_seed(|world| {
         let (id, delay) = (any(world), up_to(world, secs(2)));
         world.run(delay);
@@ -161,7 +161,7 @@ fn concurrent_guards_never_take_a_partition_below_min_isr() {
 
 /// Without guards, only the partitions that the last broker leads would stay unavailable.
 #[test]
-fn broker_still_hung_after_a_shared_storage_stall_gains_no_leadership() {
+fn broker_whose_disk_stays_hung_after_a_cluster_wide_disk_stall_does_not_become_leader() {
     for_each_seed(|world| {
         world.shares_metadata_disk = world.rng.bool();
         let lost = any(world);
@@ -182,7 +182,7 @@ fn broker_still_hung_after_a_shared_storage_stall_gains_no_leadership() {
 }
 
 #[test]
-fn guard_never_fences_a_healthy_broker_and_all_isrs_recover_after_random_faults() {
+fn cluster_with_guards_recovers_full_isrs_after_random_faults() {
     for_each_seed(|world| {
         world.shares_metadata_disk = world.rng.bool();
         world.max_delay_ms = world.rng.u64(..=600);

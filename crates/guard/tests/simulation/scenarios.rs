@@ -28,7 +28,7 @@ fn min_isr(partition: &str, healthy: usize, needed: usize) -> Refusal {
 }
 
 #[test]
-fn guard_does_not_fence_the_previous_broker_epoch_if_a_broker_crashes_before_registering() {
+fn guard_does_not_fence_a_restarted_broker_that_crashes_before_it_registers() {
     let mut world = cluster(|_| {});
     world.restart(0);
     world.run(secs(2));
@@ -77,7 +77,7 @@ fn exited_broker_is_fenced_after_a_controller_failover() {
 }
 
 #[test]
-fn guard_does_not_fence_an_exited_broker_so_late_that_it_would_delay_the_restart() {
+fn guard_does_not_fence_an_exited_broker_if_it_detects_the_exit_too_late() {
     let mut world = cluster(|_| {});
     world.hosts[0].guard_stalled_until = world.now + secs(4);
     world.hosts[0].has_exited = true;
@@ -102,7 +102,7 @@ fn exited_broker_is_not_fenced_if_that_could_cause_an_unclean_election() {
 }
 
 #[test]
-fn guard_resets_connections_of_a_frozen_broker_needed_for_min_isr_only_after_session_expiry() {
+fn guard_waits_for_session_expiry_to_disconnect_a_frozen_broker_needed_for_min_isr() {
     let mut world = cluster(|_| {});
     world.hosts[0].frozen_until = NEVER;
     world.hosts[1].frozen_until = NEVER;
@@ -194,7 +194,7 @@ fn broker_resumed_by_the_operator_is_not_paused_again_for_the_same_fault() {
 }
 
 #[test]
-fn guard_resumes_a_paused_broker_in_a_long_controller_outage_only_if_it_has_a_healthy_disk() {
+fn long_controller_outage_makes_the_guard_resume_a_paused_broker_that_has_a_healthy_disk() {
     for (outage, works, is_resumed) in [(3, true, false), (60, true, true), (60, false, false)] {
         let mut world =
             paused(|world| world.hosts[0].hung_until[1] = if works { secs(0) } else { NEVER });
@@ -206,7 +206,7 @@ fn guard_resumes_a_paused_broker_in_a_long_controller_outage_only_if_it_has_a_he
 }
 
 #[test]
-fn guard_keeps_resetting_connections_of_a_resumed_broker_until_it_learns_it_was_fenced() {
+fn guard_keeps_resetting_the_connections_of_a_resumed_broker_until_its_disk_recovers() {
     for is_resumed_for_min_isr in [false, true] {
         let mut world = paused(|world| world.controller.add_partition(&[0, 1, 2], 1));
         match is_resumed_for_min_isr {
@@ -263,7 +263,7 @@ fn guard_sends_at_most_two_want_fence_heartbeats_per_broker_failure() {
 }
 
 #[test]
-fn guard_dry_run_reports_pause_connection_reset_and_fencing_once_without_performing_them() {
+fn guard_in_dry_run_mode_reports_each_action_once_without_performing_it() {
     let mut world = cluster(|settings| settings.dry_run = true);
     world.hosts[0].hung_until[0] = NEVER;
     world.run(secs(20));

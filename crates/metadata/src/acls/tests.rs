@@ -103,7 +103,7 @@ fn deny_acl_overrides_allow_acls_for_every_pattern_type() {
 }
 
 #[test]
-fn allow_acl_implies_describe_but_deny_acl_does_not() {
+fn allow_acl_implies_describe_permission_but_deny_acl_does_not_deny_describe() {
     for operation in [Read, Write, Delete, Alter] {
         let allowing = acls([acl("t", Literal, operation, Allow)]);
         assert!(allowing.allow(&alice(Describe, "t"), &closed()));
@@ -230,7 +230,7 @@ fn acl_lookup_matches_a_linear_scan() {
 }
 
 #[test]
-fn authorizing_write_on_any_topic_agrees_with_authorizing_each_topic_individually() {
+fn write_authorization_by_resource_type_agrees_with_per_topic_authorization() {
     let mut rng = Rng::with_seed(679);
     let patterns = [
         ("*", Literal),

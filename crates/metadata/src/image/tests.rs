@@ -84,7 +84,7 @@ fn metadata_image_captured_for_a_snapshot_is_unaffected_by_later_records() {
 }
 
 #[test]
-fn partition_change_allocates_under_50_kb_while_a_snapshot_holds_the_metadata_image() {
+fn partition_change_during_a_snapshot_allocates_under_50_kb() {
     const PARTITIONS: i32 = 20_000;
     let mut image = at_level(33);
     fill(&mut image, PARTITIONS);

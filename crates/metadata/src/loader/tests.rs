@@ -11,7 +11,7 @@ fn producer_ids(next_producer_id: i64) -> Record {
 }
 
 #[test]
-fn metadata_transaction_is_applied_atomically_or_aborted() {
+fn metadata_transaction_records_are_applied_on_commit_and_discarded_on_abort() {
     let mut loader = Loader::default();
     loader.apply(producer_ids(1)).unwrap();
     loader
@@ -36,7 +36,7 @@ fn metadata_transaction_is_applied_atomically_or_aborted() {
 }
 
 #[test]
-fn nested_begin_and_unmatched_end_or_abort_transaction_records_are_rejected() {
+fn out_of_order_metadata_transaction_markers_are_rejected() {
     let mut loader = Loader::default();
     let end = Record::from(EndTransactionRecord::default());
     let abort = Record::from(AbortTransactionRecord::default());

@@ -136,7 +136,7 @@ mod tests {
         model.iter().rev().for_each(|place| again.insert(*place));
         assert_eq!(
             again, places,
-            "equality must not depend on the order of updates"
+            "partition sets with the same members must be equal, whatever the insertion order"
         );
         for place in model {
             places.remove(place);

@@ -46,17 +46,17 @@ fn simulation_exercises_broker_crashes_fencing_truncation_and_unclean_elections(
         total.add(run(Plan::controller(seed)).unwrap());
     }
     for (what, count, least) in [
-        ("answers", total.answers, 3_000),
+        ("responses", total.answers, 3_000),
         ("brokers fenced", total.fenced, 20),
         ("controlled shutdowns", total.stops, 30),
         ("leaders elected", total.leaders, 300),
         ("unclean elections", total.unclean, 30),
         ("batches acknowledged", total.acknowledged, 1_500),
         ("replicas that lost records", total.lost, 20),
-        ("logs that were cut", total.cuts, 30),
+        ("log truncations", total.cuts, 30),
         ("reads", total.reads, 1_500),
         ("crashes", total.crashes, 100),
-        ("leaders of the quorum", total.elections, 80),
+        ("quorum elections", total.elections, 80),
     ] {
         assert!(
             count >= least,
@@ -164,14 +164,14 @@ fn simulator_detects_fencing_of_a_broker_whose_heartbeat_is_still_queued() {
 }
 
 #[test]
-fn simulator_detects_premature_fencing_of_a_briefly_unresponsive_or_hung_broker() {
+fn simulator_detects_a_broker_fenced_too_early_for_missed_heartbeats_or_a_disk_stall() {
     let (silence, stall) = (RuntimeFault::FenceForSilence, RuntimeFault::FenceShortStall);
     assert_caught_in(with_pauses, silence, "false evidence: Unresponsive");
     assert_caught_in(with_hangs, stall, "fences the healthy");
 }
 
 #[test]
-fn simulator_detects_fencing_a_paused_broker_as_hung_or_keeping_a_recovered_broker_fenced() {
+fn simulator_detects_incorrect_fencing_and_unfencing_by_the_hung_broker_detector() {
     let fault = RuntimeFault::IgnoreMissingHeartbeats;
     assert_caught_in(with_pauses, fault, "fences the healthy");
     let fault = RuntimeFault::HoldRecoveredBroker;
@@ -441,7 +441,7 @@ fn restarted_broker_rejected_as_a_duplicate_registers_after_its_old_session_expi
 /// In the first seed, brokers repeat their registrations while an election waits for them. In the
 /// second, an unclean election chooses a replica that a rejected ISR proposal had named.
 #[test]
-fn simulator_reports_no_false_violation_for_repeated_registration_or_rejected_alter_partition() {
+fn simulator_accepts_repeated_broker_registrations_and_rejected_isr_expansions() {
     for seed in [275_072_145, 275_075_701] {
         run(Plan::controller(seed)).unwrap();
     }

@@ -162,7 +162,7 @@ impl Harness {
 }
 
 #[test]
-fn broker_fencing_time_depends_on_connection_state_listener_reachability_and_grace_period() {
+fn time_to_fence_a_failed_broker_depends_on_how_its_connection_and_health_checks_fail() {
     for (is_closed, listener, grace, evidence, millis) in [
         (true, Refused, None, Some(ProbesRefused), 30),
         (true, Refused, Some(5_000), Some(ProbesRefused), 5_030),
@@ -199,7 +199,7 @@ fn broker_fencing_time_depends_on_connection_state_listener_reachability_and_gra
 }
 
 #[test]
-fn by_default_broker_is_fenced_before_session_expiry_only_if_it_refuses_or_drops_connections() {
+fn by_default_only_a_broker_that_refuses_or_closes_connections_is_fenced_before_its_timeout() {
     for is_closed in [true, false] {
         for listener in [Answered, Closed, Inconclusive, Refused, Unanswered] {
             let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
@@ -222,7 +222,7 @@ fn by_default_broker_is_fenced_before_session_expiry_only_if_it_refuses_or_drops
 }
 
 #[test]
-fn crashed_broker_is_not_fenced_before_session_expiry_if_its_only_isr_peer_is_unresponsive() {
+fn crashed_broker_keeps_its_session_if_the_only_other_isr_member_is_unresponsive() {
     let mut harness = Harness::with(2, |it| it.config.silence_timeout = None);
     harness.silence(2, Unanswered);
     harness.run_until(3_000);
@@ -247,7 +247,7 @@ fn broker_is_not_fenced_if_it_heartbeats_within_the_grace_period_after_session_e
 }
 
 #[test]
-fn last_isr_member_to_fail_is_fenced_last() {
+fn isr_members_are_fenced_in_the_order_in_which_they_failed() {
     for is_closed in [false, true] {
         let mut harness = Harness::with(4, |it| {
             it.config.silence_timeout = None;
@@ -277,7 +277,7 @@ fn last_isr_member_to_fail_is_fenced_last() {
 }
 
 #[test]
-fn crashed_broker_is_fenced_before_its_paused_isr_peer_only_if_that_peer_resumes() {
+fn fencing_of_a_crashed_broker_waits_until_a_paused_isr_member_resumes_or_is_fenced() {
     for silence in [100, 500, 1_000, 2_000] {
         for resumes in [false, true] {
             let mut harness = Harness::with(4, |it| {
@@ -305,7 +305,7 @@ fn crashed_broker_is_fenced_before_its_paused_isr_peer_only_if_that_peer_resumes
 }
 
 #[test]
-fn brokers_are_fenced_before_session_expiry_only_if_at_most_half_are_unreachable() {
+fn no_broker_is_fenced_before_session_expiry_if_more_than_half_of_the_brokers_are_down() {
     for brokers in 1..=6 {
         for lost in 1..=brokers {
             let mut harness = Harness::new(brokers);
@@ -317,7 +317,7 @@ fn brokers_are_fenced_before_session_expiry_only_if_at_most_half_are_unreachable
             assert_eq!(
                 harness.early_fencings().len(),
                 expected as usize,
-                "wrong number fenced before session expiry with {lost} of {brokers} brokers down"
+                "wrong number of brokers fenced before session expiry with {lost} of {brokers} down"
             );
         }
     }
@@ -394,7 +394,7 @@ fn controller_health_checks_a_healthy_broker_once_a_minute() {
 }
 
 #[test]
-fn new_controller_fences_brokers_on_connection_refused_only_if_most_brokers_are_reachable() {
+fn new_controller_fences_a_crashed_broker_before_session_expiry_only_if_most_brokers_respond() {
     for (listeners, expected) in [
         ([Refused, Answered, Answered], &[(1, ProbesRefused, 30)][..]),
         ([Unanswered, Answered, Answered], &[]),
@@ -415,7 +415,7 @@ fn new_controller_fences_brokers_on_connection_refused_only_if_most_brokers_are_
 /// A proxy closes the probes of a broker that has exited, and so does a live broker at its
 /// connection limit.
 #[test]
-fn new_controller_fences_a_broker_that_drops_connections_only_after_a_missed_heartbeat() {
+fn new_controller_waits_for_a_missed_heartbeat_to_fence_a_broker_that_closes_connections() {
     for (is_alive, expected) in [(true, &[][..]), (false, &[(1, ProbesRefused)])] {
         let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
         harness.activate();
@@ -474,7 +474,7 @@ fn controller_pause_does_not_count_toward_broker_fencing_timeouts() {
 }
 
 #[test]
-fn controller_pause_extends_the_wait_for_a_fenced_broker_before_an_unclean_election() {
+fn controller_pause_does_not_count_toward_the_delay_before_an_unclean_election() {
     let mut harness = Harness::new(2);
     harness.detector.fenced_early(BrokerId(1), at(0));
     harness.check_at(at(12_000).after(MAX_CHECK_GAP));
@@ -502,7 +502,7 @@ fn disconnected_broker_is_not_considered_stopped_until_it_is_fenced() {
 }
 
 #[test]
-fn restarted_broker_cannot_register_while_another_isr_member_is_unresponsive() {
+fn broker_reregistration_is_deferred_while_another_isr_member_is_unresponsive() {
     // Broker 2 is paused, or has exited together with broker 1.
     for (is_closed, fences_early) in [(false, true), (true, true), (true, false)] {
         let mut harness = Harness::with(3, |it| {

@@ -125,7 +125,7 @@ fn server_config_keys_have_valid_defaults_descriptions_and_types() {
             ),
             Support::Topic => assert!(
                 inheriting_topic_key(name).is_some(),
-                "{name} must be the default of a topic config"
+                "broker config {name} must be the synonym of a topic config"
             ),
             _ => {}
         }

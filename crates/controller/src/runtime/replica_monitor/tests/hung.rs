@@ -124,7 +124,7 @@ fn broker_paused_for_less_than_the_session_timeout_is_not_fenced() {
 }
 
 #[test]
-fn broker_pause_does_not_count_toward_the_timeout_for_fencing_on_stalled_replication() {
+fn time_without_heartbeats_does_not_count_toward_a_brokers_replication_stall_timeout() {
     let mut model = loaded();
     model.inject(3, &[Stalled, NoHeartbeats]);
     model.run(SESSION_MS - 1_000);
@@ -133,7 +133,7 @@ fn broker_pause_does_not_count_toward_the_timeout_for_fencing_on_stalled_replica
 }
 
 #[test]
-fn fencing_a_hung_broker_uses_a_metadata_transaction_only_if_it_fits_in_one_batch() {
+fn hung_broker_fencing_records_use_a_metadata_transaction_only_if_they_fit_in_one_batch() {
     for (atomic_batch_bytes, expected) in [(8 << 20, &[2][..]), (100, &[])] {
         let mut model = loaded();
         let config = &mut model.node.runtime.config;
@@ -147,7 +147,7 @@ fn fencing_a_hung_broker_uses_a_metadata_transaction_only_if_it_fits_in_one_batc
 }
 
 #[test]
-fn broker_is_not_fenced_for_slow_replication_partial_stalls_or_a_cluster_wide_stall() {
+fn broker_is_not_fenced_as_hung_without_evidence_that_it_alone_has_stopped_replicating() {
     for faults in [
         &[(3, Slow)][..],
         &[(3, Silent)],
@@ -228,7 +228,7 @@ fn broker_that_is_catching_up_is_not_fenced() {
 }
 
 #[test]
-fn broker_is_not_fenced_for_stalled_replication_of_throttled_or_under_min_isr_partitions() {
+fn replication_stall_does_not_fence_a_broker_if_a_partition_is_throttled_or_under_min_isr() {
     let mut throttled = fixture(3, &ROTATED);
     throttled.config(2, TOPIC, "follower.replication.throttled.replicas", "*");
     throttled.config(4, "3", "follower.replication.throttled.rate", "1");
@@ -301,7 +301,7 @@ fn broker_that_is_creating_the_logs_of_a_new_topic_is_not_fenced() {
 }
 
 #[test]
-fn hung_broker_is_not_fenced_while_another_is_stalled_or_unresponsive() {
+fn hung_broker_is_not_fenced_while_a_second_broker_is_hung_or_unresponsive() {
     let assignment: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[1, 2, 4]];
     for fault in [Stalled, Silent] {
         let mut model = start(&fixture(4, &assignment), 3);
@@ -325,7 +325,7 @@ fn only_one_hung_broker_is_fenced_at_a_time() {
 }
 
 #[test]
-fn hung_broker_is_unfenced_once_it_replicates_and_applies_metadata() {
+fn hung_broker_stays_fenced_until_both_replication_and_metadata_replay_resume() {
     for faults in [&[Stalled][..], &[Silent], &[MetadataStuck]] {
         let mut model = with_fenced();
         model.repair(3);
@@ -342,7 +342,7 @@ fn hung_broker_is_unfenced_once_it_replicates_and_applies_metadata() {
 }
 
 #[test]
-fn hung_broker_is_unfenced_when_its_stalled_replicas_catch_up_although_many_others_lag() {
+fn unfencing_a_hung_broker_waits_only_for_the_replicas_whose_stall_caused_the_fencing() {
     let assignment = (4..=9).map(|leader| [leader, 3, 1]).cycle().take(384);
     let assignment: Vec<_> = assignment.collect();
     let assignment: Vec<_> = assignment.iter().map(|it| &it[..]).collect();
@@ -365,7 +365,7 @@ fn hung_broker_is_unfenced_after_its_disk_recovers_even_if_some_replicas_stay_st
 }
 
 #[test]
-fn hung_broker_that_applies_metadata_is_unfenced_after_five_minutes() {
+fn hung_broker_is_unfenced_after_five_minutes_if_its_metadata_is_up_to_date() {
     for (faults, is_held) in [
         (&[Stalled][..], false),
         // A proxy may swallow the probes of a broker that has recovered.
@@ -432,7 +432,7 @@ fn hung_broker_is_unfenced_immediately_after_a_restart() {
 }
 
 #[test]
-fn hung_broker_is_unfenced_if_health_checks_fail_with_access_denied_or_connection_refused() {
+fn hung_broker_is_unfenced_if_the_controller_loses_access_to_it_for_health_checks() {
     for fault in [Denying, Refusing] {
         let mut model = with_fenced();
         model.inject(3, &[fault]);
@@ -538,7 +538,7 @@ fn broker_health_check_requests_are_bounded_in_size_and_number_in_a_busy_cluster
 }
 
 #[test]
-fn broker_health_checks_back_off_after_an_authorization_failure_and_report_it_once() {
+fn broker_health_checks_back_off_after_an_authorization_failure() {
     for fault in [Denying, DenyingTopic(TOPIC), DenyingTopic("audit")] {
         let mut fixture = fixture(3, &ROTATED);
         fixture.topic("audit", &ROTATED);

@@ -61,7 +61,7 @@ fn prompt_leader(model: &mut Model) -> Option<i32> {
 }
 
 #[test]
-fn unclean_recovery_differs_from_kafkas_leader_choice_only_for_a_longer_non_diverging_log() {
+fn unclean_recovery_elects_the_replica_with_the_longest_non_diverging_log() {
     for (logs, leader) in [
         ([&[0][..], &[0, 0], &[0, 0]], 2),
         ([&[0, 0], &[0, 0], &[0, 0]], 1),
@@ -113,7 +113,7 @@ fn unclean_recovery_reports_the_log_state_of_every_replica_that_it_compared() {
 }
 
 #[test]
-fn unclean_recovery_reports_waiting_for_a_broker_once() {
+fn unclean_recovery_logs_only_once_that_it_is_waiting_for_a_starting_broker() {
     let reports = |count, faults: &[(i32, Fault)]| {
         let mut model = start(&offline(count, &[1]), [&[0], &[0], &[0, 0]], faults);
         model.run(2 * SESSION_MS);
@@ -128,7 +128,7 @@ fn unclean_recovery_reports_waiting_for_a_broker_once() {
 }
 
 #[test]
-fn unclean_recovery_keeps_kafkas_leader_choice_if_that_replicas_log_cannot_be_queried() {
+fn unclean_recovery_still_elects_the_first_replica_if_its_log_end_offset_is_unknown() {
     for (last_known, fault) in [(&[][..], Silent), (&[], Refusing), (&[1], Silent)] {
         let mut model = start(&unclean(last_known), [&[0, 0], &[0], &[0]], &[(1, fault)]);
         let leader = election(&mut model, 2 * SESSION_MS).map(|(leader, _)| leader);
@@ -181,7 +181,7 @@ fn replica_that_returns_during_unclean_recovery_is_not_elected_if_its_log_cannot
 }
 
 #[test]
-fn unclean_recovery_after_controller_failover_prefers_a_non_empty_log_to_an_unreachable_one() {
+fn unclean_recovery_after_failover_prefers_a_replica_with_records_to_an_unreachable_replica() {
     for fault in [Silent, Refusing, Denying] {
         let mut model = with_late_replica(&[], fault);
         model.fail_over();
@@ -204,7 +204,7 @@ fn unclean_recovery_after_controller_failover_prefers_a_non_empty_log_to_an_unre
 }
 
 #[test]
-fn unclean_recovery_on_a_new_controller_elects_the_first_replica_to_return_if_logs_diverge() {
+fn unclean_recovery_elects_the_replica_that_was_online_first_if_the_logs_diverge() {
     // The election waits a session for the last known leader, which may have been fenced early.
     let faults = [(1, Down), (3, Down)];
     let mut model = start(&unclean(&[3]), [&[0, 1], &[0, 0, 0], &[]], &faults);
@@ -302,7 +302,7 @@ fn replica_with_the_longest_log_is_not_elected_if_it_stops_responding() {
 }
 
 #[test]
-fn partition_stays_offline_until_the_last_known_leader_returns() {
+fn partition_with_an_empty_isr_and_elr_stays_offline_until_the_last_known_leader_returns() {
     let mut model = after_power_failure(&[(1, Down)]);
     assert_eq!(election(&mut model, 400_000), None);
     model.repair(1);
@@ -459,7 +459,7 @@ fn is_online(model: &Model) -> bool {
 }
 
 #[test]
-fn unclean_recovery_of_12_000_partitions_batches_its_requests_and_waits_only_one_timeout() {
+fn unclean_recovery_queries_the_logs_of_12_000_partitions_in_batches() {
     let mut model = with_short_wait(&offline(12_000, &[1]), Down);
     assert!(model.run_until(1_800, is_online).is_some());
     let largest = model.probes.iter().map(|(_, size)| *size).max();
@@ -475,7 +475,7 @@ fn unclean_recovery_of_12_000_partitions_batches_its_requests_and_waits_only_one
 }
 
 #[test]
-fn unclean_recovery_elects_the_longest_log_although_queries_fail_for_many_other_partitions() {
+fn log_query_errors_for_other_partitions_do_not_affect_a_partitions_unclean_recovery() {
     let last = 12_000;
     let mut model = with_short_wait(&offline(last + 1, &[1]), FailingBelow(last));
     model.logs.insert((3, last), vec![0]);
@@ -490,7 +490,7 @@ fn unclean_recovery_elects_the_longest_log_although_queries_fail_for_many_other_
 }
 
 #[test]
-fn unclean_recoveries_waiting_for_a_broker_do_not_delay_those_of_other_partitions() {
+fn unclean_recovery_of_a_partition_is_not_delayed_by_partitions_waiting_for_a_broker() {
     let last = MAX_PENDING as i32;
     let mut fixture = offline(last + 1, &[1]);
     let change = PartitionChangeRecord {
@@ -522,7 +522,7 @@ fn unclean_recovery_waits_for_slow_broker_responses_only_until_the_timeout() {
 }
 
 #[test]
-fn queued_unclean_recovery_still_compares_logs_after_the_wait_for_a_broker_times_out() {
+fn unclean_recovery_compares_replica_logs_even_if_it_was_queued_until_after_the_timeout() {
     let last = MAX_PENDING as i32;
     let mut model = with_short_wait(&offline(last + 1, &[1]), Starting);
     model.inject(2, &[RespondingEvery(700)]);
@@ -558,7 +558,7 @@ fn new_controller_elects_unfenced_elr_members_for_leaderless_partitions() {
 }
 
 #[test]
-fn new_controller_elects_leaders_for_all_offline_partitions_with_unclean_recovery_disabled() {
+fn new_controller_elects_elr_members_for_offline_partitions_if_unclean_recovery_is_disabled() {
     let mut fixture = with_eligible(MAX_RETRIED + 1);
     (1..=3).for_each(|id| fixture.fence(id, false));
     let mut model = start(&fixture, [&[]; 3], &[]);
