@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn argument_parser_accepts_single_dash_long_flags_and_topics_starting_with_a_dash() {
+    fn argument_parser_accepts_long_flags_written_with_a_single_dash() {
         for (input, expected) in [
             ("k", "k"),
             ("k elect -help -partition=0", "k elect --help --partition=0"),

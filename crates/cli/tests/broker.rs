@@ -19,7 +19,7 @@ async fn alone(dir: &Path, controller: &str) -> String {
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&config, text).expect("file should be writable");
+    std::fs::write(&config, text).expect("failed to write the broker config file");
     let config = config.display();
     let line =
         format!("format --config {config} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --ignore-formatted");
@@ -37,12 +37,16 @@ async fn broker_registration_timeout_reports_the_controller_address_and_error() 
     let gone = TcpSocket::new_v4().expect("failed to create a socket");
     gone.bind(([127, 0, 0, 1], 0).into())
         .expect("failed to bind a free port");
-    let gone_at = gone.local_addr().expect("socket should be bound");
+    let gone_at = gone
+        .local_addr()
+        .expect("failed to get the socket's local address");
     // Accepts connections but never responds, like a hung controller.
     let silent = TcpListener::bind("127.0.0.1:0")
         .await
         .expect("failed to bind a free port");
-    let silent_at = silent.local_addr().expect("socket should be bound");
+    let silent_at = silent
+        .local_addr()
+        .expect("failed to get the socket's local address");
     let said = |asked: String| {
         format!(
             "error: the broker has stopped\n  cause: node 1 could not register with a controller \

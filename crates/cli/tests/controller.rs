@@ -50,7 +50,10 @@ impl Home {
         let stderr = child.stderr.take().expect("stderr should be piped");
         let mut lines = BufReader::new(stderr).lines();
         let address = loop {
-            let line = lines.next_line().await.expect("output should be UTF-8");
+            let line = lines
+                .next_line()
+                .await
+                .expect("failed to read klamm's stderr");
             let line = line.expect("controller should log its listener address");
             if let Some((_, address)) = line.split_once("listening node=100 address=") {
                 break address.parse().expect("listener address should parse");
@@ -73,7 +76,7 @@ fn write(dir: &Path, name: &str, port: u16) -> PathBuf {
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&file, text).expect("file should be writable");
+    std::fs::write(&file, text).expect("failed to write the controller config file");
     file
 }
 
@@ -87,7 +90,7 @@ impl Controller {
         let connector = TcpConnector { timeout: PATIENCE };
         let options = ConnectionOptions::default();
         let opened = Connection::open(&connector, &self.address, options, deadline()).await;
-        opened.expect("server should accept connections")
+        opened.expect("failed to connect to the controller")
     }
 }
 
@@ -224,7 +227,7 @@ async fn controller_startup_reports_an_invalid_config_or_an_unformatted_director
         );
     }
 
-    std::fs::write(&config, "node.id=x\n").expect("file should be writable");
+    std::fs::write(&config, "node.id=x\n").expect("failed to write the controller config file");
     let finished = klamm(&format!("controller --config {}", config.display())).await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(finished.stderr.contains("node.id"), "{finished}");

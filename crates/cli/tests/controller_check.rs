@@ -38,7 +38,8 @@ async fn start(builder: EmbeddedClusterBuilder, more: &str) -> EmbeddedCluster {
         EmbeddedCluster::CONTROLLER,
         cluster.dir().display(),
     );
-    fs::write(cluster.dir().join("check.properties"), text).expect("file should be writable");
+    fs::write(cluster.dir().join("check.properties"), text)
+        .expect("failed to write check.properties");
     cluster
 }
 
@@ -79,7 +80,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (SystemTime, Vec<u8>)> {
     let mut found = BTreeMap::from([(path.to_owned(), (modified, bytes))]);
     for entry in fs::read_dir(path).into_iter().flatten() {
         found.extend(tree(
-            &entry.expect("directory entry should be readable").path(),
+            &entry.expect("failed to read a directory entry").path(),
         ));
     }
     found
@@ -132,7 +133,7 @@ fn feature(name: &str, feature_level: i16) -> Record {
 
 /// The running controller holds the lock and the port, and a registration would change its log.
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_migration_check_has_no_side_effects_on_the_node_or_its_files() {
+async fn controller_migration_check_does_not_modify_the_log_directory() {
     let mut cluster = start(idle(), "").await;
     let dir = cluster.dir().join("controller");
     let settled = async || {
@@ -254,7 +255,7 @@ fn sasl(protocol: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migration_check_reports_a_failed_sasl_login_and_a_conflicting_jaas_config() {
+async fn controller_migration_check_reports_sasl_configuration_problems() {
     let mut cluster = start(idle(), &sasl("SASL_PLAINTEXT")).await;
     let report = check(&cluster, "").await;
     assert_rows(
@@ -282,7 +283,7 @@ async fn migration_check_reports_a_failed_sasl_login_and_a_conflicting_jaas_conf
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migration_check_reports_principal_builder_keystore_and_sasl_problems_together() {
+async fn controller_migration_check_reports_all_security_config_problems_in_one_run() {
     let more = format!(
         "{}principal.builder.class=com.example.Builder\nsasl.enabled.mechanisms=OAUTHBEARER\n\
          ssl.keystore.location=/nonexistent/node.p12\nssl.keystore.password={SECRET}\n",
@@ -327,7 +328,7 @@ async fn migration_check_rejects_a_custom_principal_builder_on_a_plaintext_liste
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migration_check_rejects_a_broker_log_dir_and_an_unresolvable_http_host() {
+async fn controller_migration_check_rejects_invalid_listener_and_log_dir_overrides() {
     let cluster = start(idle(), "").await;
     let report = check(&cluster, "--override klamm.http.listener=no..host:9101").await;
     assert_rows(&report["problems"], &[("address", "does not resolve")]);
@@ -339,7 +340,7 @@ async fn migration_check_rejects_a_broker_log_dir_and_an_unresolvable_http_host(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migration_check_fails_only_if_a_voter_is_registered_as_zk_migration_ready() {
+async fn controller_migration_check_rejects_zk_migration_ready_only_on_a_quorum_voter() {
     let mut cluster = start(idle(), "").await;
     cluster.stop_controller().await.unwrap();
     for (controller_id, expected) in [

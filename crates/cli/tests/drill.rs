@@ -23,7 +23,8 @@ async fn failover_drill_on_an_embedded_cluster_loses_no_records() {
     let line = "drill --output json --partitions 7 --rate 200 --calm 300ms";
     let finished = klamm(line).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
+    let report: Value =
+        serde_json::from_str(&finished.stdout).expect("drill report should be JSON");
     for none in ["lost", "doubled", "out_of_order", "unacked_and_there"] {
         assert_eq!(report[none], 0, "{finished}");
     }
@@ -39,7 +40,7 @@ async fn failover_drill_on_an_embedded_cluster_loses_no_records() {
         let of = |name: &str| {
             report[times][name]
                 .as_u64()
-                .expect("duration should be an integer")
+                .expect("duration in the JSON drill report should be an integer")
         };
         assert!(of("min") <= of("median") && of("median") <= of("max"));
     }
@@ -65,7 +66,8 @@ async fn drill_fails_over_without_losing_records_for_every_fault_type() {
         ))
         .await;
         assert_eq!(finished.code, Some(0), "{finished}");
-        let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
+        let report: Value =
+            serde_json::from_str(&finished.stdout).expect("drill report should be JSON");
         assert_eq!(report["fault"], fault, "{finished}");
         assert_eq!(report["sent"], report["acked"], "{finished}");
         assert_eq!(
@@ -158,7 +160,7 @@ impl Progress {
     /// Waits for a line that contains `text`.
     async fn expect(&mut self, text: &str) -> String {
         while let Ok(line) = timeout(LINE_TIMEOUT, self.lines.next_line()).await {
-            let Some(line) = line.expect("output should be UTF-8") else {
+            let Some(line) = line.expect("failed to read klamm's stderr") else {
                 break;
             };
             self.printed.push(line.clone());
@@ -197,10 +199,10 @@ impl Progress {
 async fn cluster(brokers: u16) -> (EmbeddedCluster, Admin) {
     let cluster = EmbeddedCluster::builder().brokers(brokers).start().await;
     let cluster = cluster.expect("cluster should start");
-    let servers =
-        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
+    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers())
+        .expect("bootstrap servers should parse");
     let admin = Admin::connect(ClientConfig::new(Bootstrap::Brokers(servers))).await;
-    (cluster, admin.expect("client should connect"))
+    (cluster, admin.expect("admin client should connect"))
 }
 
 /// Waits until exactly these topics exist; metadata reaches brokers asynchronously.
@@ -229,7 +231,7 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
     cluster
         .kill_broker(one)
         .await
-        .expect("broker should be running");
+        .expect("failed to kill the broker");
     progress.expect("broker 1 is offline").await;
     progress.expect("from broker 1 to").await;
     cluster
@@ -249,7 +251,8 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
     progress.expect("reading the records back").await;
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    let report: Value = serde_json::from_str(&finished.stdout).expect("output should be JSON");
+    let report: Value =
+        serde_json::from_str(&finished.stdout).expect("drill report should be JSON");
     for none in ["lost", "doubled", "out_of_order", "unacked_and_there"] {
         assert_eq!(report[none], 0, "{finished}");
     }
@@ -260,13 +263,13 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
     let of = |name: &str| {
         report["unavailability_ms"][name]
             .as_u64()
-            .expect("duration should be an integer")
+            .expect("duration in the JSON drill report should be an integer")
     };
     assert!(of("min") <= of("median") && of("median") <= of("max"));
     assert_eq!(report["leaders"]["before"], report["leaders"]["after"]);
     let events = report["events"]
         .as_array()
-        .expect("events should be a JSON array");
+        .expect("`events` in the drill report should be a JSON array");
     assert!(
         events
             .iter()
@@ -280,7 +283,7 @@ async fn drill_reports_a_failover_on_an_existing_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drill_stops_after_its_duration_and_keeps_its_topic_with_the_keep_topic_flag() {
+async fn drill_with_the_keep_topic_flag_does_not_delete_its_topic() {
     let (cluster, admin) = cluster(2).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 2 --rate 100 --duration 300ms --topic rehearsal --keep-topic";
@@ -328,7 +331,7 @@ async fn second_ctrl_c_aborts_the_drill_without_waiting_for_pending_produce_requ
         cluster
             .kill_broker(BrokerId(id))
             .await
-            .expect("broker should be running");
+            .expect("failed to kill the broker");
         progress.expect(&format!("broker {id} is offline")).await;
     }
     interrupt(&child);
@@ -342,7 +345,7 @@ async fn second_ctrl_c_aborts_the_drill_without_waiting_for_pending_produce_requ
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drill_fails_on_a_single_broker_or_unreachable_cluster() {
+async fn failover_drill_fails_unless_the_cluster_is_reachable_and_has_at_least_two_brokers() {
     let (cluster, admin) = cluster(1).await;
     let servers = cluster.bootstrap_servers();
     let finished = klamm(&format!("drill --bootstrap-server {servers}")).await;

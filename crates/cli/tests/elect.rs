@@ -388,7 +388,7 @@ fn hide_topics(cluster: &FakeCluster, addresses: Vec<ServerAddress>) {
 
 /// Apache Kafka's tool needs ALTER on the cluster and one reachable broker.
 #[tokio::test]
-async fn election_contacts_one_broker_and_needs_no_describe_permission_by_default() {
+async fn elect_contacts_only_the_bootstrap_broker_by_default() {
     for (scope, elections) in [
         ("--all-topic-partitions", 1),
         ("--topic a --partition 0,1", 1),
@@ -498,7 +498,7 @@ async fn election_dry_run_predicts_unknown_topic_or_partition_errors() {
 }
 
 #[tokio::test]
-async fn batched_and_dry_run_elections_warn_that_topics_without_describe_acl_are_skipped() {
+async fn elect_dry_run_or_batch_mode_warns_that_it_skips_topics_the_user_cannot_describe() {
     let cluster = cluster().await;
     hide_topics(&cluster, vec![cluster.address.clone()]);
     let elect = format!("elect {} --election-type preferred", cluster.flag());

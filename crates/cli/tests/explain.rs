@@ -29,13 +29,18 @@ async fn explain_all_prints_one_json_line_per_protocol_message_version() {
     let lines: Vec<serde_json::Value> = finished
         .stdout
         .lines()
-        .map(|line| serde_json::from_str(line).expect("output should be JSON"))
+        .map(|line| serde_json::from_str(line).expect("each line of explain output should be JSON"))
         .collect();
     assert_eq!(lines.len(), 618);
     for line in lines {
-        let size = line["size"].as_u64().expect("size should be an integer");
+        let size = line["size"]
+            .as_u64()
+            .expect("JSON field `size` should be an integer");
         assert_eq!(
-            line["hex"].as_str().expect("hex should be a string").len() as u64,
+            line["hex"]
+                .as_str()
+                .expect("JSON field `hex` should be a string")
+                .len() as u64,
             size * 2
         );
         assert_eq!(line["tree"]["length"], size);
@@ -67,7 +72,7 @@ async fn explain_decodes_protocol_messages_from_hex_base64_stdin_and_files() {
         .lines()
         .map(|line| {
             let line: serde_json::Value =
-                serde_json::from_str(line).expect("output should be JSON");
+                serde_json::from_str(line).expect("each line of explain output should be JSON");
             (
                 line["stream_offset"].as_u64(),
                 line["correlation_id"].as_i64(),
@@ -107,7 +112,7 @@ async fn static_site_generator_overwrites_only_a_directory_that_it_generated() {
     let path = site.join("apis/ElectLeaders.html");
     let page = std::fs::read_to_string(&path).expect("generated HTML page should be readable");
     assert!(page.contains("ElectLeadersRequest v2"));
-    std::fs::write(&path, "changed").expect("file should be writable");
+    std::fs::write(&path, "changed").expect("failed to overwrite the generated HTML page");
     let second = klamm(&command).await;
     assert_eq!(second.stdout, first.stdout);
     assert_eq!(
@@ -118,7 +123,7 @@ async fn static_site_generator_overwrites_only_a_directory_that_it_generated() {
     let taken = klamm(&format!("explain --site {}", folder.display())).await;
     assert_eq!(taken.code, Some(2), "{taken}");
     assert!(taken.stderr.contains("klamm did not generate"), "{taken}");
-    std::fs::remove_dir_all(&folder).expect("directory should be removable");
+    std::fs::remove_dir_all(&folder).expect("failed to delete the temporary directory");
 }
 
 #[tokio::test]
@@ -261,7 +266,7 @@ async fn packet_capture_is_summarized_and_filtered() {
         .lines()
         .map(|line| {
             let line: serde_json::Value =
-                serde_json::from_str(line).expect("output should be JSON");
+                serde_json::from_str(line).expect("each line of explain output should be JSON");
             line["kind"].as_str().unwrap_or_default().to_owned()
         })
         .collect();
@@ -270,12 +275,12 @@ async fn packet_capture_is_summarized_and_filtered() {
 }
 
 #[tokio::test]
-async fn explain_reports_a_truncated_pcap_file_and_invalid_packet_capture_flags() {
-    let bytes = std::fs::read(CAPTURE).expect("checked-in file should be readable");
+async fn explain_fails_on_a_truncated_pcap_file_or_on_misused_packet_capture_flags() {
+    let bytes = std::fs::read(CAPTURE).expect("failed to read the pcap fixture");
     let path = std::env::temp_dir().join(format!("klamm-cut-{}.pcap", std::process::id()));
     std::fs::write(&path, &bytes[..20_000]).expect("failed to write the truncated capture");
     let cut = klamm(&format!("explain --file {}", path.display())).await;
-    std::fs::remove_file(&path).expect("file should be removable");
+    std::fs::remove_file(&path).expect("failed to delete the truncated pcap file");
     assert_eq!(cut.code, Some(1), "{cut}");
     assert!(cut.stdout.contains("6 connections, 36 messages\n"), "{cut}");
     for (words, text) in [

@@ -26,7 +26,8 @@ async fn every_key_in_the_json_output_of_explain_is_documented() {
         env!("CARGO_MANIFEST_DIR"),
         "/../../docs/reference/klamm-explain.md"
     );
-    let documented = std::fs::read_to_string(path).expect("checked-in file should be readable");
+    let documented =
+        std::fs::read_to_string(path).expect("failed to read docs/reference/klamm-explain.md");
     let mut found = BTreeSet::new();
     for words in [
         "--list",
@@ -51,7 +52,7 @@ async fn every_key_in_the_json_output_of_explain_is_documented() {
         assert!(!finished.stdout.is_empty(), "{words}: {finished}");
         for line in finished.stdout.lines() {
             keys(
-                &serde_json::from_str(line).expect("output should be JSON"),
+                &serde_json::from_str(line).expect("each line of explain output should be JSON"),
                 &mut found,
             );
         }

@@ -91,7 +91,7 @@ async fn explain_rejects_flags_that_do_not_apply_to_the_input_or_output_format()
 }
 
 #[tokio::test]
-async fn log_dump_stops_at_the_to_offset_flag_without_reporting_corruption() {
+async fn explain_with_the_to_offset_flag_stops_decoding_the_log_at_that_offset() {
     let log = log_of(4);
     for to in 0..4 {
         for form in ["--tree", "--output text", "--output json"] {

@@ -45,7 +45,8 @@ async fn each_file_of_a_partition_directory_is_decoded() {
     let mut files = Vec::new();
     let mut topics = Vec::new();
     for line in lines.stdout.lines() {
-        let line: serde_json::Value = serde_json::from_str(line).expect("output should be JSON");
+        let line: serde_json::Value =
+            serde_json::from_str(line).expect("each line of explain output should be JSON");
         match line["kind"].as_str() {
             Some("file") => files.push(line["form"].as_str().unwrap_or_default().to_owned()),
             Some("record") => {
@@ -65,14 +66,14 @@ async fn each_file_of_a_partition_directory_is_decoded() {
 #[tokio::test]
 async fn truncated_segment_is_decoded_up_to_the_incomplete_batch() {
     let whole = std::fs::read(format!("{LOGS}/orders-1/00000000000000000000.log"));
-    let whole = whole.expect("checked-in file should be readable");
+    let whole = whole.expect("failed to read the log segment fixture");
     let folder = std::env::temp_dir().join(format!("klamm-log-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("failed to create a temporary directory");
     let path = folder.join("00000000000000000000.log");
     std::fs::write(&path, &whole[..whole.len() - 10])
         .expect("failed to write the truncated segment");
     let cut = klamm(&format!("explain --file {}", folder.display())).await;
-    std::fs::remove_dir_all(&folder).expect("directory should be removable");
+    std::fs::remove_dir_all(&folder).expect("failed to delete the temporary directory");
     assert_eq!(cut.code, Some(1), "{cut}");
     expect![[r#"
         00000000000000000000.log: 453 bytes
@@ -98,7 +99,7 @@ async fn truncated_segment_is_decoded_up_to_the_incomplete_batch() {
 #[tokio::test]
 async fn log_file_corruption_gives_the_same_exit_code_for_text_json_and_html_output() {
     let read = |name: &str| {
-        std::fs::read(format!("{LOGS}/{name}")).expect("checked-in file should be readable")
+        std::fs::read(format!("{LOGS}/{name}")).expect("failed to read the log file fixture")
     };
     let segment = read("orders-1/00000000000000000000.log");
     let index = read("orders-1/00000000000000000000.timeindex");
@@ -182,5 +183,5 @@ async fn log_file_corruption_gives_the_same_exit_code_for_text_json_and_html_out
             );
         }
     }
-    std::fs::remove_dir_all(&folder).expect("directory should be removable");
+    std::fs::remove_dir_all(&folder).expect("failed to delete the temporary directory");
 }

@@ -15,8 +15,8 @@ async fn explain_http_server_exits_on_a_signal_while_slow_clients_are_connected(
         let url = lines
             .next_line()
             .await
-            .expect("output should be readable")
-            .expect("server should print its URL");
+            .expect("failed to read klamm's stdout")
+            .expect("explain --serve should print its URL");
         let address = url
             .strip_prefix("http://")
             .and_then(|url| url.strip_suffix('/'))
@@ -29,27 +29,27 @@ async fn explain_http_server_exits_on_a_signal_while_slow_clients_are_connected(
         ] {
             let mut client = TcpStream::connect(address)
                 .await
-                .expect("server should accept connections");
+                .expect("failed to connect to the HTTP server");
             client
                 .write_all(said.as_bytes())
                 .await
-                .expect("write should succeed");
+                .expect("failed to send the partial HTTP request");
             clients.push(client);
         }
         // A response on this connection proves that the earlier ones were accepted.
         let mut client = TcpStream::connect(address)
             .await
-            .expect("server should accept connections");
+            .expect("failed to connect to the HTTP server");
         let get = format!("GET / HTTP/1.1\r\nhost: {address}\r\n\r\n");
         client
             .write_all(get.as_bytes())
             .await
-            .expect("write should succeed");
+            .expect("failed to send the HTTP request");
         let mut answer = [0; 12];
         client
             .read_exact(&mut answer)
             .await
-            .expect("server should respond");
+            .expect("failed to read the HTTP status line");
         assert_eq!(&answer, b"HTTP/1.1 200");
         signal(&child, name);
         let finished = finish(child).await;

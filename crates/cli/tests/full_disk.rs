@@ -38,7 +38,7 @@ async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> Stri
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&config, text).expect("file should be writable");
+    std::fs::write(&config, text).expect("failed to write the broker config file");
     let config = config.display().to_string();
     let finished = klamm(&format!("format --config {config} --cluster-id {id}")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
@@ -70,13 +70,13 @@ async fn create(admin: &Admin) {
 async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let cluster = EmbeddedCluster::builder().brokers(2).start().await;
     let cluster = cluster.expect("cluster should start");
-    let servers =
-        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
+    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers())
+        .expect("bootstrap servers should parse");
     let mut clients = ClientConfig::new(Bootstrap::Brokers(servers));
     clients.default_api_timeout = PATIENCE;
     let admin = Admin::connect(clients.clone())
         .await
-        .expect("client should connect");
+        .expect("admin client should connect");
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
     let config = formatted(&cluster, &admin, dir.path()).await;
     let broker = start_within(
@@ -88,7 +88,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
 
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients.clone(), options).await;
-    let producer = producer.expect("client should connect");
+    let producer = producer.expect("producer should connect");
     // The total size exceeds the file size limit.
     let sent: Vec<String> = (0..RECORDS).map(|n| format!("{n:>16000}")).collect();
     for value in &sent {
@@ -103,7 +103,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let finished = tokio::time::timeout(PATIENCE, broker).await;
     let finished = finished
         .expect("broker should exit when its disk is full")
-        .expect("task should not panic");
+        .expect("task that runs the broker should not panic");
     assert_eq!(finished.code, Some(1), "{finished}");
     let data = dir.path().join("data");
     let data = data.display();
@@ -119,11 +119,14 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
         ..ConsumerOptions::default()
     };
     let consumer = Consumer::connect(clients, options).await;
-    let mut consumer = consumer.expect("client should connect");
+    let mut consumer = consumer.expect("consumer should connect");
     consumer.assign([TopicPartition::new(TOPIC, 0)]);
     let mut found = Vec::new();
     while found.len() < sent.len() {
-        let read = consumer.poll(PATIENCE).await.expect("poll should succeed");
+        let read = consumer
+            .poll(PATIENCE)
+            .await
+            .expect("consumer poll should succeed");
         assert!(
             !read.is_empty(),
             "consumed only {} of {} records",

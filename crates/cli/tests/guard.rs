@@ -68,7 +68,9 @@ impl Running {
         let shared = Arc::clone(&log);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
-                *shared.lock().expect("mutex should not be poisoned") += &(line + "\n");
+                *shared
+                    .lock()
+                    .expect("log buffer mutex should not be poisoned") += &(line + "\n");
             }
         });
         Self { child, log }
@@ -77,7 +79,7 @@ impl Running {
     fn log(&self) -> String {
         self.log
             .lock()
-            .expect("mutex should not be poisoned")
+            .expect("log buffer mutex should not be poisoned")
             .clone()
     }
 
@@ -153,7 +155,7 @@ async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
 }
 
 #[tokio::test]
-async fn guard_fences_a_broker_once_per_sigkill_but_not_after_a_clean_shutdown() {
+async fn guard_fences_a_broker_after_each_sigkill_but_not_after_a_clean_shutdown() {
     let cluster = Cluster::start().await;
     let guard = cluster.guard("");
     guard.line("no process holds the lock").await;

@@ -12,8 +12,8 @@ use crate::support::Terminal;
 use crate::support::klamm;
 
 async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
-    let servers =
-        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
+    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers())
+        .expect("bootstrap servers should parse");
     let config = ClientConfig::new(Bootstrap::Brokers(servers));
     let admin = Admin::connect(config)
         .await
@@ -40,13 +40,13 @@ fn sources(cluster: &EmbeddedCluster) -> [String; 2] {
 async fn history(flags: &str) -> Value {
     let run = klamm(&format!("history --output json {flags}")).await;
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    serde_json::from_str(&run.stdout).expect("output should be JSON")
+    serde_json::from_str(&run.stdout).expect("history output should be JSON")
 }
 
 fn outline(history: &Value) -> Value {
     let changes = history["changes"]
         .as_array()
-        .expect("changes should be a JSON array")
+        .expect("`changes` in the history output should be a JSON array")
         .iter();
     changes
         .map(|c| json!([c["previous_leader"], c["leader"], c["cause"]]))
@@ -247,7 +247,7 @@ async fn history_ignores_log_files_that_are_not_named_like_segments() {
 }
 
 #[tokio::test]
-async fn html_flag_overwrites_only_empty_or_html_files() {
+async fn history_html_output_refuses_to_overwrite_a_non_empty_file_that_is_not_html() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, page) = (dir.path(), dir.path().join("page.html"));
     fs::write(dir.join("00000000000000000000.log"), "").unwrap();

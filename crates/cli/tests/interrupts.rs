@@ -29,11 +29,18 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
     );
     let mut child = start(&line);
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk.next_line().await.expect("output should be readable");
+    let said = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     interrupt(&child);
     let mut finished = finish(child).await;
-    while let Some(line) = talk.next_line().await.expect("output should be readable") {
+    while let Some(line) = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr")
+    {
         finished.stderr.extend([
             line.as_str(),
             "
@@ -91,7 +98,10 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk.next_line().await.expect("output should be readable");
+    let said = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     signal(&child, sent);
     let finished = finish(child).await;

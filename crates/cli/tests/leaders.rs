@@ -100,7 +100,7 @@ async fn leaders_watch_mode_appends_reports_until_ctrl_c_if_stdout_is_not_a_term
         let line = lines
             .next_line()
             .await
-            .expect("output should be readable")
+            .expect("failed to read klamm's stdout")
             .expect("leaders --watch should print a report");
         assert!(
             line.starts_with("{\"counts\":") && line.ends_with("]}"),
@@ -128,14 +128,14 @@ async fn leaders_watch_mode_resumes_after_a_failed_metadata_request() {
     lines
         .next_line()
         .await
-        .expect("output should be readable")
+        .expect("failed to read klamm's stdout")
         .expect("leaders --watch should print a report");
     cluster.break_off();
     let error = loop {
         let line = talk
             .next_line()
             .await
-            .expect("output should be readable")
+            .expect("failed to read klamm's stderr")
             .expect("leaders --watch should report an error");
         if !is_stale_warning(&line) {
             break line;
@@ -146,14 +146,14 @@ async fn leaders_watch_mode_resumes_after_a_failed_metadata_request() {
     while lines
         .next_line()
         .await
-        .expect("output should be readable")
+        .expect("failed to read klamm's stdout")
         .expect("leaders --watch should print a report")
         .is_empty()
     {}
     lines
         .next_line()
         .await
-        .expect("output should be readable")
+        .expect("failed to read klamm's stdout")
         .expect("leaders --watch should print a report");
     interrupt(&child);
     assert_eq!(finish(child).await.code, Some(130));
@@ -170,7 +170,7 @@ async fn leaders_watch_exits_quietly_when_stdout_is_closed() {
     lines
         .next_line()
         .await
-        .expect("output should be readable")
+        .expect("failed to read klamm's stdout")
         .expect("leaders --watch should print a report");
     drop(lines);
     let finished = tokio::time::timeout(Duration::from_secs(20), finish(child)).await;

@@ -299,7 +299,7 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rerunning_drain_balance_apply_or_restore_after_a_signal_completes_the_moves() {
+async fn leadership_command_interrupted_by_a_signal_completes_when_rerun() {
     let f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     for with in [Signal::INT, Signal::KILL] {
@@ -350,7 +350,7 @@ async fn rerunning_drain_or_balance_moves_no_leader_to_a_broker_that_has_failed(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn applying_or_restoring_a_drain_plan_can_be_resumed_after_a_broker_failure() {
+async fn apply_and_restore_of_a_drain_plan_can_be_resumed_after_a_broker_failure() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     f.run("drain 1 --dry-run --plan @p").await;
@@ -588,7 +588,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elect_can_wait_for_the_preferred_replica_or_save_a_plan_to_apply_later() {
+async fn preferred_election_of_an_offline_replica_can_be_deferred_with_wait_or_plan_flags() {
     let mut f = Fixture::new(EVEN).await;
     let elect = "elect --election-type preferred --all-topic-partitions";
     f.kill(3).await;

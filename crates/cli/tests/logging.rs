@@ -58,7 +58,7 @@ async fn create_topic(output: impl tokio::io::AsyncRead + Unpin, before_address:
             .await
             .expect("klamm should log before the timeout");
         let line = line
-            .expect("output should be UTF-8")
+            .expect("failed to read klamm's log output")
             .expect("klamm should print its bootstrap address before exiting");
         if let Some((_, address)) = line.split_once(before_address) {
             break ServerAddress::parse_list(address).expect("bootstrap address should parse");

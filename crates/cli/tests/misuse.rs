@@ -325,7 +325,10 @@ async fn help_version_man_and_completions_print_to_stdout_and_exit_with_code_0()
             (Some(0), ""),
             "klamm {line} must exit with code 0 and empty stderr"
         );
-        assert!(!finished.stdout.is_empty(), "{line} must print to stdout");
+        assert!(
+            !finished.stdout.is_empty(),
+            "klamm {line} must print to stdout"
+        );
     }
     let version = klamm("--version").await.stdout;
     assert_eq!(version, format!("klamm {}\n", env!("CARGO_PKG_VERSION")));

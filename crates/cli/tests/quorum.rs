@@ -64,7 +64,9 @@ impl Fixture {
 
         let shared = log.clone();
         server.on(move |_, _: DescribeQuorumRequest| {
-            let log = &mut *shared.lock().expect("mutex should not be poisoned");
+            let log = &mut *shared
+                .lock()
+                .expect("quorum state mutex should not be poisoned");
             for replica in log.current_voters.iter_mut().chain(&mut log.observers) {
                 if !stopped.contains(&replica.replica_id) {
                     replica.last_caught_up_timestamp += 1_000;
@@ -85,7 +87,9 @@ impl Fixture {
                 (&*listener.name, &*listener.host, listener.port),
                 ("CONTROLLER", "localhost", 9093)
             );
-            let log = &mut *shared.lock().expect("mutex should not be poisoned");
+            let log = &mut *shared
+                .lock()
+                .expect("quorum state mutex should not be poisoned");
             let added = log.observers.extract_if(.., |observer| {
                 observer.replica_directory_id == request.voter_directory_id
             });
@@ -97,7 +101,7 @@ impl Fixture {
         server.on(move |_, request: RemoveRaftVoterRequest| {
             let voters = &mut shared
                 .lock()
-                .expect("mutex should not be poisoned")
+                .expect("quorum state mutex should not be poisoned")
                 .current_voters;
             let removed = voters.extract_if(.., |voter| {
                 voter.replica_directory_id == request.voter_directory_id
@@ -115,7 +119,10 @@ impl Fixture {
     }
 
     fn voters(&self) -> Vec<i32> {
-        let log = self.log.lock().expect("mutex should not be poisoned");
+        let log = self
+            .log
+            .lock()
+            .expect("quorum state mutex should not be poisoned");
         log.current_voters
             .iter()
             .map(|voter| voter.replica_id)
@@ -246,7 +253,7 @@ async fn quorum_status_is_healthy_despite_a_lagging_observer() {
 }
 
 #[tokio::test]
-async fn voter_removal_must_leave_a_caught_up_majority() {
+async fn voter_removal_is_rejected_unless_a_majority_of_the_remaining_voters_is_caught_up() {
     let f = Fixture::new(&[1, 2, 3], &[], &[3]).await;
     f.expect(
         "remove 2 --yes",

@@ -37,7 +37,7 @@ impl Home {
                  log.dirs={}\n",
                 dir.path().join("data").display()
             );
-            std::fs::write(&file, text).expect("file should be writable");
+            std::fs::write(&file, text).expect("failed to write the server config file");
             file
         };
         // Formatting needs a fixed voter port, but the listener binds an ephemeral one.
@@ -64,7 +64,7 @@ impl Home {
             let line = timeout(PATIENCE, lines.next_line()).await;
             let line = line
                 .expect("timed out waiting for the startup log lines")
-                .expect("output should be UTF-8");
+                .expect("failed to read klamm's stderr");
             let line = line.expect("node should log that it is serving");
             if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
                 address = Some(told.to_owned());

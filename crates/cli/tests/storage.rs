@@ -21,7 +21,8 @@ impl Node {
              listeners=CONTROLLER://localhost:9093\nlog.dirs={root}/a,{root}/b\n\
              controller.quorum.bootstrap.servers=localhost:9093\n{more}\n"
         );
-        fs::write(dir.path().join("server.properties"), text).expect("file should be writable");
+        fs::write(dir.path().join("server.properties"), text)
+            .expect("failed to write server.properties");
         Self { dir }
     }
 
@@ -113,7 +114,7 @@ async fn info_command_lists_the_log_directories_that_the_format_command_initiali
         warning: DIR/server.properties:8: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)
         --- exit 0
     "#]].assert_eq(&node.klamm(&format!("{again} --output json")).await);
-    fs::remove_dir_all(node.dir.path().join("b")).expect("directory should be removable");
+    fs::remove_dir_all(node.dir.path().join("b")).expect("failed to delete log directory b");
     expect![[r#"
         directory=DIR/a kind=dynamic_metadata_voter directory_id=DIRECTORY-ID-OF-A-XXXX result=formatted_already cluster=MkU3OEVBNTcwNTJENDM2Qg node=1 metadata_version=-
         directory=DIR/b kind=data directory_id=DIRECTORY-ID-OF-B-XXXX result=formatted cluster=MkU3OEVBNTcwNTJENDM2Qg node=1 metadata_version=-
@@ -124,10 +125,10 @@ async fn info_command_lists_the_log_directories_that_the_format_command_initiali
 }
 
 #[tokio::test]
-async fn log_dirs_that_are_unformatted_missing_or_from_another_cluster_are_reported() {
+async fn info_command_reports_unformatted_missing_and_mismatched_log_directories() {
     let node = Node::new("");
     let root = node.dir.path();
-    fs::create_dir(root.join("a")).expect("directory should be created");
+    fs::create_dir(root.join("a")).expect("failed to create log directory a");
     expect![[r#"
         DIRECTORY  STATE  CLUSTER  NODE  DIRECTORY ID
         DIR/a  not formatted  -  -  -
@@ -140,9 +141,9 @@ async fn log_dirs_that_are_unformatted_missing_or_from_another_cluster_are_repor
         --- exit 1
     "#]]
     .assert_eq(&node.klamm("info CONFIG").await);
-    fs::write(root.join("b"), "").expect("file should be writable");
+    fs::write(root.join("b"), "").expect("failed to create a file in place of log directory b");
     let text = "version=1\ncluster.id=x\nnode.id=7\n";
-    fs::write(root.join("a/meta.properties"), text).expect("file should be writable");
+    fs::write(root.join("a/meta.properties"), text).expect("failed to write meta.properties");
     expect![[r#"
         DIRECTORY  STATE  CLUSTER  NODE  DIRECTORY ID
         DIR/a  formatted  x  7  -

@@ -28,7 +28,7 @@ async fn answering(bytes: &'static [u8]) -> u16 {
         .expect("failed to bind a free port");
     let port = listener
         .local_addr()
-        .expect("socket should be bound")
+        .expect("failed to get the socket's local address")
         .port();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -47,7 +47,10 @@ async fn connection_refused_by_the_bootstrap_server_is_reported() {
     socket
         .bind(([127, 0, 0, 1], 0).into())
         .expect("failed to bind a free port");
-    let port = socket.local_addr().expect("socket should be bound").port();
+    let port = socket
+        .local_addr()
+        .expect("failed to get the socket's local address")
+        .port();
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr

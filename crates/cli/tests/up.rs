@@ -38,7 +38,7 @@ pub(crate) async fn ready(mut child: Child) -> (Child, Value) {
 fn clients(ready: &Value) -> ClientConfig {
     let servers = ready["bootstrap_servers"]
         .as_str()
-        .expect("bootstrap_servers should be a string");
+        .expect("klamm up should print `bootstrap_servers` as a JSON string");
     let servers = ServerAddress::parse_list(servers).expect("bootstrap servers should parse");
     let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
     config.default_api_timeout = PATIENCE;
@@ -58,7 +58,7 @@ async fn embedded_cluster_serves_requests_until_sigint_and_then_deletes_its_temp
     assert_eq!(ready["is_temporary"], true);
     let dir = ready["dir"]
         .as_str()
-        .expect("dir should be a string")
+        .expect("klamm up should print `dir` as a JSON string")
         .to_owned();
     let admin = admin(&ready).await;
     let topics = [NewTopic::new("orders", 2, 2)];
@@ -100,10 +100,12 @@ async fn embedded_cluster_serves_many_partitions_under_a_low_hard_limit_on_open_
         crowd.push(
             TcpStream::connect(address)
                 .await
-                .expect("TCP connection should be established"),
+                .expect("failed to connect to the broker"),
         );
     }
-    let mut last = crowd.pop().expect("connection list should not be empty");
+    let mut last = crowd
+        .pop()
+        .expect("at least one broker connection should be open");
     // It is closed at once, and does not wait for others to go.
     let refused = timeout(PATIENCE, last.read(&mut [0])).await;
     assert!(matches!(
@@ -145,8 +147,8 @@ async fn embedded_cluster_serves_many_partitions_under_a_low_hard_limit_on_open_
     while read < PARTITIONS as usize {
         let polled = timeout(PATIENCE, consumer.poll(PATIENCE)).await;
         let polled = polled
-            .expect("poll should return before the timeout")
-            .expect("poll should succeed");
+            .expect("consumer poll should return before the timeout")
+            .expect("consumer poll should succeed");
         read += polled.iter().flat_map(|read| read.records()).count();
     }
     signal(&child, Signal::INT);
@@ -218,7 +220,9 @@ async fn invalid_embedded_cluster_options_are_usage_errors() {
 #[tokio::test]
 async fn embedded_cluster_startup_errors_refer_to_cli_flags_instead_of_broker_configs() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("failed to bind a free port");
-    let address = taken.local_addr().expect("socket should be bound");
+    let address = taken
+        .local_addr()
+        .expect("failed to get the socket's local address");
     let reason = std::net::TcpListener::bind(address).expect_err("port should already be in use");
     let port = address.port();
     let finished = klamm(&format!("up --brokers 1 --port {port}")).await;
@@ -260,7 +264,7 @@ async fn embedded_cluster_startup_errors_refer_to_cli_flags_instead_of_broker_co
 fn listed(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).expect("failed to list the directory");
     entries
-        .map(|entry| entry.expect("directory entry should be readable").path())
+        .map(|entry| entry.expect("failed to read a directory entry").path())
         .collect()
 }
 
@@ -322,7 +326,7 @@ async fn embedded_cluster_applies_the_topic_and_advertised_host_flags_across_res
         let (child, ready) = up(&format!("{flags} --topic orders:4")).await;
         let servers = ready["bootstrap_servers"]
             .as_str()
-            .expect("bootstrap_servers should be a string");
+            .expect("klamm up should print `bootstrap_servers` as a JSON string");
         assert!(servers.starts_with("localhost:"), "{servers}");
         let admin = admin(&ready).await;
         let cluster = admin.describe_cluster(Default::default()).await;

@@ -26,7 +26,7 @@ impl Up {
     fn address(&self) -> &str {
         let url = self.ready["control_url"]
             .as_str()
-            .expect("control_url should be a string");
+            .expect("klamm up should print `control_url` as a JSON string");
         url.strip_prefix("http://")
             .expect("control_url should start with http://")
     }
@@ -34,7 +34,7 @@ impl Up {
     fn token(&self) -> &str {
         self.ready["control_token"]
             .as_str()
-            .expect("control_token should be a string")
+            .expect("klamm up should print `control_token` as a JSON string")
     }
 
     /// The header lines of a valid request.
@@ -89,7 +89,7 @@ impl Up {
         let state = self.ok("GET /api/state", "").await;
         let nodes = state["nodes"]
             .as_array()
-            .expect("nodes should be a JSON array")
+            .expect("`nodes` in the control API response should be a JSON array")
             .iter();
         let status = |node: &Value| {
             node["status"]
@@ -142,7 +142,7 @@ async fn killed_leader_fails_over_and_regains_leadership_by_preferred_election()
 }
 
 #[tokio::test]
-async fn control_api_injects_faults_synchronously_and_they_do_not_block_shutdown() {
+async fn faults_injected_through_the_control_api_are_reflected_in_node_status_immediately() {
     let up = Up::start("--brokers 4 --controllers 3").await;
     up.node(4, "stop").await;
     for (id, action) in [
@@ -171,7 +171,7 @@ async fn control_api_injects_faults_synchronously_and_they_do_not_block_shutdown
 }
 
 #[tokio::test]
-async fn control_api_marks_metadata_stale_until_a_broker_has_caught_up() {
+async fn control_api_marks_its_metadata_as_stale_while_a_controller_or_broker_is_unavailable() {
     let up = Up::start("--brokers 1 --topic orders:1").await;
     let is_stale = async || {
         let topic = up.ok("GET /api/topics/orders", "").await;
@@ -196,7 +196,7 @@ async fn control_api_marks_metadata_stale_until_a_broker_has_caught_up() {
 }
 
 #[tokio::test]
-async fn invalid_control_api_requests_return_the_cause_and_change_nothing() {
+async fn invalid_control_api_request_returns_an_error_message_and_has_no_effect() {
     let up = Up::start("--brokers 2 --topic orders:1").await;
     let rejects = async |line: &str, body: &str, status: u16, cause: &str| {
         let before = up.statuses().await;
@@ -355,7 +355,7 @@ async fn control_api_rejects_a_bad_token_host_or_origin_and_an_oversized_body() 
 }
 
 #[tokio::test]
-async fn closing_standard_input_stops_the_cluster_and_deletes_its_data() {
+async fn embedded_cluster_with_the_stop_on_eof_flag_shuts_down_when_stdin_is_closed() {
     let mut up = Up::start("--stop-on-eof").await;
     up.node(1, "stall-disk").await;
     let dir = Path::new(up.ready["dir"].as_str().unwrap());
@@ -376,7 +376,7 @@ async fn embedded_cluster_shutdown_does_not_wait_for_a_killed_broker() {
 }
 
 #[tokio::test]
-async fn topic_config_flag_is_rejected_if_malformed_or_different_from_the_existing_topic() {
+async fn embedded_cluster_rejects_a_malformed_or_conflicting_topic_config_flag() {
     let dir = tempfile::tempdir().unwrap();
     let topic = format!(
         "--brokers 1 --dir {} --topic orders:1",

@@ -21,7 +21,7 @@ impl Shell<'_> {
     fn start(&self, command: &str) -> Child {
         let arguments = command
             .strip_prefix("klamm ")
-            .expect("command should start with klamm");
+            .expect("tutorial command should start with `klamm`");
         start_with_env(arguments, self.directory, &self.variables)
     }
 
@@ -45,10 +45,11 @@ impl Shell<'_> {
     async fn partitions(&self, what: &str, holds: impl Fn(usize, &Value) -> bool) -> Vec<Value> {
         eventually(what, async || {
             let report = self.run("klamm leaders --partitions --output json").await;
-            let report: Value = serde_json::from_str(&report).expect("output should be JSON");
+            let report: Value =
+                serde_json::from_str(&report).expect("leaders output should be JSON");
             let partitions = report["partitions"]
                 .as_array()
-                .expect("partitions should be a JSON array")
+                .expect("`partitions` in the leaders output should be a JSON array")
                 .clone();
             let matching = partitions.iter().enumerate().filter(|(i, p)| holds(*i, p));
             if matching.count() == 6 {
@@ -90,7 +91,7 @@ async fn tutorial_commands_move_leaders_off_a_broker_and_back_as_documented() {
     let address = started["brokers"][0]["address"].as_str();
     let variable = export
         .strip_prefix("export ")
-        .expect("second command should be an export");
+        .expect("the tutorial's second command should be a shell `export`");
     assert!(variable.ends_with("=127.0.0.1:9092"), "{variable}");
     let variable = variable.replace(
         "127.0.0.1:9092",
@@ -106,7 +107,7 @@ async fn tutorial_commands_move_leaders_off_a_broker_and_back_as_documented() {
             summary
                 .lines()
                 .last()
-                .expect("output should end with a summary line")
+                .expect("leaders output should end with a summary line")
         )
     );
 

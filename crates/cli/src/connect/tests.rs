@@ -3,7 +3,8 @@ use expect_test::{Expect, expect};
 use super::*;
 
 fn join(args: &ConnectionArgs, text: &str) -> Result<(Target, Vec<String>), Problem> {
-    let properties = Properties::parse("client.properties", text).expect("properties should parse");
+    let properties =
+        Properties::parse("client.properties", text).expect("client properties should parse");
     let target = Target::merge(args, &properties, None)?;
     let warnings = target
         .client
@@ -31,7 +32,8 @@ fn refused(args: &ConnectionArgs, text: &str, expected: &Expect) {
 #[test]
 fn command_line_flags_override_the_client_properties_file() {
     let text = "bootstrap.servers=file:1\ndefault.api.timeout.ms=45000\nclient.id=ops";
-    let (target, warnings) = join(&server("flag:2"), text).expect("config should be accepted");
+    let (target, warnings) =
+        join(&server("flag:2"), text).expect("connection settings should be valid");
     assert!(warnings.is_empty());
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("flag", 2)]);
     assert_eq!(target.client.config.bootstrap, expected);
@@ -42,7 +44,7 @@ fn command_line_flags_override_the_client_properties_file() {
         timeout: Some(Duration::from_secs(1)),
         ..ConnectionArgs::default()
     };
-    let (target, _) = join(&args, text).expect("config should be accepted");
+    let (target, _) = join(&args, text).expect("connection settings should be valid");
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("file", 1)]);
     assert_eq!(target.client.config.bootstrap, expected);
     assert_eq!(target.timeout(), Duration::from_secs(1));
@@ -50,14 +52,14 @@ fn command_line_flags_override_the_client_properties_file() {
 
 #[test]
 fn default_client_timeouts_match_apache_kafka() {
-    let (target, _) = join(&server("a:1"), "").expect("config should be accepted");
+    let (target, _) = join(&server("a:1"), "").expect("connection settings should be valid");
     assert_eq!(target.timeout(), Duration::from_secs(30));
     assert_eq!(
         target.client.config.request_timeout,
         Duration::from_secs(15)
     );
-    let (target, _) =
-        join(&server("a:1"), "request.timeout.ms=60000").expect("config should be accepted");
+    let (target, _) = join(&server("a:1"), "request.timeout.ms=60000")
+        .expect("connection settings should be valid");
     assert_eq!(target.timeout(), Duration::from_secs(60));
 }
 
@@ -69,12 +71,16 @@ fn bootstrap_controllers_are_read_from_flag_or_file() {
     };
     assert!(
         join(&args, "bootstrap.servers=a:1")
-            .expect("config should be accepted")
+            .expect("connection settings should be valid")
             .0
             .is_controllers()
     );
     let file = join(&ConnectionArgs::default(), "bootstrap.controllers=c:1");
-    assert!(file.expect("config should be accepted").0.is_controllers());
+    assert!(
+        file.expect("connection settings should be valid")
+            .0
+            .is_controllers()
+    );
 }
 
 #[test]
@@ -94,17 +100,17 @@ fn command_line_overrides_the_bootstrap_environment_variable() {
         ),
     ] {
         let properties =
-            Properties::parse("client.properties", text).expect("properties should parse");
+            Properties::parse("client.properties", text).expect("client properties should parse");
         let target = Target::merge(args, &properties, Some("variable:1"))
-            .expect("config should be accepted");
+            .expect("connection settings should be valid");
         assert_eq!(target.client.config.bootstrap.servers()[0].host(), host);
     }
 }
 
 #[test]
 fn unknown_and_unused_client_properties_produce_warnings() {
-    let (_, warnings) =
-        join(&server("a:1"), "foo=1\nssl.key.password=hunter2").expect("config should be accepted");
+    let (_, warnings) = join(&server("a:1"), "foo=1\nssl.key.password=hunter2")
+        .expect("connection settings should be valid");
     expect![[r#"
         client.properties:1: foo is not a known key: ignored
         client.properties:2: ssl.key.password is ignored: connections are PLAINTEXT"#]]

@@ -63,7 +63,7 @@ async fn hung_disk_fails_the_health_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_a_hung_leader_that_has_left_the_isrs_of_other_partitions() {
+async fn health_check_detects_a_hung_leader_after_it_drops_out_of_other_partitions_isrs() {
     let properties = [
         ("replica.lag.time.max.ms", "2000"),
         ("klamm.broker.stall.timeout.ms", "0"),
@@ -125,7 +125,7 @@ async fn check_ignores_stale_metadata_from_the_bootstrap_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_check_detects_killed_controllers_and_a_killed_but_unfenced_broker() {
+async fn health_check_detects_a_lost_controller_quorum_and_a_dead_broker_before_it_is_fenced() {
     let mut f = unfenced(3).await;
     let active = f.cluster.active_controller().await;
     let standbys = f.cluster.controllers().map(|(id, _)| id);
@@ -183,7 +183,7 @@ async fn safe_to_stop_check_passes_during_elections_reassignments_and_topic_crea
 }
 
 #[tokio::test]
-async fn broker_address_that_leads_to_another_cluster_fails_check_only_in_strict_mode() {
+async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_cluster() {
     let apis = [
         (MetadataRequest::KEY, MetadataRequest::STABLE),
         (
@@ -233,7 +233,7 @@ async fn broker_address_that_leads_to_another_cluster_fails_check_only_in_strict
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_waits_for_the_cluster_to_stay_healthy_only_after_a_failed_attempt() {
+async fn health_check_applies_the_settle_delay_only_if_its_first_attempt_failed() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check --wait 1h --settle 1h", 0, "healthy").await;
     f.kill(3).await;
@@ -246,7 +246,7 @@ async fn check_waits_for_the_cluster_to_stay_healthy_only_after_a_failed_attempt
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn min_isr_and_empty_broker_warnings_do_not_fail_the_health_check() {
+async fn health_check_only_warns_about_a_risky_min_isr_or_a_broker_without_replicas() {
     let f = Fixture::new(&[&[1, 2]]).await;
     f.expect("check", 0, "topic t needs all 2 replicas").await;
     f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)

@@ -389,7 +389,7 @@ async fn recovery_reports_committed_offsets_as_unverified_without_group_describe
 }
 
 #[tokio::test]
-async fn recovery_does_not_advise_lowering_min_isr_if_that_would_clear_a_needed_elr() {
+async fn recovery_does_not_advise_lowering_min_isr_while_other_partitions_are_still_offline() {
     let orders: &[&[i32]] = &[&[1, 2, 3], &[1, 2, 3]];
     let mut f = Fixture::with(orders, &[("min.insync.replicas", "2")]).await;
     f.stop_all_and_restart_broker_2().await;

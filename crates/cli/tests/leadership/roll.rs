@@ -179,7 +179,7 @@ async fn rolling_restart_aborts_if_the_restart_command_fails_hangs_or_has_no_eff
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rolling_restart_does_not_count_an_idle_disconnect_or_an_election_as_a_restart() {
+async fn rolling_restart_does_not_mistake_an_idle_disconnect_for_a_broker_restart() {
     let f = Fixture::rollable_with(&[("connections.max.idle.ms", "2000")]).await;
     let mut roll = start(&f.line(&format!("{ROLL} 1 --wait 6s")));
     f.request_of(&mut roll).await.unwrap().exit(0);
@@ -190,7 +190,7 @@ async fn rolling_restart_does_not_count_an_idle_disconnect_or_an_election_as_a_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roll_blocked_by_another_broker_does_not_advise_starting_the_pending_node() {
+async fn rolling_restart_blocked_by_another_down_broker_advises_running_the_check_command() {
     let mut f = Fixture::rollable().await;
     f.stop_node(BrokerId(3)).await;
     let roll = "roll 1 --restart false --plan @roll.json --wait 1s";

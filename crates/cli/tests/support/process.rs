@@ -99,8 +99,8 @@ pub(crate) async fn finish(child: Child) -> Finished {
     let output = child.wait_with_output().await.expect("klamm should exit");
     Finished {
         code: output.status.code(),
-        stdout: String::from_utf8(output.stdout).expect("output should be UTF-8"),
-        stderr: String::from_utf8(output.stderr).expect("output should be UTF-8"),
+        stdout: String::from_utf8(output.stdout).expect("klamm's stdout should be UTF-8"),
+        stderr: String::from_utf8(output.stderr).expect("klamm's stderr should be UTF-8"),
     }
 }
 
@@ -112,8 +112,10 @@ pub(crate) fn interrupt(child: &Child) {
 /// Sends a signal directly, because some machines have no `kill` command.
 pub(crate) fn signal(child: &Child, signal: Signal) {
     let id = child.id().and_then(|id| i32::try_from(id).ok());
-    let id = id.and_then(Pid::from_raw).expect("child should be running");
-    kill_process(id, signal).expect("signal should be delivered");
+    let id = id
+        .and_then(Pid::from_raw)
+        .expect("klamm process should still be running");
+    kill_process(id, signal).expect("failed to send the signal to klamm");
 }
 
 /// Writes a file in Cargo's temporary directory for tests.

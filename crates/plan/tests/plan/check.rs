@@ -80,7 +80,7 @@ fn safe_to_stop_check_uses_the_min_isr_config_of_the_broker_that_would_become_le
 }
 
 #[test]
-fn min_isr_is_not_capped_at_the_replication_factor_on_old_brokers() {
+fn health_check_does_not_cap_min_isr_at_the_replication_factor_before_kafka_3_7() {
     let mut cluster = cluster(1, &[&[1]]);
     cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(check_health(&cluster, None), []);

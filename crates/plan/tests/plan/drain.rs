@@ -21,7 +21,7 @@ fn steps(plan: &Plan, cluster: &Cluster) -> Vec<Step> {
 }
 
 #[test]
-fn drain_puts_the_broker_last_in_replica_lists_and_reports_leaders_that_cannot_move() {
+fn drain_moves_leadership_off_a_broker_wherever_another_in_sync_replica_exists() {
     for seed in 0..500 {
         let before = degraded(&mut Rng::with_seed(seed), 30);
         let brokers = &[1, 3][..=seed as usize % 2];
@@ -123,7 +123,7 @@ fn restore_undoes_a_leadership_drain_that_was_interrupted_and_rerun() {
 }
 
 #[test]
-fn drains_that_share_partitions_are_undone_in_reverse_order_or_report_a_conflict() {
+fn two_drains_that_share_partitions_can_be_fully_undone() {
     for seed in 0..500 {
         let before = healthy(&mut Rng::with_seed(seed), 8);
         let mut first = drain(&before, &[1]);
@@ -141,7 +141,7 @@ fn drains_that_share_partitions_are_undone_in_reverse_order_or_report_a_conflict
         assert_eq!(
             is_refused,
             first.state() != State::Restored,
-            "seed {seed}: restore must be incomplete exactly if replicas were reordered"
+            "seed {seed}: restore must be unfinished exactly when blocked by a replica reorder"
         );
         let mut end = restore(&mut second, &early);
         if is_refused {

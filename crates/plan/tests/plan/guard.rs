@@ -64,7 +64,7 @@ fn leadership_transfer_is_blocked_by_a_hung_target_broker_or_an_offline_partitio
 }
 
 #[test]
-fn failure_of_a_drained_or_already_faulty_broker_does_not_count_as_a_new_problem() {
+fn health_comparison_ignores_the_failure_of_a_drained_or_already_faulty_broker() {
     let whole = cluster(3, &[&[2, 3, 1]]);
     let mut fenced = whole.clone();
     fenced.brokers.remove(&BrokerId(1));
@@ -112,7 +112,7 @@ fn drain_moves_leadership_of_a_partition_whose_metadata_reports_listener_not_fou
 }
 
 #[test]
-fn broker_without_a_describe_log_dirs_result_is_assumed_to_lead_unauthorized_topics() {
+fn broker_may_lead_topics_hidden_by_acls_unless_describe_log_dirs_rules_it_out() {
     let mut view = View::new(cluster(3, &[]));
     for id in [1, 2] {
         view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(Vec::new());
@@ -144,7 +144,7 @@ fn broker_is_cordoned_only_if_all_its_log_dirs_are_cordoned() {
 }
 
 #[test]
-fn lagging_broker_becomes_leader_only_if_it_is_the_only_candidate() {
+fn drain_moves_leadership_to_a_lagging_broker_only_if_there_is_no_other_candidate() {
     let mut view = View::new(cluster(3, &[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3], &[1, 2]]));
     view.brokers.get_mut(&BrokerId(2)).unwrap().is_lagging = true;
     let now = view.for_moves().cluster;

@@ -100,7 +100,7 @@ fn execute(plan: &mut Plan, before: &Cluster) -> Cluster {
     assert_eq!(
         plan.forecast(&after),
         after,
-        "executing a plan must be idempotent"
+        "applying a plan a second time must change nothing"
     );
     assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), *plan);
     after

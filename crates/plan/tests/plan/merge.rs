@@ -41,7 +41,7 @@ fn merging_metadata_responses_prefers_the_leaders_shrunk_isr_over_the_majority()
 }
 
 #[test]
-fn merging_metadata_responses_ignores_the_larger_isr_of_a_stale_leader() {
+fn merging_metadata_responses_ignores_a_stale_isr_even_if_it_comes_from_the_leader() {
     let (old, new) = (snapshot(1, 1, &[1, 2, 3]), snapshot(1, 1, &[1, 2]));
     assert_eq!(merge(&[&old, &new, &new], &[]), (new, ids(&[1])));
 }

@@ -87,7 +87,7 @@ fn recovery_plan_lists_each_replica_and_the_records_its_election_would_lose() {
 }
 
 #[test]
-fn unclean_recovery_during_a_reassignment_is_allowed_only_without_a_replica_reorder() {
+fn unclean_recovery_refuses_to_reorder_replicas_during_a_reassignment() {
     let mut case = Case::new();
     case.partition().reassigning = true;
     assert_eq!(case.election(), Err(RecoveryObstacle::Reassigning));
@@ -103,7 +103,7 @@ fn recovery_does_not_treat_listener_not_found_as_an_offline_partition() {
 }
 
 #[test]
-fn unreadable_replica_blocks_recovery_unless_another_leader_is_specified() {
+fn unreadable_replica_blocks_unclean_recovery_unless_the_user_picks_another_leader() {
     let mut case = Case::new();
     case.logs.insert(BrokerId(3), Err("denied".to_owned()));
     for to in [None, Some(BrokerId(3))] {
@@ -119,7 +119,7 @@ fn unreadable_replica_blocks_recovery_unless_another_leader_is_specified() {
 }
 
 #[test]
-fn live_elr_member_or_last_known_leader_takes_precedence_over_replica_order() {
+fn unclean_recovery_is_refused_if_the_elr_would_make_kafka_elect_another_replica() {
     let mut case = Case::new();
     let overruled = Err(RecoveryObstacle::Overruled(BrokerId(2)));
     case.partition().reported_isr.clear();
@@ -133,7 +133,7 @@ fn live_elr_member_or_last_known_leader_takes_precedence_over_replica_order() {
 }
 
 #[test]
-fn recovery_removes_replicas_only_from_stopped_brokers_and_only_if_it_must_reorder() {
+fn unclean_recovery_removes_an_offline_replica_only_if_it_has_to_reorder_replicas() {
     let mut case = Case::new();
     case.options.remove = ids(&[1, 2]);
     assert_eq!(case.election(), Ok((3, Some(ids(&[3, 2])))));
@@ -180,7 +180,7 @@ fn recovery_keeps_the_replica_of_a_broker_that_restarts_before_the_removal() {
 }
 
 #[test]
-fn recovery_puts_the_chosen_leader_first_even_if_an_earlier_replica_is_not_in_metadata() {
+fn unclean_recovery_moves_the_chosen_leader_ahead_of_a_replica_missing_from_metadata() {
     let mut case = Case::new();
     case.cluster.brokers.remove(&BrokerId(2));
     case.logs.insert(BrokerId(2), Err("no listener".to_owned()));
@@ -280,7 +280,7 @@ fn unclean_election_with_the_planned_replica_order_elects_the_most_recent_log() 
 }
 
 #[test]
-fn unclean_recovery_is_blocked_while_a_broker_starts_unless_another_leader_is_chosen() {
+fn unclean_recovery_is_blocked_by_default_while_the_last_known_leader_is_starting() {
     let mut case = Case::new();
     let partition = case.partition();
     partition.reported_isr.clear();

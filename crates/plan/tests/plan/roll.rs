@@ -75,7 +75,7 @@ fn rolling_restart_resumes_from_the_progress_saved_in_its_plan_file() {
 }
 
 #[test]
-fn rolling_restart_is_rejected_if_min_isr_needs_all_replicas_but_not_if_a_replica_lags() {
+fn rolling_restart_is_rejected_if_min_isr_equals_the_replication_factor() {
     let mut view = view();
     let plan = plan(&view, &[], true, None);
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
@@ -88,7 +88,7 @@ fn rolling_restart_is_rejected_if_min_isr_needs_all_replicas_but_not_if_a_replic
 }
 
 #[test]
-fn reusing_a_finished_rolling_restart_plan_rejects_a_mix_of_restarted_and_new_nodes() {
+fn finished_rolling_restart_plan_cannot_be_rerun_with_additional_nodes() {
     let view = view();
     let mut stored = plan(&view, &[1, 2], false, None);
     (stored.nodes.iter_mut()).for_each(|node| node.state = RollState::Finished);

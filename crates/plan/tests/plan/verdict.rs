@@ -32,7 +32,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 }
 
 #[test]
-fn faulty_broker_makes_it_unsafe_to_stop_only_the_brokers_that_share_its_partitions() {
+fn broker_is_unsafe_to_stop_if_it_shares_a_partition_with_a_faulty_broker() {
     for status in [Stale, Hung, Silent, Slow] {
         let view = with_status(3, status);
         let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
@@ -48,7 +48,7 @@ fn faulty_broker_makes_it_unsafe_to_stop_only_the_brokers_that_share_its_partiti
 }
 
 #[test]
-fn safe_to_stop_check_is_inconclusive_only_if_it_depends_on_an_unreachable_broker() {
+fn safe_to_stop_check_is_inconclusive_for_partitions_on_an_unreachable_broker() {
     let mut view = with_status(3, Unreachable);
     let item = Unverified::new(Some(BrokerId(3)), "broker 3", "firewall");
     view.unverified.push(item);
@@ -67,7 +67,7 @@ fn safe_to_stop_check_fails_if_only_brokers_with_stale_metadata_are_reachable() 
 }
 
 #[test]
-fn broker_hosting_a_topic_without_describe_acl_is_unsafe_to_stop_unless_it_is_excluded() {
+fn broker_is_unsafe_to_stop_if_it_hosts_a_topic_that_the_user_cannot_describe() {
     let mut view = view();
     broker(&mut view, 4).hidden.insert(("secret".into(), 0));
     assert_eq!(causes(view.check_health()), [Cause::Unreadable]);
@@ -138,7 +138,7 @@ fn safe_to_stop_check_assumes_that_a_follower_missing_from_metadata_may_be_in_sy
 }
 
 #[test]
-fn out_of_sync_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
+fn health_check_attributes_out_of_sync_followers_to_a_hung_leader_or_replication_throttle() {
     let mut view = view();
     view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1]);
     broker(&mut view, 2).is_throttled = true;
@@ -150,7 +150,7 @@ fn out_of_sync_followers_are_attributed_to_a_hung_leader_or_a_throttle() {
 }
 
 #[test]
-fn health_check_attributes_an_offline_partition_to_its_starting_broker() {
+fn health_check_reports_a_broker_still_starting_up_as_the_cause_of_an_offline_partition() {
     let mut cluster = cluster(1, &[&[1, 2]]);
     let partition = cluster.partition_mut("t", 0).unwrap();
     (partition.leader, partition.isr) = (None, Vec::new());
@@ -161,7 +161,7 @@ fn health_check_attributes_an_offline_partition_to_its_starting_broker() {
 }
 
 #[test]
-fn safe_to_stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replicas() {
+fn failed_safe_to_stop_check_reports_why_min_isr_would_be_violated() {
     let mut view = view();
     for (min_isr, cause) in [(2, Cause::TooManyNodes), (3, Cause::TooFewReplicas)] {
         view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
@@ -171,7 +171,7 @@ fn safe_to_stop_check_distinguishes_stopping_too_many_nodes_from_too_few_replica
 }
 
 #[test]
-fn safe_to_stop_check_counts_the_leader_as_unavailable_if_it_may_be_stalling_a_follower() {
+fn safe_to_stop_check_treats_the_leader_of_a_stalled_follower_as_possibly_faulty() {
     let mut view = with_status(4, Hung);
     broker(&mut view, 4).suspect = Some(BrokerId(3));
     assert_eq!(

@@ -73,7 +73,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn only_preferred_election_selects_partitions_that_have_a_non_preferred_leader() {
+    fn preferred_and_unclean_elections_each_select_only_partitions_that_need_them() {
         let cluster = cluster(
             &[1, 2],
             &[

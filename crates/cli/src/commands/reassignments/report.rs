@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reassignment_progress_is_complete_only_for_an_in_sync_replica() {
+    fn reassignment_progress_stays_below_100_percent_until_the_replica_joins_the_isr() {
         let shown = |bytes, in_sync, total| {
             let (broker, in_sync) = (4, Some(in_sync));
             copied(

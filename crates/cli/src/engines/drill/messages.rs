@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn failover_message_shows_per_partition_durations_only_for_a_few_partitions() {
+    fn drill_summarizes_failover_times_as_a_range_if_many_partitions_fail_over() {
         let formatted = |times: &[u64]| {
             let times = times.iter().map(|time| Duration::from_millis(*time));
             let times: Vec<_> = times.enumerate().collect();

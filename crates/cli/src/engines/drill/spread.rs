@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn max_produce_latency_excludes_time_before_the_broker_is_killed() {
+    fn drill_max_produce_latency_counts_only_time_after_the_broker_is_killed() {
         let sent = |at, ended| Sent {
             at: ms(at),
             ended: ms(ended),

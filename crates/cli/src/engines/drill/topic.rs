@@ -140,7 +140,7 @@ mod tests {
         let plan = |brokers| DrillTopic::plan(Some("rehearsal"), 12, brokers);
         let describe = |brokers| {
             plan(brokers)
-                .expect("broker count should be sufficient")
+                .expect("drill should accept this number of brokers")
                 .describe()
         };
         assert_eq!(

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn leaderless_time_starts_when_the_broker_is_killed() {
+    fn drill_measures_partition_leaderless_time_from_the_moment_the_leader_is_killed() {
         let ms = Duration::from_millis;
         let state = WatchState::default();
         state.update(snapshot(10, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn log_dir_filter_includes_partitions_added_after_planning() {
+    fn drain_log_dir_filter_includes_partitions_created_in_that_dir_after_planning() {
         let before = view([&[0], &[1]]);
         let mut scope = Scope::new(&before, &[], &[], &Output::detect()).unwrap();
         scope

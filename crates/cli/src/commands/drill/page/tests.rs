@@ -172,7 +172,7 @@ fn drill_html_page_escapes_topic_names_events_and_failures() {
 }
 
 #[test]
-fn drill_html_report_renders_with_no_records_and_with_10000_partitions() {
+fn drill_html_report_handles_empty_and_very_large_results() {
     let none = Report {
         took: Duration::ZERO,
         leaders: Vec::new(),

@@ -221,8 +221,8 @@ fn elect_rejects_conflicting_or_invalid_connection_and_batching_flags() {
     );
     let args = args("--election-type unclean --all-topic-partitions --batch-size 5 --pause 10s");
     let request = args
-        .map(|args| Request::new(&args).expect("request should be valid"))
-        .expect("arguments should parse");
+        .map(|args| Request::new(&args).expect("elect arguments should pass validation"))
+        .expect("elect arguments should parse");
     assert_eq!(
         (request.batch_size, request.pause),
         (NonZeroUsize::new(5), Duration::from_secs(10))
@@ -245,10 +245,10 @@ fn elect_with_bootstrap_controller_rejects_flags_that_need_the_metadata_api() {
         "--topic a --partition 0 --batch-size 5 --stop-if-degraded",
     ]
     .map(|line| {
-        let args =
-            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
+        let args = args(&format!("--election-type preferred {line}"))
+            .expect("elect arguments should parse");
         match Request::new(&args)
-            .expect("request should be valid")
+            .expect("elect arguments should pass validation")
             .check_for_controllers()
         {
             Ok(()) => format!("{line}\n  works\n"),
@@ -303,8 +303,8 @@ fn topic_names_and_globs_expand_to_the_matching_partitions_in_cluster_metadata()
         ],
     );
     let selected = |line: &str| {
-        let args =
-            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
+        let args = args(&format!("--election-type preferred {line}"))
+            .expect("elect arguments should parse");
         let Ok(Request {
             scope: Scope::Selected(selection),
             ..

@@ -14,7 +14,7 @@ fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     let servers = brokers.filter_map(|(_, address)| Some(address?.to_string()));
     let servers = ServerAddress::parse_list(&servers.collect::<Vec<_>>().join(","));
     ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(
-        servers.expect("addresses should parse"),
+        servers.expect("bootstrap servers should parse"),
     )))
 }
 
@@ -97,11 +97,11 @@ async fn drill_consumer_ignores_the_stale_log_of_a_network_partitioned_leader() 
     let others: Vec<BrokerId> = ids.into_iter().filter(|id| *id != first).collect();
     cluster
         .part(first, EmbeddedCluster::CONTROLLER)
-        .expect("both nodes should exist");
+        .expect("failed to disconnect the leader from the controller");
     for other in &others {
         cluster
             .part(first, *other)
-            .expect("both nodes should exist");
+            .expect("failed to disconnect the leader from a follower");
     }
     let others = clients_of(&cluster, &others);
     let admin = others.admin().await.expect("admin client should connect");
@@ -138,7 +138,7 @@ async fn drill_consumer_skips_a_leaderless_partition_and_reads_the_others() {
     cluster
         .kill_broker(gone)
         .await
-        .expect("broker should be running");
+        .expect("failed to kill the broker");
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("admin client should connect");
     while leaders(&admin).await[1].is_some() {

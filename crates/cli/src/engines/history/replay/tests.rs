@@ -153,7 +153,7 @@ fn failover_cause_is_unknown_unless_the_next_metadata_record_explains_it() {
 }
 
 #[test]
-fn history_does_not_attribute_a_preferred_election_to_a_nearby_broker_fencing() {
+fn history_reports_a_preferred_election_as_such_even_if_a_broker_is_fenced_next() {
     let records = [
         elect(2, &[1, 2]),
         fencing(1, UNFENCE),
@@ -164,7 +164,7 @@ fn history_does_not_attribute_a_preferred_election_to_a_nearby_broker_fencing() 
 }
 
 #[test]
-fn history_attributes_an_offline_partitions_new_leader_to_unfencing_or_unclean_election() {
+fn history_reports_why_an_offline_partition_regained_a_leader() {
     for (broker, election, cause) in [
         (1, elect(1, &[1]), BrokerUnfenced),
         (3, elect(1, &[1]), Unknown),
@@ -181,7 +181,7 @@ fn history_attributes_an_offline_partitions_new_leader_to_unfencing_or_unclean_e
 }
 
 #[test]
-fn reassignment_to_a_newly_in_sync_replica_is_not_reported_as_unclean() {
+fn history_does_not_report_a_leader_change_by_reassignment_as_an_unclean_election() {
     let mut completion = change(3, &[3]);
     completion.replicas = completion.isr.clone();
     let change = &history("", &[completion.into()]).changes[0];
@@ -198,7 +198,7 @@ fn history_lists_topic_deletion_but_not_a_leader_epoch_bump() {
 }
 
 #[test]
-fn failover_is_attributed_to_a_hung_broker_by_the_metadata_transaction_name() {
+fn history_attributes_a_failover_in_a_hung_broker_metadata_transaction_to_the_hang() {
     let name = Some(klamm_controller::runtime::HUNG_BROKER_TRANSACTION.into());
     let records = [
         record!(BeginTransactionRecord { name }),
@@ -294,7 +294,7 @@ fn history_lists_isr_changes_only_with_the_isr_flag_or_an_isr_cause_filter() {
 }
 
 #[test]
-fn history_cause_filter_selects_leader_changes_before_the_limit_is_applied() {
+fn history_applies_the_cause_filter_before_the_limit_flag() {
     let records = [
         elect(2, &[2]),
         fencing(1, FENCE),
@@ -316,7 +316,7 @@ fn history_cause_filter_selects_leader_changes_before_the_limit_is_applied() {
         assert_eq!(
             history(flags, &records).omitted,
             0,
-            "no matching change may be omitted with {flags}"
+            "history must not truncate its list with {flags}"
         );
         assert_eq!(history(flags, &records).summary.unclean_elections, 1);
     }
@@ -342,7 +342,7 @@ fn history_summary_ranks_brokers_by_how_often_they_left_an_isr() {
 }
 
 #[test]
-fn total_leaderless_time_merges_overlapping_outages_within_the_requested_time_range() {
+fn history_counts_overlapping_partition_outages_once_in_the_total_leaderless_time() {
     let leaderless = record!(PartitionRecord {
         topic_id: TOPIC_ID,
         partition_id: 1,
