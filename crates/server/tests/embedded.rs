@@ -243,7 +243,7 @@ async fn embedded_cluster_stops_cleanly_after_a_node_has_failed() {
             let marker = dir.path().join(format!("broker-{id}/.kafka_cleanshutdown"));
             assert!(
                 marker.exists(),
-                "broker {id} must shut down cleanly after {name} fails (error read: {reads_error})"
+                "broker {id} must shut down cleanly after {name} fails (reads_error={reads_error})"
             );
         }
     }

@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controller_write_above_the_total_size_limit_is_rejected() {
+    fn controller_rejects_an_operation_whose_metadata_records_exceed_the_size_limit() {
         let record = Record::from(UserScramCredentialRecord {
             salt: vec![0; MAX_WRITE_BYTES / 128].into(),
             ..Default::default()

@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn embedded_cluster_rejects_overrides_of_configs_that_it_sets_such_as_listeners() {
+    fn embedded_cluster_rejects_an_override_of_the_listeners_config() {
         let wrong = lines(&[("listeners".into(), "PLAINTEXT://:1".into())]);
         assert!(matches!(wrong, Err(EmbeddedError::OwnProperty(key)) if key == "listeners"));
         let fine = lines(&[("min.insync.replicas".into(), "2".into())]).unwrap();

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn embedded_failure_detection_timeouts_default_from_broker_session_timeout_ms() {
+    fn embedded_cluster_derives_default_failure_detection_timeouts_from_the_session_timeout() {
         for (given, has_kafka_failover, expected) in [
             (String::new(), false, "- 2250 4500 -"),
             (format!("{SESSION_TIMEOUT}=20000"), false, "- 5000 10000 -"),

@@ -40,8 +40,8 @@ impl Fixture {
             a.display(),
             b.display()
         );
-        let properties =
-            Properties::parse("server.properties", &text).expect("the properties should parse");
+        let properties = Properties::parse("server.properties", &text)
+            .expect("the test's server.properties should parse");
         NodeSettings::read(&properties)
             .expect("the node settings should be valid")
             .0
@@ -66,9 +66,9 @@ impl Fixture {
             .read(SnapshotId::BOOTSTRAP)
             .expect("failed to open the bootstrap snapshot");
         let bytes = snapshot
-            .expect("failed to read the bootstrap snapshot")
+            .expect("the bootstrap snapshot should exist")
             .bytes(0, usize::MAX)
-            .expect("the bootstrap snapshot should exist");
+            .expect("failed to read the bootstrap snapshot");
         let mut said = Vec::new();
         for batch in Batches::new(bytes) {
             let Batch::V2(batch) = batch.expect("the snapshot batch should decode") else {
@@ -83,7 +83,7 @@ impl Fixture {
                 let record = record.expect("the snapshot record should decode");
                 let value = record
                     .value_bytes()
-                    .expect("the record should have a value");
+                    .expect("each bootstrap snapshot record should have a value");
                 let what = if header.attributes.is_control() {
                     let kind = ControlKey::parse(record.key())
                         .expect("the control record key should parse")
@@ -115,9 +115,12 @@ impl Fixture {
     fn write(&self, name: &str, text: &str) {
         use std::fs;
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("the path should have a parent"))
-            .expect("failed to create the parent directory");
-        fs::write(path, text).expect("failed to write the file");
+        fs::create_dir_all(
+            path.parent()
+                .expect("the test file's path should have a parent directory"),
+        )
+        .expect("failed to create the test file's parent directory");
+        fs::write(path, text).expect("failed to write the test file into the log directory");
     }
 }
 
@@ -141,7 +144,7 @@ fn with(quorum: InitialQuorum) -> Request {
 
 fn beginning(plan: Plan) -> Beginning {
     plan.beginning
-        .expect("the plan should include bootstrap metadata")
+        .expect("the storage format plan should include bootstrap metadata")
 }
 
 fn feature(text: &str) -> FeatureLevel {
@@ -151,7 +154,7 @@ fn feature(text: &str) -> FeatureLevel {
 fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: &Expect) {
     let error = fixture
         .format(node, request)
-        .expect_err("formatting should fail");
+        .expect_err("storage formatting should fail");
     let root = fixture.dir.path().display().to_string();
     expected.assert_eq(&error.to_string().replace(&root, "DIR"));
 }
@@ -160,7 +163,7 @@ fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: 
 fn standalone_format_writes_meta_properties_and_a_bootstrap_snapshot_with_one_voter() {
     let fixture = Fixture::new();
     let plan = fixture.format(&fixture.node(""), &standalone());
-    let plan = plan.expect("formatting should succeed");
+    let plan = plan.expect("standalone storage formatting should succeed");
     let kinds: Vec<DirectoryKind> = plan.directories.iter().map(|dir| dir.kind).collect();
     let voter = DirectoryKind::DynamicMetadataVoter;
     assert_eq!(kinds, [voter, DirectoryKind::Data]);
@@ -198,11 +201,13 @@ fn standalone_format_writes_meta_properties_and_a_bootstrap_snapshot_with_one_vo
 }
 
 #[test]
-fn static_quorum_is_formatted_without_voter_records_and_rejects_initial_voters() {
+fn format_writes_no_voter_records_for_a_static_quorum() {
     let fixture = Fixture::new();
     let node = fixture.node("controller.quorum.voters=1@localhost:9093");
     let plan = fixture.format(&node, &with(InitialQuorum::Unsaid));
-    assert!(!beginning(plan.expect("formatting should succeed")).dynamic);
+    assert!(
+        !beginning(plan.expect("storage formatting for a static quorum should succeed")).dynamic
+    );
     let said = fixture.checkpoint("a");
     assert_eq!(said[..2], ["0 SNAPSHOT_HEADER", "1 metadata.version=33"]);
 
@@ -222,7 +227,7 @@ fn static_quorum_is_formatted_without_voter_records_and_rejects_initial_voters()
 }
 
 #[test]
-fn format_writes_initial_controllers_and_rejects_duplicates() {
+fn format_writes_the_initial_controllers_as_voters_to_the_bootstrap_snapshot() {
     let fixture = Fixture::new();
     let controllers = |text: &str| -> Vec<InitialController> {
         let each = text
@@ -234,7 +239,7 @@ fn format_writes_initial_controllers_and_rejects_duplicates() {
     let request = with(InitialQuorum::Controllers(controllers(three)));
     let plan = fixture
         .format(&fixture.node(""), &request)
-        .expect("formatting should succeed");
+        .expect("storage formatting with initial controllers should succeed");
     assert_eq!(
         beginning(plan)
             .voters
@@ -253,8 +258,8 @@ fn format_writes_initial_controllers_and_rejects_duplicates() {
     let others = with(InitialQuorum::Controllers(controllers(
         "2@b:1:W2X7vRaMSHauCfKw7b_Z8Q",
     )));
-    let plan =
-        Plan::new(&Fixture::new().node(""), &others).expect("the format request should be valid");
+    let plan = Plan::new(&Fixture::new().node(""), &others)
+        .expect("formatting a controller that is not an initial voter should be allowed");
     assert_eq!(plan.directories[0].kind, DirectoryKind::DynamicMetadata);
 
     let twice = "1@b:1:W2X7vRaMSHauCfKw7b_Z8Q 1@c:1:X2X7vRaMSHauCfKw7b_Z8Q";
@@ -273,7 +278,7 @@ fn format_writes_initial_controllers_and_rejects_duplicates() {
 }
 
 #[test]
-fn malformed_initial_controllers_entries_fail_to_parse() {
+fn malformed_entry_in_the_initial_controllers_list_is_rejected() {
     for text in [
         "",
         "1",
@@ -298,7 +303,7 @@ fn formatting_a_broker_writes_no_bootstrap_checkpoint() {
     let node = fixture.broker();
     fixture
         .format(&node, &with(InitialQuorum::Unsaid))
-        .expect("formatting should succeed");
+        .expect("formatting a broker's storage should succeed");
     assert!(!fixture.path("a/__cluster_metadata-0").exists());
     assert_eq!(fixture.properties("a").node_id, BrokerId(1));
     refused(
@@ -325,7 +330,7 @@ fn format_writes_scram_credentials_to_the_bootstrap_checkpoint() {
     };
     fixture
         .format(&fixture.node(""), &request)
-        .expect("formatting should succeed");
+        .expect("storage formatting with SCRAM credentials should succeed");
     let said = fixture.checkpoint("a").join(" ");
     assert!(
         said.contains("9 user bob 10 user a,b 11 SNAPSHOT_FOOTER"),
@@ -368,7 +373,8 @@ fn standalone_format_rejects_a_controller_listener_with_port_0() {
         ],
     );
     let everywhere = fixture.node("listeners=CONTROLLER://:9093");
-    let plan = Plan::new(&everywhere, &standalone()).expect("the format request should be valid");
+    let plan = Plan::new(&everywhere, &standalone())
+        .expect("standalone formatting should accept a wildcard controller listener");
     let voters = beginning(plan)
         .voters
         .expect("the bootstrap metadata should list the voters");

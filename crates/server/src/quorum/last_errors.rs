@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_client_keeps_only_the_last_error_for_a_bounded_number_of_controllers() {
+    fn raft_client_tracks_the_last_error_per_controller_for_a_bounded_number_of_controllers() {
         let last_errors = LastErrors::default();
         let server = |port| ServerAddress::new("a", port);
         for port in 1..=100 {

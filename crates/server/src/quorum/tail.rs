@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_log_tail_cache_returns_whole_batches_from_any_cached_offset_up_to_max_bytes() {
+    fn metadata_log_tail_cache_returns_whole_batches_up_to_max_bytes() {
         let mut tail = Tail::default();
         assert_eq!(tail.read(Offset(0), 1000), None);
         tail.push(append(1, 10, 2, 10));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_log_tail_cache_misses_for_offsets_that_were_cached_before_a_truncation() {
+    fn metadata_log_tail_cache_does_not_return_records_cached_before_it_was_cleared() {
         let mut tail = Tail::default();
         tail.push(append(1, 0, 2, 10));
         tail.push(append(2, 2, 2, 10));

@@ -318,7 +318,7 @@ mod tests {
         assert!(third.is_some());
         assert!(
             limits.admit(b).is_none(),
-            "a fourth connection must exceed the total limit"
+            "a fourth connection must be refused by the total connection limit"
         );
         let stats = |open, accepted, refused| ListenerStats {
             open,

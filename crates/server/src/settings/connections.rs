@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_valid_dynamic_connection_limit_overrides_the_static_one() {
+    fn dynamic_connection_limits_override_static_ones_unless_they_are_invalid() {
         let file = ConnectionLimits {
             max: 9,
             max_per_ip: 8,

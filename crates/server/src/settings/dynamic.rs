@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dynamic_config_is_a_conflict_only_if_it_changes_a_bound_listeners_static_security() {
+    fn dynamic_config_that_changes_the_security_of_a_running_listener_is_a_conflict() {
         let file = StaticSecurity {
             protocols: [("a".into(), "SSL"), ("b".into(), "SASL_PLAINTEXT")].into(),
             bound: vec!["a".into()],
@@ -364,7 +364,7 @@ mod tests {
             assert_eq!(
                 file.contradicts(key, value),
                 expected,
-                "wrong result for whether {line} conflicts with the static config"
+                "wrong result when checking {line} for a conflict with the static config"
             );
         }
     }

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn default_group_configs_match_the_group_coordinator_defaults() {
+    fn empty_server_properties_yield_the_default_group_coordinator_config() {
         let mut expected = GroupSettings::default();
         expected.broker = klamm_protocol::BrokerId(1);
         assert_eq!(read("").unwrap(), expected);

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn guard_command_ignores_invalid_broker_configs_that_it_does_not_use() {
+    fn klamm_guard_validates_only_the_broker_configs_that_it_uses() {
         let extra = "authorizer.class.name=com.example.Authorizer\nmin.insync.replicas=2\n\
                      create.topic.policy.class.name=com.example.Policy\nnum.io.threads=many";
         assert_eq!(read(extra).unwrap().min_isr, 2);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn guard_command_reads_separate_sasl_mechanisms_for_controller_and_broker_connections() {
+    fn klamm_guard_reads_separate_sasl_mechanisms_for_controller_and_broker_connections() {
         let broker = read(
             "listener.security.protocol.map=INTERNAL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
              sasl.mechanism.controller.protocol=PLAIN\n\

@@ -17,7 +17,7 @@ log.dirs=/data
 ";
 
 fn properties(text: &str) -> Properties {
-    Properties::parse("server.properties", text).expect("the properties should parse")
+    Properties::parse("server.properties", text).expect("the test's server.properties should parse")
 }
 
 fn read(more: &str) -> ControllerSettings {
@@ -92,7 +92,7 @@ fn controller_config_defaults_match_apache_kafka() {
 }
 
 #[test]
-fn broker_silence_timeout_ms_and_connection_loss_grace_ms_configs_are_unset_by_default() {
+fn klamm_broker_silence_timeout_ms_and_connection_loss_grace_ms_are_unset_by_default() {
     for (line, grace, silence) in [
         ("", None, None),
         ("klamm.broker.silence.timeout.ms=700", None, Some(700)),
@@ -137,12 +137,12 @@ fn failure_detection_configs_that_risk_data_loss_or_offline_partitions_cause_a_w
     let risks = read(lines).failure_detection_risks();
     assert!(
         risks[0].contains("fences no broker"),
-        "the warning must say that the timeout fences no broker: {risks:?}"
+        "the warning must say that the configured timeout has no effect: {risks:?}"
     );
 }
 
 #[test]
-fn stall_timeout_ms_and_unclean_recovery_timeout_ms_default_from_the_session_timeout() {
+fn hung_broker_and_unclean_recovery_timeouts_default_from_broker_session_timeout_ms() {
     for (lines, stall, recovery) in [
         ("", Some(9_000), Some(9_000)),
         ("broker.session.timeout.ms=3000", Some(4_000), Some(3_000)),
@@ -264,7 +264,7 @@ fn malformed_or_conflicting_listener_configs_are_rejected() {
 }
 
 #[test]
-fn wildcard_controller_listener_advertises_its_quorum_voters_address() {
+fn wildcard_controller_listener_advertises_the_address_from_controller_quorum_voters() {
     let advertised = |more: &str| {
         let voters = "controller.quorum.voters=1@ctl-1:19093,2@ctl-2:19093";
         let node = read(&format!("{voters}\n{more}\n")).node;
@@ -441,7 +441,7 @@ fn broker_session_timeout_below_twice_the_heartbeat_interval_causes_a_warning() 
 }
 
 #[test]
-fn config_with_the_broker_role_is_valid_for_a_node_but_rejected_by_klamm_controller() {
+fn klamm_controller_command_rejects_process_roles_that_include_broker() {
     let broker = CONTROLLER
         .replace("roles=controller", "roles=broker")
         .replace("listeners=CONTROLLER", "listeners=PLAINTEXT");
@@ -505,7 +505,7 @@ fn per_ip_connection_limit_overrides_are_parsed() {
 }
 
 #[test]
-fn only_secrets_are_withheld_from_describe_configs() {
+fn describe_configs_omits_only_sensitive_static_configs() {
     let text = "delegation.token.max.lifetime.ms=1\ndelegation.token.secret.key=s\n\
                 listener.name.a.plain.sasl.jaas.config=s\nplugin.token=s";
     let described = configured(&properties(text));

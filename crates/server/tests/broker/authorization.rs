@@ -145,7 +145,7 @@ async fn revoked_read_acl_applies_to_open_fetch_sessions_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inaccessible_broker_metric_is_set_when_acls_deny_the_controllers_requests_to_a_broker() {
+async fn controller_reports_a_broker_as_inaccessible_in_metrics_if_acls_deny_its_requests() {
     let mut cluster = Cluster::combined();
     cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");

@@ -66,7 +66,7 @@ async fn failed_topic_auto_creation_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn auto_creation_uses_the_mutation_quota_and_the_broker_throttles_the_client() {
+async fn topic_auto_creation_counts_against_the_controller_mutation_quota() {
     let cluster = Cluster::start_dedicated(1).await;
     let other = cluster.connect(1).await;
     let quota = RequestEntryData {

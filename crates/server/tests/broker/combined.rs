@@ -46,7 +46,7 @@ fn set_dirs(cluster: &mut Cluster, metadata: &str, logs: [&str; 2]) {
 
 /// A single node recovers from a shutdown and a crash, with any directory layout.
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_node_keeps_records_across_restarts_with_a_shared_or_separate_metadata_log_dir() {
+async fn combined_node_keeps_records_across_restarts_with_any_log_directory_layout() {
     let single = |_: &mut Cluster| {};
     let separate = |cluster: &mut Cluster| set_dirs(cluster, "metadata", ["a", "b"]);
     let shared = |cluster: &mut Cluster| set_dirs(cluster, "b", ["a", "b"]);

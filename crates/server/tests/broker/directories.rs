@@ -201,7 +201,7 @@ async fn failure_of_the_last_log_directory_stops_a_combined_node() {
 
 /// Directories formatted before Kafka 3.7 have no `directory.id`.
 #[tokio::test(flavor = "multi_thread")]
-async fn missing_directory_id_is_added_once_at_startup() {
+async fn broker_adds_a_missing_directory_id_to_meta_properties_at_startup() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.format(1);
     let dir = OsDir::open(&cluster.path(1)).unwrap();

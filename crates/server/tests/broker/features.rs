@@ -5,7 +5,7 @@ use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeatures
 use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_accepts_default_features_without_advertising_share_or_streams_apis() {
+async fn broker_does_not_advertise_share_or_streams_apis_even_if_share_version_is_finalized() {
     let cluster = Cluster::start_dedicated(1).await;
     let connection = cluster.connect(1).await;
     let response = connection

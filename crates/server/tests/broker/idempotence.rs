@@ -35,7 +35,7 @@ fn produce(producer_id: i64, base_sequence: i32, acks: i16) -> ProduceRequest {
 /// A restarted leader recognizes the retry of a producer's last batch only, so a producer must
 /// never have a second unacknowledged batch in the log.
 #[tokio::test(flavor = "multi_thread")]
-async fn pipelined_batch_is_not_appended_until_the_previous_one_is_acknowledged() {
+async fn pipelined_idempotent_batch_is_not_appended_until_the_previous_one_is_acknowledged() {
     let mut cluster = Cluster::start_dedicated(0).await;
     cluster.tolerate_slow_brokers();
     cluster.add(1).await;

@@ -63,7 +63,7 @@ async fn every_broker_serves_describe_cluster_create_topics_and_elect_leaders() 
 
 /// Some clients look up a topic right after creating it, and treat an unknown topic as deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn topic_creation_expansion_and_deletion_are_visible_as_soon_as_the_broker_responds() {
+async fn topic_changes_are_visible_in_a_brokers_metadata_as_soon_as_it_acknowledges_them() {
     let cluster = Cluster::start_dedicated(1).await;
     let admin = cluster.admin(1).await;
     for n in 0..20 {
@@ -103,7 +103,7 @@ async fn topic_creation_expansion_and_deletion_are_visible_as_soon_as_the_broker
 
 /// Changes propagate to all brokers, which tolerate a controller outage.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_serve_cached_metadata_during_a_controller_restart_and_then_get_updates() {
+async fn brokers_serve_cached_metadata_while_the_controller_restarts() {
     let mut cluster = Cluster::start_dedicated(2).await;
     cluster.create(1, "before", &[1, 2]).await;
     cluster.wait_for(2, "before", has_leader(1)).await;
@@ -119,7 +119,7 @@ async fn brokers_serve_cached_metadata_during_a_controller_restart_and_then_get_
 
 /// A broker that joins after the log prefix was deleted fetches a snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn broker_that_joins_after_metadata_log_deletion_fetches_a_snapshot() {
+async fn new_broker_fetches_a_snapshot_if_the_start_of_the_metadata_log_was_deleted() {
     let mut cluster = Cluster::dedicated();
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1");
     cluster.set("metadata.max.retention.bytes", "1");

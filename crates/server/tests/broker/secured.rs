@@ -285,7 +285,7 @@ async fn delegation_token_authenticates_until_it_expires_and_cannot_create_token
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renewed_keystores_and_truststores_are_reloaded_and_invalid_ones_are_ignored() {
+async fn changed_keystore_and_truststore_files_are_reloaded_only_if_they_are_valid() {
     let files = Files::new();
     let node = files.start("").await;
     let connect = async |client: &str| files.connect(port(&node, TLS), client).await;

@@ -22,7 +22,7 @@ const CLIENT_METRICS: i8 = 16;
 
 /// Alters configs through one broker and describes them through the other.
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_and_config_resources_altered_on_one_broker_are_visible_on_another() {
+async fn client_quotas_and_client_metrics_configs_set_via_one_broker_are_visible_on_another() {
     let cluster = Cluster::start_dedicated(2).await;
     let (first, second) = (cluster.connect(1).await, cluster.connect(2).await);
     let quota = RequestEntryData {
@@ -93,7 +93,7 @@ async fn quotas_and_config_resources_altered_on_one_broker_are_visible_on_anothe
 
 /// Requests that need authentication are rejected, and controller requests are forwarded.
 #[tokio::test(flavor = "multi_thread")]
-async fn unsecured_broker_rejects_token_and_acl_requests_but_forwards_unregister_controller() {
+async fn broker_without_security_rejects_delegation_token_and_acl_requests() {
     let cluster = Cluster::start_dedicated(1).await;
     let connection = cluster.connect(1).await;
     // If forwarded, the controller would trust the broker and report a missing token secret.

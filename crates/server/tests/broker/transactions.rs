@@ -298,7 +298,7 @@ async fn open_transaction_commits_after_a_coordinator_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transaction_v1_requires_add_partitions_to_txn_and_fences_the_old_producer_epoch() {
+async fn transaction_v1_produce_is_rejected_until_add_partitions_to_txn() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(10, 0).await, ErrorCode::INVALID_TXN_STATE);
     assert_eq!(
@@ -329,7 +329,7 @@ async fn timed_out_transaction_gets_an_abort_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn max_message_bytes_of_the_transaction_log_fails_add_partitions_to_txn_but_not_end_txn() {
+async fn end_txn_succeeds_even_if_transaction_state_records_exceed_max_message_bytes() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
     fixture

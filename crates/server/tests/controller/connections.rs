@@ -61,7 +61,7 @@ async fn api_versions_lists_supported_apis() {
 }
 
 #[tokio::test]
-async fn unsupported_api_versions_version_gets_a_version_0_response() {
+async fn api_versions_request_with_an_unsupported_version_gets_a_v0_error_response() {
     let cluster = Cluster::start_controller().await;
     // Length, API 18, version 99, correlation id 7, no client id, no tags.
     let request = [0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0];

@@ -72,7 +72,7 @@ async fn out_of_sync(cluster: &Cluster) -> (ScriptedBroker, ScriptedBroker, Meta
 }
 
 #[tokio::test]
-async fn broker_is_fenced_and_loses_leadership_when_its_last_connection_closes() {
+async fn broker_is_fenced_when_its_last_connection_to_the_controller_closes() {
     let mut cluster = prepare("1", LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let one = cluster.scripted_broker(1).await;
@@ -191,7 +191,7 @@ async fn unclean_election_runs_once_the_disconnected_leaders_broker_session_expi
 }
 
 #[tokio::test]
-async fn restarted_broker_registers_before_its_old_session_expires_if_that_one_is_disconnected() {
+async fn restarted_broker_registers_without_waiting_if_its_previous_incarnation_disconnected() {
     // The first incarnation is still within its grace period.
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
@@ -207,7 +207,7 @@ async fn restarted_broker_registers_before_its_old_session_expires_if_that_one_i
 }
 
 #[tokio::test]
-async fn restarted_broker_registers_before_its_old_session_expires_after_a_controller_restart() {
+async fn new_controller_registers_a_restarted_broker_without_waiting_for_session_expiry() {
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let first = cluster.scripted_broker(1).await;
@@ -224,7 +224,8 @@ async fn restarted_broker_registers_before_its_old_session_expires_after_a_contr
 }
 
 #[tokio::test]
-async fn restarted_broker_gets_duplicate_registration_while_the_other_isr_member_is_unreachable() {
+async fn restarted_broker_cannot_register_before_session_expiry_while_the_rest_of_its_isr_is_down()
+{
     let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
     cluster.start(CONTROLLER).await;
     let brokers = [

@@ -252,7 +252,7 @@ async fn only_super_users_are_served_until_the_acls_are_loaded() {
         assert_eq!(
             is_served,
             [direct, forwarded],
-            "only super.users={super_users} may be served before ACLs load: {errors:?}"
+            "only super users ({super_users}) may be served before the ACLs are loaded: {errors:?}"
         );
         cluster.stop(CONTROLLER).await;
     }

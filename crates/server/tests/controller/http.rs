@@ -83,7 +83,7 @@ async fn http_endpoint_is_disabled_by_default() {
 }
 
 #[tokio::test]
-async fn controller_is_healthy_and_becomes_ready() {
+async fn started_controller_returns_200_from_healthz_and_readyz() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     assert_eq!(get(&cluster, "/healthz").await, (200, "ok\n".to_owned()));
@@ -276,7 +276,7 @@ async fn connection_metrics_are_labelled_by_listener() {
 }
 
 #[tokio::test]
-async fn controller_exports_metrics_for_requests_timed_out_heartbeats_and_the_metadata_log() {
+async fn controller_exports_request_heartbeat_timeout_and_metadata_log_metrics() {
     let mut cluster = prepare();
     // Half of this interval is 0 ms, so every heartbeat is late.
     cluster.set("broker.heartbeat.interval.ms", "1");
@@ -386,7 +386,7 @@ async fn controllers_export_election_latency_and_applied_record_lag() {
 
 /// Every metric has a sample, unless its subject does not exist.
 #[tokio::test]
-async fn every_metric_in_a_controller_scrape_has_help_type_and_at_least_one_sample() {
+async fn every_controller_metric_has_a_help_line_a_type_line_and_a_sample() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let _broker = cluster.scripted_broker(1).await;
@@ -460,7 +460,7 @@ async fn broker_heartbeats_are_served_while_request_memory_is_exhausted() {
 }
 
 #[tokio::test]
-async fn elect_leaders_queues_one_controller_event_and_sasl_handshake_queues_none() {
+async fn elect_leaders_request_adds_exactly_one_event_to_the_controller_event_queue() {
     let mut cluster = prepare();
     cluster.start(CONTROLLER).await;
     let client = cluster.connect(CONTROLLER).await;

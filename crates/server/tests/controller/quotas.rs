@@ -9,7 +9,7 @@ use crate::fixture::requests::{forward, topic};
 use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test]
-async fn each_forwarded_user_has_its_own_mutation_quota() {
+async fn controller_mutation_quota_applies_per_client_principal_to_forwarded_requests() {
     let mut cluster = Cluster::controller();
     cluster.set("broker.session.timeout.ms", "3600000");
     // At the rate below, a bucket holds 2 tokens and gains one every 1,000 seconds.

@@ -95,7 +95,7 @@ async fn controller_startup_fails_if_its_http_port_is_in_use() {
 }
 
 #[tokio::test]
-async fn torn_metadata_log_tail_is_truncated_but_earlier_corruption_fails_startup() {
+async fn controller_startup_tolerates_metadata_log_corruption_only_at_the_tail() {
     let cluster = Cluster::controller();
     start_and_stop(&cluster).await;
     let file = first_segment(&cluster);
@@ -183,7 +183,7 @@ async fn controller_refuses_to_start_on_an_emptied_metadata_log_despite_a_snapsh
 }
 
 #[tokio::test]
-async fn static_quorum_keeps_a_version_0_quorum_state_file_with_its_voters_across_restarts() {
+async fn static_quorum_writes_its_voters_to_a_version_0_quorum_state_file() {
     let cluster = Cluster::static_controller();
     for _ in 0..2 {
         start_and_stop(&cluster).await;

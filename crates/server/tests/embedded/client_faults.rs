@@ -185,7 +185,7 @@ async fn produce_delayed_by_an_injected_fault_is_appended_even_if_its_client_has
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn injected_response_drop_and_error_code_apply_to_separate_requests_in_injection_order() {
+async fn injected_faults_apply_to_successive_requests_in_injection_order() {
     let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
     let mut fixture = Fixture::start().await;
     let (dropped, failed) = ((DROP, None), (fail(ApiKey::PRODUCE, error), Some(error)));
@@ -209,7 +209,7 @@ async fn injected_response_drop_and_error_code_apply_to_separate_requests_in_inj
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn produce_error_is_injected_only_if_valid_for_the_acks_producer_type_and_api_version() {
+async fn injected_produce_error_is_returned_only_if_apache_kafka_could_return_it() {
     use Producer::{Idempotent, Plain, Transactional};
 
     let mut fixture = Fixture::start().await;
@@ -245,7 +245,7 @@ async fn produce_error_is_injected_only_if_valid_for_the_acks_producer_type_and_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fetch_error_is_injected_only_if_valid_for_the_api_version_and_fetch_session() {
+async fn injected_fetch_error_is_returned_only_if_apache_kafka_could_return_it() {
     let mut fixture = Fixture::start().await;
     for (error, (version, session_epoch, current_leader_epoch), expected) in [
         row!(KAFKA_STORAGE_ERROR, (6, -1, -1)),
@@ -283,7 +283,7 @@ async fn fetch_error_is_injected_only_if_valid_for_the_api_version_and_fetch_ses
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn error_injected_into_a_metadata_response_is_set_on_the_requested_topic_or_its_partitions() {
+async fn injected_metadata_error_is_returned_at_topic_or_partition_level_depending_on_its_code() {
     let mut fixture = Fixture::start().await;
     let all = metadata::MetadataRequest {
         topics: None,
@@ -320,7 +320,7 @@ async fn error_injected_into_a_metadata_response_is_set_on_the_requested_topic_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn coordinator_error_is_injected_only_if_valid_for_the_group_protocol_and_api_version() {
+async fn injected_coordinator_error_is_returned_only_if_apache_kafka_could_return_it() {
     let mut fixture = Fixture::start().await;
     fixture.cluster.group_coordinator("new").await.unwrap();
     let client = Client::connect(&fixture.address).await;

@@ -17,7 +17,7 @@ async fn active(cluster: &EmbeddedCluster, previous: Option<BrokerId>) -> Broker
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_takes_over_when_the_active_controller_is_killed_stopped_or_network_partitioned() {
+async fn standby_controller_takes_over_when_the_active_controller_becomes_unavailable() {
     let mut cluster = EmbeddedCluster::builder()
         .controllers(3)
         .start()
@@ -51,7 +51,7 @@ async fn standby_takes_over_when_the_active_controller_is_killed_stopped_or_netw
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarted_embedded_cluster_keeps_its_data_and_rejects_a_different_controller_count() {
+async fn embedded_cluster_refuses_to_restart_with_a_different_controller_count() {
     let dir = tempfile::tempdir().unwrap();
     let builder = || EmbeddedCluster::builder().dir(dir.path());
     let cluster = builder().controllers(3).start().await.unwrap();

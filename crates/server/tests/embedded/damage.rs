@@ -119,7 +119,7 @@ async fn applied_writes(cluster: &Cluster, id: i32, marker: &str) -> usize {
 /// Only voters 1 and 2 have the committed writes, and voter 2 stays down. Voter 1 must therefore
 /// recover them from its own files, and replicate them to voter 3.
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_with_a_corrupt_file_recovers_or_fails_startup_with_an_error_naming_the_file() {
+async fn voter_with_a_corrupt_file_never_starts_without_its_committed_records_and_vote() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("controller.quorum.election.timeout.ms", "50");
     cluster.set("metadata.max.idle.interval.ms", "0");
@@ -216,7 +216,7 @@ async fn voter_without_its_metadata_log_directory_refuses_to_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quorum_leader_writes_a_new_snapshot_when_the_one_that_a_voter_fetches_is_corrupt() {
+async fn quorum_leader_replaces_its_corrupt_snapshot_when_a_follower_fetches_it() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set(SNAPSHOT_BYTES, "1");
     cluster.set("metadata.max.retention.bytes", "0");

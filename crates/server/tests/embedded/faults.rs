@@ -120,7 +120,7 @@ async fn broker_killed_while_paused_does_not_respond_to_pending_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn is_metadata_current_is_false_while_brokers_lag_the_controller() {
+async fn embedded_cluster_reports_stale_metadata_while_brokers_lag_the_controller() {
     let builder = EmbeddedCluster::builder().brokers(1);
     let builder = builder.property("broker.session.timeout.ms", "1000");
     let builder = builder.property("broker.heartbeat.interval.ms", "100");
@@ -220,7 +220,7 @@ async fn follower_with_a_stalled_disk_appends_nothing_but_applies_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn produce_to_a_leader_with_a_stalled_disk_succeeds_after_the_leader_is_killed() {
+async fn produce_blocked_by_a_stalled_leader_disk_succeeds_after_leader_failover() {
     let (mut cluster, _, leader) = start().await;
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients(&cluster), options).await.unwrap();
@@ -245,7 +245,7 @@ async fn produce_to_a_leader_with_a_stalled_disk_succeeds_after_the_leader_is_ki
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn isolated_leader_loses_leadership_and_regains_it_by_preferred_election_once_reconnected() {
+async fn reconnected_broker_regains_leadership_by_preferred_election_after_a_network_partition() {
     let (mut cluster, _, leader) = start().await;
     let metadata = cluster.metadata();
     let current_leader = || {

@@ -59,7 +59,7 @@ async fn controller_failover_does_not_wait_for_the_fetch_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quorum_of_five_voters_commits_writes_after_two_leaders_are_killed() {
+async fn five_voter_quorum_commits_writes_after_two_successive_leaders_are_killed() {
     let mut cluster = Cluster::quorum(Role::Controller, 5);
     cluster.start_dynamic(5).await;
     cluster.commit_write().await;
@@ -100,7 +100,7 @@ async fn standby_controller_catches_up_from_a_snapshot_and_becomes_the_active_co
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_failover() {
+async fn brokers_forward_requests_to_the_new_active_controller_after_a_failover() {
     let mut cluster = Cluster::quorum(Role::Combined, 3);
     cluster.start_dynamic(3).await;
     cluster.format(4);
@@ -120,7 +120,7 @@ async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_fail
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn static_quorum_from_an_old_release_upgrades_kraft_version_and_replaces_its_only_voter() {
+async fn static_quorum_from_an_old_release_can_change_voters_after_a_kraft_version_upgrade() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.roles.insert(1, Role::Combined);
     cluster.set_static_voters([1]);
@@ -229,7 +229,7 @@ async fn voter_change_interrupted_by_leadership_loss_is_logged_with_its_principa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_with_a_wiped_disk_refuses_to_start_standalone_but_rejoins_by_auto_join() {
+async fn voter_with_a_wiped_disk_must_rejoin_the_quorum_instead_of_starting_standalone() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.start_dynamic(3).await;
     let before = cluster.wait_for_voters(3).await;
@@ -280,7 +280,7 @@ async fn second_process_with_the_node_id_of_a_running_voter_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_metadata_writes_time_out_and_brokers_keep_serving() {
+async fn create_topics_times_out_when_the_controller_quorum_has_lost_its_majority() {
     let mut cluster = Cluster::quorum(Role::Combined, 2);
     // The leader must not resign before the request times out.
     cluster.set("controller.quorum.fetch.timeout.ms", "3600000");

@@ -43,7 +43,7 @@ const NO_EXPIRY: [(&str, &str); 2] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn embedded_cluster_directory_in_storage_format_1_still_opens() {
+async fn embedded_cluster_starts_from_a_data_directory_in_klamm_storage_format_1() {
     let dir = copy_fixture("up");
     let builder = EmbeddedCluster::builder().brokers(2).dir(dir.path());
     let cluster = builder.start().await.unwrap();
@@ -52,7 +52,7 @@ async fn embedded_cluster_directory_in_storage_format_1_still_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn crashed_node_directory_in_storage_format_1_still_opens() {
+async fn combined_node_recovers_from_a_crashed_data_directory_in_klamm_storage_format_1() {
     let mut cluster = Cluster::new(Role::Combined, [COMBINED]);
     copy_fixture_to("node", &cluster.path(COMBINED));
     cluster.start(COMBINED).await;
@@ -61,7 +61,7 @@ async fn crashed_node_directory_in_storage_format_1_still_opens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_voter_quorum_in_storage_format_1_expands_to_three_voters() {
+async fn single_voter_quorum_stored_in_klamm_storage_format_1_can_expand_to_three_voters() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     copy_fixture_to("node", &cluster.path(1));
     cluster.id = "2vo5BUS9RxGrg0WrfKXlSw";

@@ -7,7 +7,7 @@ use klamm_client::ClientBuilder;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_and_sasl_embedded_cluster_replicates_and_keeps_its_credentials_across_a_restart() {
+async fn embedded_cluster_with_tls_and_sasl_keeps_its_credentials_across_a_restart() {
     let dir = tempfile::Builder::new().prefix("a b").tempdir().unwrap();
     let builder = EmbeddedCluster::builder().controllers(3).dir(dir.path());
     let mut cluster = builder.clone().secure().start().await.unwrap();

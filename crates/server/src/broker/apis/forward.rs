@@ -240,7 +240,7 @@ mod tests {
     use klamm_protocol::messages::delete_topics::DeletableTopicResult;
 
     #[test]
-    fn forwarded_delete_topics_completes_even_if_the_topic_name_is_already_reused() {
+    fn forwarded_delete_topics_response_is_not_delayed_if_the_topic_was_already_recreated() {
         let [old, new] = [7, 8].map(|byte| Uuid::from_bytes([byte; 16]));
         let [before, recreated] = [old, new].map(|topic_id| {
             let record = TopicRecord {

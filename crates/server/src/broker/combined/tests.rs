@@ -131,7 +131,7 @@ async fn combined_mode_broker_loads_the_snapshot_if_unread_metadata_records_were
 }
 
 #[tokio::test]
-async fn combined_node_publishes_a_fetched_snapshot_to_its_broker_once_it_is_committed() {
+async fn combined_node_publishes_a_fetched_metadata_snapshot_only_once_it_is_committed() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);

@@ -84,7 +84,7 @@ fn broker_requests_unfencing_only_after_catching_up_and_opening_its_logs() {
 }
 
 #[test]
-fn broker_leaves_the_running_state_when_fenced_and_returns_to_it_when_unfenced() {
+fn broker_lifecycle_state_is_running_only_while_the_broker_is_unfenced() {
     let mut lifecycle = running();
     assert_eq!(
         lifecycle.handle_heartbeat(&answer(true, true, false)),

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn inter_broker_connection_limit_is_not_extended_while_requests_keep_completing() {
+    async fn inter_broker_requests_open_no_extra_connections_unless_the_existing_ones_stall() {
         let (permits, mut tasks) = (Arc::new(Permits::default()), tokio::task::JoinSet::new());
         for _ in 0..10 * SHARED {
             let permits = Arc::clone(&permits);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_tracks_followers_with_a_delayed_fetch_until_it_wakes_them() {
+    fn partition_lists_a_follower_as_waiting_only_until_its_delayed_fetch_is_woken() {
         let mut watchers = Watchers::default();
         let follower = Arc::new(Watch::new(Some(BrokerId(2))));
         watchers.add(&follower, 1);

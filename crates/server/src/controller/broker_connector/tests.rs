@@ -75,7 +75,7 @@ async fn controller_to_broker_connection_is_rejected_on_a_broker_id_or_cluster_i
 }
 
 #[tokio::test]
-async fn controller_verifies_the_id_of_a_broker_older_than_4_4_with_describe_configs() {
+async fn controller_uses_describe_configs_to_verify_the_id_of_a_broker_older_than_kafka_4_4() {
     for (error, denial) in [
         (ErrorCode::NONE, None),
         (ErrorCode::INVALID_REQUEST, Some("another broker")),

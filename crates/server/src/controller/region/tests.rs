@@ -60,7 +60,7 @@ async fn open(store: &Arc<Store>, read: Read, permits: &Arc<Semaphore>) -> Paylo
 }
 
 #[tokio::test]
-async fn large_metadata_log_fetch_is_streamed_from_disk_and_counts_against_the_stream_limit() {
+async fn large_metadata_log_fetch_is_streamed_from_disk_in_chunks() {
     let (store, bytes) = store();
     let permits = Arc::new(Semaphore::new(1));
     let rest = &bytes[bytes.len() / BATCHES as usize..];

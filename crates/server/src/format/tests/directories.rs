@@ -11,7 +11,7 @@ fn format_never_overwrites_a_formatted_directory() {
     let node = fixture.node("");
     fixture
         .format(&node, &standalone())
-        .expect("formatting should succeed");
+        .expect("formatting empty log directories should succeed");
     refused(
         &node,
         &standalone(),
@@ -28,7 +28,7 @@ fn format_never_overwrites_a_formatted_directory() {
     };
     let plan = fixture
         .format(&node, &ignoring)
-        .expect("formatting should succeed");
+        .expect("formatting with --ignore-formatted should succeed");
     assert!(plan.directories[0].is_formatted && !plan.directories[1].is_formatted);
     assert_eq!(plan.directories[0].id, before.directory_id);
     assert!(plan.beginning.is_none());
@@ -36,7 +36,7 @@ fn format_never_overwrites_a_formatted_directory() {
     assert_eq!(fixture.properties("b").cluster_id, CLUSTER);
     assert!(
         Plan::new(&node, &ignoring)
-            .expect("the format request should be valid")
+            .expect("--ignore-formatted should accept already formatted directories")
             .is_done()
     );
 
@@ -94,7 +94,7 @@ fn format_writes_nothing_if_any_directory_is_invalid() {
 fn format_rejects_a_log_directory_that_is_a_dangling_symlink() {
     let fixture = Fixture::new();
     std::os::unix::fs::symlink("/nowhere/at/all", fixture.path("b"))
-        .expect("failed to create the symlink");
+        .expect("failed to create the dangling log directory symlink");
     let error = fixture.format(&fixture.node(""), &standalone());
     assert!(
         matches!(error, Err(FormatError::Dir { .. })),
@@ -127,7 +127,7 @@ fn format_rejects_two_paths_to_the_same_directory() {
     let node = fixture.node(&format!("log.dirs={},{}", one.display(), other.display()));
     let error = fixture
         .format(&node, &standalone())
-        .expect_err("formatting should fail");
+        .expect_err("formatting two paths to the same log directory should fail");
     assert!(
         matches!(error, FormatError::Lock(_)),
         "expected a directory lock error, got: {error}"
@@ -143,7 +143,7 @@ fn interrupted_format_can_be_retried() {
     fixture.write(&format!("{name}.part"), "half");
     fixture
         .format(&fixture.node(""), &standalone())
-        .expect("formatting should succeed");
+        .expect("retrying an interrupted storage format should succeed");
     assert_eq!(fixture.checkpoint("a").len(), 10);
     let dir = fixture.path("a/__cluster_metadata-0");
     let names = fs::read_dir(dir)
@@ -159,7 +159,7 @@ fn format_creates_missing_parent_directories() {
     let node = fixture.node(&format!("metadata.log.dir={}", metadata.display()));
     let plan = fixture
         .format(&node, &standalone())
-        .expect("formatting should succeed");
+        .expect("storage formatting should create missing parent directories");
     let kinds: Vec<DirectoryKind> = plan.directories.iter().map(|dir| dir.kind).collect();
     let (data, voter) = (DirectoryKind::Data, DirectoryKind::DynamicMetadataVoter);
     assert_eq!(kinds, [data, data, voter]);

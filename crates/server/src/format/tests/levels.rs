@@ -64,9 +64,10 @@ fn feature_levels_default_to_the_release_version() {
 }
 
 #[test]
-fn format_defaults_to_the_unstable_metadata_version_when_it_is_enabled() {
+fn format_defaults_to_the_unstable_metadata_version_with_unstable_feature_versions_enable() {
     let fixture = Fixture::new();
     let node = fixture.node("unstable.feature.versions.enable=true");
-    let plan = Plan::new(&node, &standalone()).expect("the format request should be valid");
+    let plan = Plan::new(&node, &standalone())
+        .expect("storage formatting should accept unstable.feature.versions.enable=true");
     assert_eq!(beginning(plan).metadata_version.to_string(), "4.5-IV0");
 }

@@ -32,7 +32,7 @@ fn formatted(dir: &std::path::Path) -> BrokerSettings {
 
 /// Threads that wait for a slow disk may outlive a broker that is dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn log_directories_stay_locked_until_the_last_writer_is_dropped() {
+async fn dropped_broker_keeps_its_log_directories_locked_while_its_replica_manager_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let settings = formatted(dir.path());
     let node = BrokerNode::start(settings.clone()).await.unwrap();

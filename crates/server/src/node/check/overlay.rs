@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_on_write_directory_overlay_does_not_see_later_changes_on_disk() {
+    fn copy_on_write_overlay_of_a_directory_does_not_see_later_changes_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name| dir.path().join(name);
         let large = vec![1; 10_000];

@@ -54,7 +54,7 @@ fn fsynced_metadata_log_of_a_voter_loses_no_records_in_a_crash() {
 
 /// After any crash, an observer's log opens and holds a prefix of its records.
 #[test]
-fn observer_log_loses_at_most_a_suffix_in_a_crash() {
+fn observer_metadata_log_recovers_to_a_prefix_of_its_records_after_a_crash() {
     let mut lost = 0;
     for seed in 0..500_u64 {
         let dir = MemDir::default();
@@ -122,7 +122,7 @@ fn observer_fsyncs_its_log_before_writing_a_snapshot() {
 }
 
 #[test]
-fn waiting_for_metadata_log_writes_returns_the_error_of_a_failed_write_or_fsync() {
+fn metadata_log_write_barrier_returns_an_error_after_a_failed_write_or_fsync() {
     for operation in [Operation::Write, Operation::Sync] {
         let dir = MemDir::default();
         let (events, mut received) = unbounded_channel();
@@ -142,13 +142,13 @@ fn waiting_for_metadata_log_writes_returns_the_error_of_a_failed_write_or_fsync(
         assert!(matches!(received.try_recv(), Ok(DiskEvent::Failed)));
         assert!(
             disk.barrier().is_err(),
-            "waiting for log writes must keep failing after a failed append"
+            "the write barrier must keep returning an error after a failed append"
         );
     }
 }
 
 #[test]
-fn reading_control_records_does_not_deadlock_with_a_writer() {
+fn reading_kraft_control_records_does_not_deadlock_with_a_metadata_log_writer() {
     let store = open(&MemDir::default());
     store.log_mut().append(append(0).batches, 7).unwrap();
     let shared = Arc::clone(&store);

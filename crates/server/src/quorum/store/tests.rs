@@ -153,7 +153,7 @@ fn incomplete_snapshot_is_refused_by_controllers_and_brokers() {
 }
 
 #[test]
-fn bootstrap_snapshot_needs_only_a_header_and_a_footer() {
+fn bootstrap_snapshot_without_a_metadata_version_record_is_accepted() {
     for (bytes, reason) in incomplete_snapshots() {
         let dir = MemDir::default();
         dir.put(&SnapshotId::BOOTSTRAP.file_name(), &bytes);
@@ -162,7 +162,7 @@ fn bootstrap_snapshot_needs_only_a_header_and_a_footer() {
 }
 
 #[test]
-fn empty_snapshot_taken_before_the_bootstrap_records_is_discarded_at_startup() {
+fn metadata_snapshot_without_metadata_records_is_discarded_at_startup() {
     let (dir, _) = directory(&[]);
     let [header, _, footer] = snapshot(&[version()]);
     dir.put(&id(1, 1).file_name(), &[header, footer].concat());
@@ -373,7 +373,7 @@ fn metadata_store_reopens_after_a_crash_at_any_write() {
 }
 
 #[test]
-fn metadata_with_an_unsupported_feature_level_fails_to_load_only_on_a_controller() {
+fn unsupported_feature_level_in_the_metadata_log_is_an_error_on_controllers_only() {
     let elr = "eligible.leader.replicas.version";
     for (name, value, is_supported) in [
         (elr, 1, true),

@@ -164,7 +164,7 @@ async fn requests_that_together_exceed_the_memory_limit_are_served_one_at_a_time
 }
 
 #[tokio::test(start_paused = true)]
-async fn client_that_stalls_mid_request_is_disconnected_only_when_request_memory_is_exhausted() {
+async fn connection_stalled_mid_request_is_closed_only_when_request_memory_is_exhausted() {
     let memory = RequestMemory::new(LIMIT);
     let mut stalled = stall(&memory, LIMIT / 2, LIMIT / 4).await;
     assert!(timeout(2 * HOLD_TIMEOUT, stalled.read_u8()).await.is_err());
@@ -193,7 +193,7 @@ async fn request_memory_held_by_a_stalled_connection_is_reclaimed_for_another_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_memory_exhaustion_closes_only_connections_with_an_unread_response() {
+async fn request_memory_exhaustion_disconnects_a_client_that_stops_reading_but_not_a_long_poll() {
     let memory = RequestMemory::new(LIMIT);
     let all = memory.account().reserve(ApiKey::PRODUCE, LIMIT).await;
     let (mut polling, mut unread) = (connect(&memory), connect(&memory));

@@ -7,7 +7,8 @@ const BROKER: &str = "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://loc
 
 fn read(text: &str) -> Result<(BrokerSettings, Vec<Warning>), ConfigError> {
     BrokerSettings::read(
-        &Properties::parse("server.properties", text).expect("the properties should parse"),
+        &Properties::parse("server.properties", text)
+            .expect("the test's server.properties should parse"),
     )
 }
 
@@ -61,7 +62,7 @@ fn only_an_unknown_replica_selector_class_causes_a_warning() {
 }
 
 #[test]
-fn storage_format_does_not_report_configs_as_unused_if_the_broker_uses_them() {
+fn storage_format_does_not_warn_that_broker_only_configs_are_unused() {
     let text = format!(
         "{BROKER}sasl.enabled.mechanisms=PLAIN\nssl.keystore.type=PEM\n\
          listener.name.internal.ssl.client.auth=required\nconnections.max.reauth.ms=1\n\
@@ -126,7 +127,7 @@ fn unused_and_unknown_broker_configs_cause_warnings() {
 }
 
 #[test]
-fn auto_created_topics_use_the_controller_defaults_unless_overridden() {
+fn topic_auto_creation_sends_num_partitions_and_replication_factor_only_if_configured() {
     for (text, expected) in [
         ("", (-1, -1)),
         ("num.partitions=1", (1, -1)),

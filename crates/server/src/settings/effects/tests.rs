@@ -189,7 +189,7 @@ fn retention_hours_overridden_by_retention_minutes_causes_a_warning() {
 }
 
 #[test]
-fn log_cleaner_io_rate_must_be_a_positive_number() {
+fn log_cleaner_io_max_bytes_per_second_must_be_a_positive_number() {
     for (rate, is_valid) in [
         ("1.5E7", true),
         ("0", false),
@@ -224,7 +224,7 @@ fn ignored_config_warnings_contain_no_secrets() {
 }
 
 #[test]
-fn controller_applies_only_dynamic_connection_limits_and_election_configs() {
+fn only_connection_limits_min_isr_and_unclean_election_are_dynamic_on_a_controller() {
     let applied = broker_keys().filter(|key| {
         let value = other_value(key.name, key.kind, key.default);
         controller_reason(Scope::Node, key.name, value).is_none()

@@ -15,7 +15,8 @@ log.dirs=/a,/b
 
 fn read(text: &str) -> Result<(ServerSettings, Vec<Warning>), ConfigError> {
     ServerSettings::read(
-        &Properties::parse("server.properties", text).expect("the properties should parse"),
+        &Properties::parse("server.properties", text)
+            .expect("the test's server.properties should parse"),
     )
 }
 

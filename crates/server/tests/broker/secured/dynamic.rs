@@ -207,7 +207,7 @@ async fn startup_fails_if_dynamic_ssl_client_auth_conflicts_with_the_static_conf
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dynamic_ssl_configs_from_release_637cdc60_are_applied_or_can_be_removed() {
+async fn controller_applies_dynamic_ssl_configs_stored_by_release_637cdc60() {
     let files = Files::new();
     copy_dir("broker/secured/637cdc60", &files.0.path().join("data"));
     let ignore = format!("{IGNORED}={CONTROLLER_TRUST}");

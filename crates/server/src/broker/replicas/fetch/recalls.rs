@@ -109,7 +109,7 @@ mod tests {
     const ME: BrokerId = BrokerId(2);
 
     #[test]
-    fn leader_caps_follower_fetch_wait_at_5_ms_after_an_election_and_then_doubles_it() {
+    fn follower_fetch_wait_is_capped_after_an_election_and_the_cap_doubles_from_5_ms() {
         let recalls = Recalls::default();
         let begun = Instant::now();
         let watch = Arc::new(Watch::new(Some(ME)));

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_session_still_detects_changes_to_a_partition_moved_to_the_end_of_its_order() {
+    fn fetch_session_detects_new_data_in_a_partition_after_reordering_its_partitions() {
         let mut watchers: [Watchers; 3] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2], &[]), true);

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn incremental_fetch_updates_its_session_and_validates_the_id_and_epoch() {
+    fn incremental_fetch_updates_the_partitions_and_offsets_in_its_fetch_session() {
         let mut sessions = Sessions::new(10);
         let begun = begin(
             &mut sessions,
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_fetch_session_is_evicted_and_the_retry_is_sessionless() {
+    fn fetch_session_with_too_many_partitions_is_evicted() {
         let mut sessions = Sessions::new(10);
         let offsets: Vec<_> = (0..).zip([0; PARTITIONS + PARTITION_MARGIN + 1]).collect();
         let (extra, full) = offsets.split_at(1);

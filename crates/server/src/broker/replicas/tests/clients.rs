@@ -71,7 +71,7 @@ pub(super) async fn produce(
 ) -> PartitionProduceResponse {
     let request = produce_request(index, acks, records);
     let Produced::Response(response) = replicas.produce(request, PRODUCE, "PLAINTEXT").await else {
-        panic!("expected a Produce response");
+        panic!("expected a Produce response, but the broker sent none");
     };
     response.responses[0].partition_responses[0].clone()
 }

@@ -67,7 +67,7 @@ async fn follower_replicates_a_compacted_log() {
 }
 
 #[tokio::test]
-async fn recreated_topic_does_not_inherit_the_first_dirty_offset() {
+async fn recreated_topic_does_not_inherit_the_old_topics_cleaner_offset_checkpoint() {
     let mut cluster = Cluster::start(1, EAGER).await;
     cluster.stop(1).await;
     fs::write(

@@ -26,7 +26,7 @@ async fn replicated(properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn old_records_are_kept_when_retention_is_unlimited_or_invalid() {
+async fn old_records_are_kept_if_the_retention_config_is_unlimited_or_invalid() {
     for (file, key, value, log_start) in [
         ("", "log.retention.ms", None, 1),
         ("log.retention.hours=-1", "log.retention.ms", None, 0),

@@ -66,7 +66,7 @@ impl Driver<KeyWriter> for GatedDriver {
 }
 
 #[tokio::test]
-async fn coordinator_returns_not_coordinator_after_a_failed_write_until_its_async_tasks_end() {
+async fn coordinator_reload_after_a_failed_write_waits_for_its_background_tasks() {
     let cluster = Cluster::start(1, "message.max.bytes=100").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;

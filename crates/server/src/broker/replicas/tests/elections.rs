@@ -98,7 +98,7 @@ async fn followers_fetch_from_a_new_leader_without_waiting_for_replica_fetch_wai
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_follower_fetches_wait_exponentially_longer_after_an_election() {
+async fn follower_fetch_wait_grows_exponentially_after_an_election() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;
@@ -115,7 +115,7 @@ async fn empty_follower_fetches_wait_exponentially_longer_after_an_election() {
 }
 
 #[tokio::test]
-async fn followers_fetch_from_a_new_apache_kafka_leader_while_an_earlier_fetch_is_waiting() {
+async fn pending_fetch_to_an_apache_kafka_broker_does_not_delay_replication_after_an_election() {
     let cluster = two_brokers(true).await;
     for first in [First::Leader, First::Follower, First::Any] {
         // The in-flight fetch keeps waiting and would block a second request.
@@ -175,7 +175,7 @@ fn nothing_new() -> FetchRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_completes_a_delayed_fetch_early_when_the_follower_has_a_new_partition_to_fetch() {
+async fn delayed_follower_fetch_completes_when_the_leader_gains_a_partition_for_that_follower() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1], &[1]]);
     for index in [0, 1, 2] {
@@ -266,7 +266,7 @@ async fn fetch_with_a_newer_leader_epoch_is_delayed_until_the_leader_learns_that
     while !told.iter().any(|(index, _)| *index == 1) {
         assert!(
             told.iter().all(|(_, code)| *code == 0),
-            "no partition may have an error: {told:?}"
+            "the follower fetch must return no partition errors: {told:?}"
         );
         epoch += 1;
         told = error(&follow(&cluster, within(nothing_new(), &session, epoch)).await);

@@ -92,7 +92,7 @@ async fn invalid_produce_and_fetch_requests_are_rejected() {
 }
 
 #[tokio::test]
-async fn produce_to_an_internal_topic_is_rejected_whether_it_uses_the_topic_name_or_id() {
+async fn produce_to_an_internal_topic_is_rejected_by_topic_name_and_by_topic_id() {
     for (name, expected) in [
         ("__consumer_offsets", ErrorCode::INVALID_TOPIC_EXCEPTION),
         ("__transaction_state", ErrorCode::INVALID_TOPIC_EXCEPTION),
@@ -195,7 +195,7 @@ async fn produce_appends_to_all_partitions_before_waiting_for_replication() {
 }
 
 #[tokio::test]
-async fn unreplicated_acks_all_produce_times_out_or_fails_on_a_leader_change() {
+async fn pending_acks_all_produce_returns_an_error_if_it_is_never_replicated() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;

@@ -78,7 +78,7 @@ async fn recreated_topic_inherits_no_checkpointed_offsets() {
 }
 
 #[tokio::test]
-async fn topic_recreated_while_the_broker_was_down_inherits_no_checkpoint() {
+async fn topic_recreated_while_the_broker_was_down_inherits_no_checkpointed_offsets() {
     let mut cluster = with_checkpoints().await;
     let topic_id = Uuid::from_bytes([9; 16]);
     let log = OsDir::open(&cluster.dir(1).join("orders-0")).unwrap();

@@ -95,7 +95,7 @@ pub(super) fn at(timestamp: i64) -> bytes::Bytes {
 }
 
 #[tokio::test]
-async fn list_offsets_looks_up_by_timestamp_and_offset_for_leader_epoch_by_epoch() {
+async fn list_offsets_and_offset_for_leader_epoch_return_the_correct_offsets() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
@@ -152,7 +152,7 @@ async fn list_offsets_looks_up_by_timestamp_and_offset_for_leader_epoch_by_epoch
 }
 
 #[tokio::test]
-async fn list_offsets_sees_uncommitted_records_only_for_the_debugging_replica_id() {
+async fn list_offsets_returns_offsets_above_the_high_watermark_only_to_the_debugging_replica_id() {
     const OK: ErrorCode = ErrorCode::NONE;
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
@@ -188,7 +188,7 @@ async fn list_offsets_sees_uncommitted_records_only_for_the_debugging_replica_id
 }
 
 #[tokio::test]
-async fn list_offsets_rejects_unsupported_timestamps_and_duplicates_even_for_unknown_topics() {
+async fn list_offsets_validates_the_request_before_checking_that_the_topic_exists() {
     let cluster = Cluster::start(1, "").await;
     let broker = cluster.replicas(1);
     for (timestamp, since) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11)] {
@@ -205,7 +205,7 @@ async fn list_offsets_rejects_unsupported_timestamps_and_duplicates_even_for_unk
 }
 
 #[tokio::test]
-async fn delete_records_policy_violation_applies_only_to_leaders_of_compact_only_topics() {
+async fn delete_records_checks_leadership_before_cleanup_policy_and_allows_compact_delete() {
     for (policy, leader, expected) in [
         ("", 1, Ok(0)),
         ("compact,delete", 1, Ok(0)),

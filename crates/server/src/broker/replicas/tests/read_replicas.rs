@@ -53,7 +53,7 @@ async fn fetch_returns_the_follower_in_the_consumers_rack_as_preferred_read_repl
 }
 
 #[tokio::test]
-async fn leader_serves_the_consumer_when_no_follower_is_a_valid_read_replica() {
+async fn leader_serves_a_consumer_fetch_if_no_follower_qualifies_as_preferred_read_replica() {
     let served = (-1, vec!["a".to_owned()]);
     let cluster = replicated("").await;
     assert_eq!(consume(cluster.replicas(1), "rack-2", 0).await, served);
@@ -92,7 +92,7 @@ async fn high_watermark_advance_completes_a_waiting_follower_fetch() {
         assert_eq!(
             !start.elapsed().is_zero(),
             waits,
-            "fetch at session epoch {epoch} must wait only if it has nothing new"
+            "fetch at session epoch {epoch} must wait only if the high watermark is unchanged"
         );
         if !waits {
             assert_eq!(response.responses[0].partitions[0].high_watermark, offset);

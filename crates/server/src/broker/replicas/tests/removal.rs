@@ -71,7 +71,7 @@ fn truncation_after_an_unclean_election_is_logged() {
 }
 
 #[test]
-fn leader_and_follower_emit_a_log_message_when_delete_records_removes_records() {
+fn records_removed_by_delete_records_are_logged_on_the_leader_and_the_follower() {
     let log = logged_removals(async {
         let mut cluster = with_lagging_follower().await;
         assert_eq!(delete(cluster.replicas(1), 0, 3).await, Ok(3));

@@ -206,7 +206,7 @@ async fn fetch_falls_back_to_copying_when_the_limit_on_zero_copy_transfers_is_re
 
 /// The first region has been sent, and the second is blocked on the reader.
 #[tokio::test]
-async fn client_that_stops_reading_a_fetch_pins_a_bounded_number_of_files_until_idle_timeout() {
+async fn stalled_zero_copy_fetch_keeps_a_bounded_number_of_segment_files_open() {
     let cluster = Cluster::start(1, "connections.max.idle.ms=6000\n").await;
     let most = cluster.replicas(1).0.regions.max_per_response();
     let mut lens = vec![2 * MIN_REGION_BYTES; most + 5];
@@ -258,7 +258,7 @@ fn start_of_records(frame: &[u8], cluster: &Cluster) -> usize {
 
 /// Records from a later leader must not appear in a response that is already in flight.
 #[tokio::test]
-async fn log_rewritten_during_a_zero_copy_fetch_closes_the_connection() {
+async fn zero_copy_fetch_closes_the_connection_if_the_log_is_truncated_and_rewritten() {
     let cluster = leader(&[16 << 20]).await;
     let whole = frame_of(asked(&cluster, &request(1)).await).await;
     let before = sent(&cluster, 1);

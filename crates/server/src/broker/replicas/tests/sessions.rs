@@ -8,7 +8,7 @@ use super::cluster::{Cluster, LISTENER, place};
 use crate::rpc::{Access, Authorizer, Client};
 
 #[tokio::test]
-async fn incremental_fetch_returns_the_new_high_watermark_to_the_follower_that_advanced_it() {
+async fn follower_fetch_that_advances_the_high_watermark_gets_the_new_value_in_its_response() {
     let mut cluster = Cluster::start(2, "").await;
     cluster.stop(2).await;
     cluster.create(&[&[1, 2]]);

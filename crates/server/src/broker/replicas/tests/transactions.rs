@@ -119,7 +119,7 @@ async fn start(replicas: &[i32], properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn transaction_state_survives_failover_restarts_and_missing_indexes() {
+async fn last_stable_offset_and_aborted_transactions_survive_failover_and_restarts() {
     let mut cluster = start(&[1, 2], "log.segment.bytes=1048576").await;
     begin(cluster.replicas(1), 7).await;
     begin(cluster.replicas(1), 8).await;

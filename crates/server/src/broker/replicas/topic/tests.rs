@@ -92,7 +92,7 @@ fn negative_log_retention_ms_minutes_or_hours_means_unlimited_retention() {
 }
 
 #[test]
-fn invalid_dynamic_retention_config_uses_the_next_configured_value_or_suspends_deletion() {
+fn invalid_dynamic_retention_config_suspends_retention_unless_a_fallback_is_configured() {
     let forever = ("log.retention.ms", "-1");
     for (key, value, next) in [
         ("log.retention.hours", "72h", forever),
@@ -150,7 +150,7 @@ fn ignoring_a_dynamic_retention_config_never_shortens_retention() {
             assert_eq!(
                 suspended_by.is_some(),
                 is_suspended,
-                "{stored:?} must suspend retention only if ignoring it deletes data sooner"
+                "{stored:?} must suspend retention only if the fallback retention is shorter"
             );
             for higher in [
                 (NODE, "", "log.retention.ms", "5"),

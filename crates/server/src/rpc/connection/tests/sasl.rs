@@ -105,7 +105,7 @@ async fn only_api_versions_is_served_before_sasl_authentication_completes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pre_authentication_size_and_time_limits_are_lifted_after_sasl_login() {
+async fn request_size_limit_and_authentication_timeout_apply_only_before_sasl_login() {
     assert!(
         !TestClient::connect()
             .is_served(ApiKey::API_VERSIONS, MAX_BYTES + 1)
@@ -132,7 +132,7 @@ async fn expired_sasl_session_allows_only_reauthentication() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_password_or_changed_principal_closes_the_connection_after_a_delay() {
+async fn failed_sasl_reauthentication_closes_the_connection_after_a_delay() {
     for message in ["\0alice\0b", "\0bob\0b"] {
         let (mut client, start) = (TestClient::connect(), Instant::now());
         client.log_in(ALICE).await;
