@@ -50,7 +50,10 @@ impl Home {
         let stderr = child.stderr.take().expect("stderr should be piped");
         let mut lines = BufReader::new(stderr).lines();
         let address = loop {
-            let line = lines.next_line().await.expect("output should be UTF-8");
+            let line = lines
+                .next_line()
+                .await
+                .expect("failed to read klamm's stderr");
             let line = line.expect("controller should log its listener address");
             if let Some((_, address)) = line.split_once("listening node=100 address=") {
                 break address.parse().expect("listener address should parse");
@@ -73,7 +76,7 @@ fn write(dir: &Path, name: &str, port: u16) -> PathBuf {
          log.dirs={}\n",
         dir.join("data").display()
     );
-    std::fs::write(&file, text).expect("file should be writable");
+    std::fs::write(&file, text).expect("failed to write the controller config file");
     file
 }
 
@@ -87,7 +90,7 @@ impl Controller {
         let connector = TcpConnector { timeout: PATIENCE };
         let options = ConnectionOptions::default();
         let opened = Connection::open(&connector, &self.address, options, deadline()).await;
-        opened.expect("server should accept connections")
+        opened.expect("failed to connect to the controller")
     }
 }
 
@@ -132,17 +135,17 @@ async fn value(connection: &Connection) -> u64 {
     };
     let response = ask(connection, &request)
         .await
-        .expect("request should succeed");
+        .expect("DescribeConfigs should succeed");
     let configs = &response.results[0].configs;
     let config = configs.iter().find(|config| &*config.name == KEY);
     let value = config.and_then(|config| config.value.as_deref());
     value.map_or(0, |value| {
-        value.parse().expect("value should be an integer")
+        value.parse().expect("config value should be an integer")
     })
 }
 
 #[tokio::test]
-async fn acknowledged_config_changes_survive_sigkill() {
+async fn acknowledged_config_changes_survive_a_sigkill_of_the_controller() {
     let home = Home::new().await;
     let (mut answered, mut sent) = (0, 0);
     for round in 0..KILLS {
@@ -151,7 +154,8 @@ async fn acknowledged_config_changes_survive_sigkill() {
         let found = value(&connection).await;
         assert!(
             answered <= found && found <= sent,
-            "acknowledged {answered}, sent {sent}, but found {found} after the restart"
+            "config value {found} after the restart must be between the last acknowledged \
+             ({answered}) and the last sent ({sent})"
         );
         (answered, sent) = (found, found);
         // The requests share one connection, so the controller applies them in order.
@@ -180,13 +184,13 @@ async fn acknowledged_config_changes_survive_sigkill() {
 }
 
 #[tokio::test]
-async fn controller_keeps_its_state_across_sigterm_and_sigint() {
+async fn controller_keeps_dynamic_configs_when_restarted_after_sigterm_or_sigint() {
     let home = Home::new().await;
     for name in [Signal::TERM, Signal::INT] {
         let controller = home.start().await;
         set(&controller.connect().await, 7)
             .await
-            .expect("request should succeed");
+            .expect("IncrementalAlterConfigs should succeed");
         signal(&controller.child, name);
         let finished = finish(controller.child).await;
         assert_eq!(finished.code, Some(0), "{name:?}\n{finished}");
@@ -196,7 +200,7 @@ async fn controller_keeps_its_state_across_sigterm_and_sigint() {
 }
 
 #[tokio::test]
-async fn startup_failure_reports_its_cause() {
+async fn controller_startup_reports_an_invalid_config_or_an_unformatted_directory() {
     let finished = klamm("controller --config /nonexistent").await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(
@@ -223,7 +227,7 @@ async fn startup_failure_reports_its_cause() {
         );
     }
 
-    std::fs::write(&config, "node.id=x\n").expect("file should be writable");
+    std::fs::write(&config, "node.id=x\n").expect("failed to write the controller config file");
     let finished = klamm(&format!("controller --config {}", config.display())).await;
     assert_eq!(finished.code, Some(2), "{finished}");
     assert!(finished.stderr.contains("node.id"), "{finished}");

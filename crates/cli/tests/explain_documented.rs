@@ -21,12 +21,13 @@ fn keys(value: &serde_json::Value, found: &mut BTreeSet<String>) {
 }
 
 #[tokio::test]
-async fn every_json_key_is_documented() {
+async fn every_key_in_the_json_output_of_explain_is_documented() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../docs/reference/klamm-explain.md"
     );
-    let documented = std::fs::read_to_string(path).expect("checked-in file should be readable");
+    let documented =
+        std::fs::read_to_string(path).expect("failed to read docs/reference/klamm-explain.md");
     let mut found = BTreeSet::new();
     for words in [
         "--list",
@@ -51,7 +52,7 @@ async fn every_json_key_is_documented() {
         assert!(!finished.stdout.is_empty(), "{words}: {finished}");
         for line in finished.stdout.lines() {
             keys(
-                &serde_json::from_str(line).expect("output should be JSON"),
+                &serde_json::from_str(line).expect("each line of explain output should be JSON"),
                 &mut found,
             );
         }

@@ -68,7 +68,9 @@ impl Running {
         let shared = Arc::clone(&log);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
-                *shared.lock().expect("mutex should not be poisoned") += &(line + "\n");
+                *shared
+                    .lock()
+                    .expect("log buffer mutex should not be poisoned") += &(line + "\n");
             }
         });
         Self { child, log }
@@ -77,7 +79,7 @@ impl Running {
     fn log(&self) -> String {
         self.log
             .lock()
-            .expect("mutex should not be poisoned")
+            .expect("log buffer mutex should not be poisoned")
             .clone()
     }
 
@@ -91,7 +93,7 @@ impl Running {
         let line = self.line(message).await;
         let (_, rest) = line
             .split_once(&format!(" {key}="))
-            .expect("log line should contain the field");
+            .expect("log line should contain the requested key=value field");
         rest.split(' ').next().unwrap_or_default().to_owned()
     }
 
@@ -153,7 +155,7 @@ async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
 }
 
 #[tokio::test]
-async fn guard_fences_a_broker_once_per_sigkill_but_not_after_a_clean_shutdown() {
+async fn guard_fences_a_broker_after_each_sigkill_but_not_after_a_clean_shutdown() {
     let cluster = Cluster::start().await;
     let guard = cluster.guard("");
     guard.line("no process holds the lock").await;
@@ -191,7 +193,7 @@ async fn guard_fences_a_broker_once_per_sigkill_but_not_after_a_clean_shutdown()
 }
 
 #[tokio::test]
-async fn guard_dry_run_and_check_do_not_fence_the_broker() {
+async fn guard_does_not_fence_the_broker_in_dry_run_or_check_mode() {
     let cluster = Cluster::start().await;
     let (broker, guard) = (cluster.broker(), cluster.guard("--dry-run"));
     guard.armed(&broker).await;
@@ -211,7 +213,7 @@ async fn guard_dry_run_and_check_do_not_fence_the_broker() {
     let row = |text: &str, name: &str| {
         let result = text.lines().find_map(|line| line.strip_prefix(name));
         result
-            .expect("check output should contain the row")
+            .expect("guard --check should print the requested table row")
             .trim()
             .to_owned()
     };

@@ -12,8 +12,8 @@ use crate::support::Terminal;
 use crate::support::klamm;
 
 async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
-    let servers =
-        ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses should parse");
+    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers())
+        .expect("bootstrap servers should parse");
     let config = ClientConfig::new(Bootstrap::Brokers(servers));
     let admin = Admin::connect(config)
         .await
@@ -40,13 +40,13 @@ fn sources(cluster: &EmbeddedCluster) -> [String; 2] {
 async fn history(flags: &str) -> Value {
     let run = klamm(&format!("history --output json {flags}")).await;
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    serde_json::from_str(&run.stdout).expect("output should be JSON")
+    serde_json::from_str(&run.stdout).expect("history output should be JSON")
 }
 
 fn outline(history: &Value) -> Value {
     let changes = history["changes"]
         .as_array()
-        .expect("changes should be a JSON array")
+        .expect("`changes` in the history output should be a JSON array")
         .iter();
     changes
         .map(|c| json!([c["previous_leader"], c["leader"], c["cause"]]))
@@ -54,7 +54,7 @@ fn outline(history: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_includes_failovers_from_before_the_latest_snapshot() {
+async fn leader_history_includes_failovers_from_before_the_latest_metadata_snapshot() {
     let mut cluster = EmbeddedCluster::builder()
         .brokers(2)
         .property("metadata.log.max.record.bytes.between.snapshots", "1")
@@ -86,7 +86,11 @@ async fn history_includes_failovers_from_before_the_latest_snapshot() {
         ("1-2,5", &json!([])),
     ] {
         let filtered = history(&format!("{dir} --partition {partitions}")).await;
-        assert_eq!(outline(&filtered), *expected, "{partitions}");
+        assert_eq!(
+            outline(&filtered),
+            *expected,
+            "wrong leader changes listed with --partition {partitions}"
+        );
     }
 
     let page = cluster.dir().join("history.html");
@@ -177,7 +181,7 @@ async fn history_starts_at_the_oldest_snapshot_after_log_segments_are_deleted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_reports_the_changes_before_a_corrupt_log_tail() {
+async fn history_reports_the_leader_changes_that_precede_a_corrupt_metadata_log_tail() {
     let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [_, dir] = sources(&cluster);
     create_topic(&cluster, "orders", &[1]).await;
@@ -205,7 +209,7 @@ async fn history_reports_the_changes_before_a_corrupt_log_tail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_rejects_an_invalid_log_source_or_time_range() {
+async fn history_rejects_an_invalid_directory_bootstrap_address_or_time_range() {
     let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
     let [live, dir] = sources(&cluster);
     let broker = cluster.bootstrap_servers();
@@ -226,7 +230,7 @@ async fn history_rejects_an_invalid_log_source_or_time_range() {
 }
 
 #[tokio::test]
-async fn only_valid_segment_file_names_are_read() {
+async fn history_ignores_log_files_that_are_not_named_like_segments() {
     for name in [
         "1.log",
         "0.log",
@@ -243,7 +247,7 @@ async fn only_valid_segment_file_names_are_read() {
 }
 
 #[tokio::test]
-async fn html_flag_overwrites_only_empty_or_html_files() {
+async fn history_html_output_refuses_to_overwrite_a_non_empty_file_that_is_not_html() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, page) = (dir.path(), dir.path().join("page.html"));
     fs::write(dir.join("00000000000000000000.log"), "").unwrap();

@@ -29,11 +29,18 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
     );
     let mut child = start(&line);
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk.next_line().await.expect("output should be readable");
+    let said = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     interrupt(&child);
     let mut finished = finish(child).await;
-    while let Some(line) = talk.next_line().await.expect("output should be readable") {
+    while let Some(line) = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr")
+    {
         finished.stderr.extend([
             line.as_str(),
             "
@@ -57,7 +64,7 @@ async fn ctrl_c_between_election_batches_reports_partial_results() {
 }
 
 #[tokio::test]
-async fn sigterm_and_sighup_report_partial_results() {
+async fn elect_reports_partial_results_on_sigterm_and_sighup() {
     // With a handler here, children do not inherit an ignored SIGHUP from the test runner.
     let _handler = tokio::signal::unix::signal(SignalKind::hangup()).unwrap();
     assert_partial_report(Signal::TERM, 143).await;
@@ -67,7 +74,7 @@ async fn sigterm_and_sighup_report_partial_results() {
 }
 
 #[tokio::test]
-async fn sighup_is_ignored_under_nohup() {
+async fn elect_ignores_sighup_under_nohup() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} {PREFERRED} --batch-size 1 --pause 300ms",
@@ -91,7 +98,10 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
     let mut talk = BufReader::new(child.stderr.take().expect("stderr should be piped")).lines();
-    let said = talk.next_line().await.expect("output should be readable");
+    let said = talk
+        .next_line()
+        .await
+        .expect("failed to read klamm's stderr");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
     signal(&child, sent);
     let finished = finish(child).await;
@@ -101,7 +111,7 @@ async fn assert_partial_report(sent: Signal, exit_code: i32) {
 }
 
 #[tokio::test]
-async fn ctrl_c_before_the_response_reports_unknown_outcomes() {
+async fn ctrl_c_before_the_elect_leaders_response_reports_the_results_as_unknown() {
     let cluster = cluster().await;
     cluster
         .server

@@ -64,7 +64,9 @@ impl Fixture {
 
         let shared = log.clone();
         server.on(move |_, _: DescribeQuorumRequest| {
-            let log = &mut *shared.lock().expect("mutex should not be poisoned");
+            let log = &mut *shared
+                .lock()
+                .expect("quorum state mutex should not be poisoned");
             for replica in log.current_voters.iter_mut().chain(&mut log.observers) {
                 if !stopped.contains(&replica.replica_id) {
                     replica.last_caught_up_timestamp += 1_000;
@@ -85,7 +87,9 @@ impl Fixture {
                 (&*listener.name, &*listener.host, listener.port),
                 ("CONTROLLER", "localhost", 9093)
             );
-            let log = &mut *shared.lock().expect("mutex should not be poisoned");
+            let log = &mut *shared
+                .lock()
+                .expect("quorum state mutex should not be poisoned");
             let added = log.observers.extract_if(.., |observer| {
                 observer.replica_directory_id == request.voter_directory_id
             });
@@ -97,7 +101,7 @@ impl Fixture {
         server.on(move |_, request: RemoveRaftVoterRequest| {
             let voters = &mut shared
                 .lock()
-                .expect("mutex should not be poisoned")
+                .expect("quorum state mutex should not be poisoned")
                 .current_voters;
             let removed = voters.extract_if(.., |voter| {
                 voter.replica_directory_id == request.voter_directory_id
@@ -115,7 +119,10 @@ impl Fixture {
     }
 
     fn voters(&self) -> Vec<i32> {
-        let log = self.log.lock().expect("mutex should not be poisoned");
+        let log = self
+            .log
+            .lock()
+            .expect("quorum state mutex should not be poisoned");
         log.current_voters
             .iter()
             .map(|voter| voter.replica_id)
@@ -153,7 +160,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn quorum_status_fails_for_a_voter_that_has_just_stopped() {
+async fn quorum_status_reports_a_degraded_quorum_if_a_voter_is_lagging() {
     let f = Fixture::new(&[1, 2, 3], &[9], &[3]).await;
     expect![[r#"
         NODE  ROLE      STATE      LAG  DIRECTORY               ENDPOINTS
@@ -238,7 +245,7 @@ async fn quorum_status_fails_for_a_voter_with_diverged_metadata() {
 }
 
 #[tokio::test]
-async fn status_ignores_lagging_observers() {
+async fn quorum_status_is_healthy_despite_a_lagging_observer() {
     let f = Fixture::new(&[1], &[9], &[9]).await;
     expect![[r#"
         {"ok":true,"leader":1,"leader_epoch":7,"high_watermark":42,"dynamic":true,"tolerated_failures":0,"replicas":[{"id":1,"role":"leader","caught_up":true,"log_end_offset":42,"lag":0,"directory_id":"AQEBAQEBAQEBAQEBAQEBAQ","endpoints":[]},{"id":9,"role":"observer","caught_up":false,"log_end_offset":40,"lag":2,"directory_id":"CQkJCQkJCQkJCQkJCQkJCQ","endpoints":[]}]}
@@ -246,7 +253,7 @@ async fn status_ignores_lagging_observers() {
 }
 
 #[tokio::test]
-async fn voter_removal_must_leave_a_caught_up_majority() {
+async fn voter_removal_is_rejected_unless_a_majority_of_the_remaining_voters_is_caught_up() {
     let f = Fixture::new(&[1, 2, 3], &[], &[3]).await;
     f.expect(
         "remove 2 --yes",
@@ -318,7 +325,7 @@ async fn voter_is_not_added_if_another_running_node_has_its_node_id() {
 }
 
 #[tokio::test]
-async fn failed_unregistration_reports_whether_a_voter_was_removed() {
+async fn failed_controller_unregistration_reports_whether_the_voter_was_removed() {
     let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
     f.expect("remove 1003 --unregister", 1, "the voters are unchanged")
         .await;

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn apis_are_found_by_name_and_key() {
+    fn api_lookup_accepts_an_api_name_or_a_numeric_api_key() {
         for text in [
             "ElectLeaders",
             "electleaders",
@@ -215,7 +215,11 @@ mod tests {
             "ElectLeadersRequest",
             "ELECTLEADERSRESPONSE",
         ] {
-            assert_eq!(find_api(text), Ok(ApiKey::ELECT_LEADERS), "{text}");
+            assert_eq!(
+                find_api(text),
+                Ok(ApiKey::ELECT_LEADERS),
+                "{text} must resolve to ElectLeaders"
+            );
         }
         let similar = |text: &str| find_api(text).unwrap_err().similar;
         assert_eq!(similar("ElectLeader"), ["ElectLeaders"]);

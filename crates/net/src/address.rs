@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn address_list_error_points_out_wrong_separators_and_quotes() {
+    fn address_list_parse_error_explains_a_wrong_separator_or_stray_quotes() {
         for (text, advice) in [
             ("a:1 b:2", "commas"),
             ("a:1;b:2", "commas"),
@@ -198,7 +198,10 @@ mod tests {
             ("'a:1,b:2'", "quotes"),
         ] {
             let error = ServerAddress::parse_list(text).unwrap_err().to_string();
-            assert!(error.contains(advice), "{error}");
+            assert!(
+                error.contains(advice),
+                "error must point out the separator or quotes: {error}"
+            );
         }
     }
 

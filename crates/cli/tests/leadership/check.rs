@@ -63,7 +63,7 @@ async fn hung_disk_fails_the_health_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_reports_a_hung_leader_that_has_left_the_isrs_of_other_partitions() {
+async fn health_check_detects_a_hung_leader_after_it_drops_out_of_other_partitions_isrs() {
     let properties = [
         ("replica.lag.time.max.ms", "2000"),
         ("klamm.broker.stall.timeout.ms", "0"),
@@ -125,7 +125,7 @@ async fn check_ignores_stale_metadata_from_the_bootstrap_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_detects_failed_nodes_before_they_are_fenced() {
+async fn health_check_detects_a_lost_controller_quorum_and_a_dead_broker_before_it_is_fenced() {
     let mut f = unfenced(3).await;
     let active = f.cluster.active_controller().await;
     let standbys = f.cluster.controllers().map(|(id, _)| id);
@@ -144,7 +144,7 @@ async fn check_detects_failed_nodes_before_they_are_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn excluded_topic_does_not_fail_the_stop_check() {
+async fn safe_to_stop_check_ignores_topics_that_match_the_exclude_topic_flag() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     f.create("scratch", &[&[2]]).await;
     f.expect("check --stop 2 --exclude-topic x", 1, "x matches no topic")
@@ -155,7 +155,7 @@ async fn excluded_topic_does_not_fail_the_stop_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stop_check_passes_during_elections_reassignments_and_topic_creation() {
+async fn safe_to_stop_check_passes_during_elections_reassignments_and_topic_creation() {
     let f = Fixture::new(&[&[1, 2, 3]]).await;
     let (producer, is_done) = (producer(&f).await, AtomicBool::new(false));
     let load = async {
@@ -183,7 +183,7 @@ async fn stop_check_passes_during_elections_reassignments_and_topic_creation() {
 }
 
 #[tokio::test]
-async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
+async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_cluster() {
     let apis = [
         (MetadataRequest::KEY, MetadataRequest::STABLE),
         (
@@ -233,7 +233,7 @@ async fn unreachable_broker_is_unverified_and_fails_only_a_strict_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_waits_for_the_settle_period_only_after_a_failure() {
+async fn health_check_applies_the_settle_delay_only_if_its_first_attempt_failed() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check --wait 1h --settle 1h", 0, "healthy").await;
     f.kill(3).await;
@@ -246,7 +246,7 @@ async fn check_waits_for_the_settle_period_only_after_a_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn risk_warnings_do_not_fail_the_health_check() {
+async fn health_check_only_warns_about_a_risky_min_isr_or_a_broker_without_replicas() {
     let f = Fixture::new(&[&[1, 2]]).await;
     f.expect("check", 0, "topic t needs all 2 replicas").await;
     f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)

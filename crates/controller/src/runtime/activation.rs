@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn bootstrap_at_an_old_metadata_version_writes_no_transaction_or_elr_config() {
+    fn bootstrap_at_an_old_metadata_version_writes_no_transaction_markers_or_min_isr_config() {
         let records = first_records(vec![level("metadata.version", 7)], 1);
         assert_eq!(records, [level("metadata.version", 7)]);
     }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_controller_incarnation_registers_once() {
+    fn controller_writes_one_register_controller_record_per_incarnation() {
         let mut image = Image::new();
         assert_eq!(registration(&image, &controller(1)), None);
         // Brokers of 3.6-IV2 do not know the record.

@@ -5,7 +5,7 @@ const TOPIC: i8 = 2;
 const NODES: i8 = 4;
 
 #[test]
-fn topic_config_overrides_node_cluster_and_static_configs() {
+fn topic_config_takes_precedence_over_dynamic_and_static_broker_configs() {
     let key = "unclean.leader.election.enable";
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
@@ -46,7 +46,7 @@ fn min_isr_is_capped_at_the_replication_factor() {
 
 /// Each declared election config takes effect at every level, and no other config does.
 #[test]
-fn elections_depend_only_on_the_declared_configs() {
+fn only_min_isr_and_unclean_leader_election_configs_affect_leader_elections() {
     let seen = |fixture: &Fixture| {
         let topic = fixture.image.topics().by_name("t").unwrap();
         let view = fixture.view();
@@ -77,14 +77,14 @@ fn elections_depend_only_on_the_declared_configs() {
                 .any(|now| *now != seen(&plain()));
             assert_eq!(
                 is_seen, is_read,
-                "{key} on {name:?} must affect elections only if it is an election config"
+                "{key} on {name:?} must affect leader elections only if ElectionConfig lists it"
             );
         }
     }
 }
 
 #[test]
-fn a_replica_in_a_failed_directory_is_not_live() {
+fn replica_in_a_failed_log_directory_is_offline() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     let is_live = |fixture: &Fixture, broker| {
@@ -120,7 +120,7 @@ fn new_replica_is_assigned_to_the_only_log_directory_of_its_broker() {
 }
 
 #[test]
-fn controller_view_requires_a_metadata_version() {
+fn controller_cannot_use_a_metadata_image_without_a_metadata_version() {
     let config = ControllerConfig::new(NODE);
     assert!(View::new(&Image::new(), &config).is_none());
 }

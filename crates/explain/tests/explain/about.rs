@@ -4,7 +4,7 @@ use klamm_explain::{Place, about, schema};
 use klamm_protocol::{ErrorCode, schemas};
 
 #[test]
-fn every_message_field_and_error_has_a_description() {
+fn every_protocol_message_field_and_error_code_has_a_description() {
     let mut missing = Vec::new();
     for text in schemas::ALL {
         let schema = schema(text.name).unwrap();
@@ -56,12 +56,18 @@ fn every_description_refers_to_an_existing_field_or_message() {
     }
     let rows = include_str!("../../about/fields.tsv").lines().skip(1);
     for key in rows.map(|row| row.split('\t').next().unwrap()) {
-        assert!(known.contains(key), "unknown field {key}");
+        assert!(
+            known.contains(key),
+            "fields.tsv describes an unknown field {key}"
+        );
     }
     let messages = include_str!("../../about/messages.tsv").lines().skip(1);
     for name in messages.map(|row| row.split('\t').next().unwrap()) {
         let is_api =
             klamm_protocol::ApiKey::from_name(name).is_some_and(|key| key.name() == Some(name));
-        assert!(is_api || schema(name).is_some(), "unknown message {name}");
+        assert!(
+            is_api || schema(name).is_some(),
+            "messages.tsv describes an unknown message {name}"
+        );
     }
 }

@@ -149,7 +149,7 @@ fn rejected_offset_commits_write_no_records() {
 }
 
 #[test]
-fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
+fn non_empty_group_rejects_offset_commits_from_a_stale_generation_or_unknown_member() {
     let mut h = Harness::new();
     let id = h.stable_member(b"").member_id;
     assert_eq!(h.commit(commit(&id, 1, 0, 5), 9), ErrorCode::NONE);
@@ -167,7 +167,7 @@ fn non_empty_group_rejects_stale_commits_and_offset_deletion() {
 }
 
 #[test]
-fn transactional_offset_is_unstable_and_unexpired_until_its_marker() {
+fn offset_fetch_returns_unstable_offset_commit_until_the_transaction_completes() {
     for (is_commit, expected) in [(true, 9), (false, 5)] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -185,7 +185,7 @@ fn transactional_offset_is_unstable_and_unexpired_until_its_marker() {
 }
 
 #[test]
-fn transaction_marker_does_not_undo_a_later_offset_commit_or_deletion() {
+fn transactional_offset_does_not_override_a_later_offset_commit_or_offset_delete() {
     let mut h = Harness::new();
     h.commit_in_transaction(9);
     h.commit(commit("", -1, 0, 5), 9);
@@ -198,7 +198,7 @@ fn transaction_marker_does_not_undo_a_later_offset_commit_or_deletion() {
 }
 
 #[test]
-fn offset_retention_of_subscribed_topics_starts_when_a_classic_group_is_empty() {
+fn offsets_of_subscribed_topics_expire_only_after_the_classic_group_becomes_empty() {
     let mut h = Harness::new();
     h.create_topic("unsubscribed", Uuid::from_bytes([2; 16]), 1);
     let member = h.stable_member(b"");
@@ -236,7 +236,7 @@ fn retention_time_in_offset_commit_v2_overrides_the_broker_config() {
 }
 
 #[test]
-fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
+fn recreated_topic_has_no_committed_offsets_even_if_the_offset_tombstones_are_lost() {
     let mut h = Harness::new();
     h.commit(commit("", -1, 0, 5), 9);
     h.recreate_orders(2);
@@ -247,7 +247,7 @@ fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
 }
 
 #[test]
-fn large_group_is_deleted_in_several_batches() {
+fn deleting_a_group_with_many_offsets_does_not_exceed_the_max_record_batch_size() {
     let mut h = Harness::with(|it| it.max_batch_bytes = 500);
     for partition in 4..100 {
         h.add_partition(ORDERS, partition);
@@ -260,7 +260,7 @@ fn large_group_is_deleted_in_several_batches() {
 }
 
 #[test]
-fn topic_deletion_removes_committed_pending_and_loaded_offsets() {
+fn topic_deletion_removes_committed_and_pending_transactional_offsets() {
     let mut h = Harness::new();
     let cases = [(false, false), (true, false), (false, true), (true, true)];
     for (id, (is_pending, is_loaded)) in (2..).zip(cases) {
@@ -279,7 +279,7 @@ fn topic_deletion_removes_committed_pending_and_loaded_offsets() {
 }
 
 #[test]
-fn loading_an_offset_of_a_deleted_topic_keeps_the_offset_of_the_recreated_topic() {
+fn coordinator_reload_drops_only_the_offsets_committed_before_a_topic_was_recreated() {
     for (is_commit, expected) in [(true, vec![9]), (false, vec![])] {
         let mut h = Harness::new();
         h.commit(commit("", -1, 0, 5), 9);
@@ -294,7 +294,7 @@ fn loading_an_offset_of_a_deleted_topic_keeps_the_offset_of_the_recreated_topic(
 }
 
 #[test]
-fn most_specific_max_message_bytes_config_limits_the_offset_commit_size() {
+fn offset_commit_size_limit_follows_topic_then_broker_then_cluster_max_message_bytes() {
     let mut h = Harness::with(|it| it.broker = BrokerId(1));
     let (ok, too_large) = (ErrorCode::NONE, ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
     let (broker_key, topic_key) = ("message.max.bytes", "max.message.bytes");
@@ -305,6 +305,10 @@ fn most_specific_max_message_bytes_config_limits_the_offset_commit_size() {
         (Kind::TOPIC, "__consumer_offsets", topic_key, 100, too_large),
     ] {
         h.set_config(kind, name, key, bytes);
-        assert_eq!(h.commit(commit("", -1, 0, 5), 9), error, "{name}");
+        assert_eq!(
+            h.commit(commit("", -1, 0, 5), 9),
+            error,
+            "wrong OffsetCommit error after setting the size limit on {name}"
+        );
     }
 }

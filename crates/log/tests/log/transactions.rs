@@ -38,13 +38,13 @@ fn assert_complete(log: &Log) {
         assert_eq!(
             lookup(log, offset).unwrap(),
             Vec::from_iter(expected),
-            "offset {offset}"
+            "wrong aborted transactions for a read at offset {offset}"
         );
     }
 }
 
 #[test]
-fn transaction_index_stays_correct_after_truncation_deletion_and_crashes() {
+fn transaction_index_stays_correct_after_log_truncation_record_deletion_and_a_crash() {
     for seed in 0..40 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();

@@ -40,7 +40,7 @@ fn small_string_constructors_produce_equal_strings() {
 }
 
 #[test]
-fn small_string_set_short_ignores_bytes_beyond_the_given_length() {
+fn small_string_built_from_a_buffer_prefix_ignores_the_remaining_bytes() {
     for text in texts() {
         for after in [
             &[][..],

@@ -53,7 +53,9 @@ fn resolve(
     std::fs::write(&file, PROFILES).expect("failed to write the AWS config file");
     let (url, path) = (
         mock(steps),
-        file.path().to_str().expect("path should be UTF-8"),
+        file.path()
+            .to_str()
+            .expect("AWS config file path should be UTF-8"),
     );
     let mocks = [
         ("AWS_CONFIG_FILE", path),
@@ -93,8 +95,11 @@ fn aws_credentials_are_resolved_from_every_supported_source() {
     );
 
     let token = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
-    std::fs::write(&token, "jwt\n").expect("failed to write the token file");
-    let token = token.path().to_str().expect("path should be UTF-8");
+    std::fs::write(&token, "jwt\n").expect("failed to write the web identity token file");
+    let token = token
+        .path()
+        .to_str()
+        .expect("web identity token file path should be UTF-8");
     let web_identity = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", token),
         ("AWS_ROLE_ARN", "arn:x"),
@@ -137,7 +142,10 @@ fn failed_aws_credential_source_does_not_fall_back_to_another_identity() {
             KEY,
             &[("never matches", "")],
         );
-        assert!(error.contains(expected), "unexpected error: {error}");
+        assert!(
+            error.contains(expected),
+            "error must explain why the AWS profile failed: {error}"
+        );
     }
     assert!(resolve(&[], &[], &[]).contains("instance metadata: disabled"));
 }
@@ -148,7 +156,7 @@ fn home(files: &[(&str, &str)]) -> tempfile::TempDir {
     std::fs::create_dir(home.path().join(".aws")).expect("failed to create the .aws directory");
     for (name, text) in files {
         std::fs::write(home.path().join(name), text)
-            .expect("failed to write a file in the home directory");
+            .expect("failed to write an AWS profile file in the temporary home directory");
     }
     home
 }
@@ -158,7 +166,7 @@ fn section(header: &str, key_id: &str) -> String {
 }
 
 #[test]
-fn aws_profile_files_are_found_and_parsed_as_in_java() {
+fn aws_profile_files_are_located_and_parsed_as_in_the_java_sdk() {
     let credentials = section("reader", "READER") + &section("profile reader", "PREFIXED");
     let config = section("profile default", "DEFAULT")
         + "s3 =\n  aws_access_key_id = NESTED\n"
@@ -170,7 +178,12 @@ fn aws_profile_files_are_found_and_parsed_as_in_java() {
         ("other", &section("default", "OTHER")),
     ]);
     let base = [
-        ("HOME", home.path().to_str().expect("path should be UTF-8")),
+        (
+            "HOME",
+            home.path()
+                .to_str()
+                .expect("home directory path should be UTF-8"),
+        ),
         ("AWS_CONFIG_FILE", ""),
     ];
     for (variable, expected) in [
@@ -186,7 +199,7 @@ fn aws_profile_files_are_found_and_parsed_as_in_java() {
         assert_eq!(
             resolve(&[], &[base[0], base[1], variable], &[]),
             expected,
-            "{variable:?}"
+            "wrong AWS access key ID with {variable:?}"
         );
     }
 }
@@ -229,7 +242,7 @@ fn system_properties_select_the_same_aws_identity_as_in_java() {
 }
 
 #[test]
-fn aws_profile_role_is_assumed_only_with_a_credential_source() {
+fn aws_profile_role_arn_is_ignored_without_a_source_profile_or_credential_source() {
     let profile = |name| [("awsProfileName", name)];
     assert_eq!(resolve(&profile("mfa"), &[], &[]), "MFA");
     assert_eq!(
@@ -249,7 +262,7 @@ fn aws_profile_role_is_assumed_only_with_a_credential_source() {
 }
 
 #[test]
-fn aws_region_in_the_broker_host_name_takes_precedence() {
+fn aws_region_in_the_broker_host_name_overrides_the_aws_region_variable() {
     let env = Environment::for_test(&[("AWS_REGION", "us-east-1")]);
     let provider =
         Provider::new(&Default::default(), &env).expect("AWS provider config should be valid");
@@ -272,18 +285,23 @@ fn aws_region_in_the_broker_host_name_takes_precedence() {
         assert_eq!(
             provider.region(host, is_bearer).as_deref(),
             Ok(region),
-            "{host}"
+            "wrong AWS region for broker host {host}"
         );
     }
 }
 
 #[test]
-fn aws_region_sources_that_java_ignores_have_the_lowest_precedence() {
+fn region_of_the_active_aws_profile_takes_precedence_over_fallback_regions() {
     let home = home(&[(
         ".aws/config",
         "[default]\nregion=a\n[profile jaas]\nregion=b",
     )]);
-    let home = ("HOME", home.path().to_str().expect("path should be UTF-8"));
+    let home = (
+        "HOME",
+        home.path()
+            .to_str()
+            .expect("home directory path should be UTF-8"),
+    );
     let (other, fallback) = (("AWS_PROFILE", "other"), ("AWS_DEFAULT_REGION", "c"));
     for (variables, expected) in [([home, fallback], "a"), ([home, other], "b")] {
         let region = region::configured(Some("jaas"), &Environment::for_test(&variables));
@@ -302,7 +320,7 @@ fn sigv4_timestamps_handle_leap_years() {
 fn endless_credential_process_output_is_an_error() {
     let error = super::provider::run_process("yes")
         .err()
-        .expect("endless output should be rejected");
+        .expect("endless credential_process output should be rejected");
     assert!(
         error.contains("larger than 8 MiB"),
         "expected a size limit error, got {error}"

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_security_relevant_dynamic_configs_conflict_with_static_configs() {
+    fn dynamic_config_that_changes_the_security_of_a_running_listener_is_a_conflict() {
         let file = StaticSecurity {
             protocols: [("a".into(), "SSL"), ("b".into(), "SASL_PLAINTEXT")].into(),
             bound: vec!["a".into()],
@@ -361,7 +361,11 @@ mod tests {
             ("listener.name.a.max.connections=1", false),
         ] {
             let (key, value) = line.split_once('=').unwrap();
-            assert_eq!(file.contradicts(key, value), expected, "{line}");
+            assert_eq!(
+                file.contradicts(key, value),
+                expected,
+                "wrong result when checking {line} for a conflict with the static config"
+            );
         }
     }
 }

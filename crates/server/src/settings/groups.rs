@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn default_group_configs_match_the_group_coordinator_defaults() {
+    fn empty_server_properties_yield_the_default_group_coordinator_config() {
         let mut expected = GroupSettings::default();
         expected.broker = klamm_protocol::BrokerId(1);
         assert_eq!(read("").unwrap(), expected);
@@ -133,7 +133,10 @@ mod tests {
             "group.consumer.assignors=range,com.example.Assignor",
         ] {
             let error = read(line).unwrap_err().to_string();
-            assert!(error.contains(line), "{error}");
+            assert!(
+                error.contains(line),
+                "the error must include the key and value: {error}"
+            );
         }
     }
 }

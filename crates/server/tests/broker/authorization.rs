@@ -145,7 +145,7 @@ async fn revoked_read_acl_applies_to_open_fetch_sessions_and_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controller_reports_that_acls_deny_its_replica_probes() {
+async fn controller_reports_a_broker_as_inaccessible_in_metrics_if_acls_deny_its_requests() {
     let mut cluster = Cluster::combined();
     cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");

@@ -59,7 +59,7 @@ async fn controller_failover_does_not_wait_for_the_fetch_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_voters_survive_two_failures() {
+async fn five_voter_quorum_commits_writes_after_two_successive_leaders_are_killed() {
     let mut cluster = Cluster::quorum(Role::Controller, 5);
     cluster.start_dynamic(5).await;
     cluster.commit_write().await;
@@ -70,7 +70,7 @@ async fn five_voters_survive_two_failures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn standby_catches_up_from_a_snapshot_and_takes_over() {
+async fn standby_controller_catches_up_from_a_snapshot_and_becomes_the_active_controller() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1");
     cluster.set("metadata.max.retention.bytes", "1");
@@ -100,7 +100,7 @@ async fn standby_catches_up_from_a_snapshot_and_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_failover() {
+async fn brokers_forward_requests_to_the_new_active_controller_after_a_failover() {
     let mut cluster = Cluster::quorum(Role::Combined, 3);
     cluster.start_dynamic(3).await;
     cluster.format(4);
@@ -120,7 +120,7 @@ async fn combined_and_dedicated_brokers_forward_to_the_new_controller_after_fail
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn static_quorum_from_an_old_release_upgrades_and_replaces_its_only_voter() {
+async fn static_quorum_from_an_old_release_can_change_voters_after_a_kraft_version_upgrade() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.roles.insert(1, Role::Combined);
     cluster.set_static_voters([1]);
@@ -221,12 +221,15 @@ async fn voter_change_interrupted_by_leadership_loss_is_logged_with_its_principa
         "may not take effect: removed voter",
         "User:ANONYMOUS",
     ] {
-        assert!(warning.contains(text), "{warning}");
+        assert!(
+            warning.contains(text),
+            "the warning must name the uncommitted voter removal and its principal: {warning}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
+async fn voter_with_a_wiped_disk_must_rejoin_the_quorum_instead_of_starting_standalone() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.start_dynamic(3).await;
     let before = cluster.wait_for_voters(3).await;
@@ -239,7 +242,7 @@ async fn leader_with_a_wiped_disk_rejoins_but_cannot_start_a_second_quorum() {
     let error = cluster.try_spawn(id).await.unwrap_err();
     assert!(
         error.to_string().contains("--no-initial-controllers"),
-        "{error}"
+        "the error must suggest --no-initial-controllers: {error}"
     );
 
     std::fs::remove_dir_all(cluster.path(id)).unwrap();
@@ -272,12 +275,12 @@ async fn second_process_with_the_node_id_of_a_running_voter_does_not_start() {
     let error = cluster.try_spawn(3).await.unwrap_err();
     assert!(
         error.to_string().contains("voter 2 is already running"),
-        "{error}"
+        "the error must say that the voter is already running: {error}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_metadata_writes_time_out_and_brokers_keep_serving() {
+async fn create_topics_times_out_when_the_controller_quorum_has_lost_its_majority() {
     let mut cluster = Cluster::quorum(Role::Combined, 2);
     // The leader must not resign before the request times out.
     cluster.set("controller.quorum.fetch.timeout.ms", "3600000");

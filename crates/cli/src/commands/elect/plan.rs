@@ -73,7 +73,7 @@ mod tests {
     use crate::connect::testing::cluster;
 
     #[test]
-    fn partitions_that_need_an_election_depend_on_the_election_type() {
+    fn preferred_and_unclean_elections_each_select_only_partitions_that_need_them() {
         let cluster = cluster(
             &[1, 2],
             &[

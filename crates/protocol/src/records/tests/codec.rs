@@ -28,20 +28,29 @@ fn decompression_succeeds_at_the_size_limit_and_fails_above_it() {
         for sample in samples() {
             let compressed = compress((*compression).into(), &sample, 0).unwrap();
             let limit = |limit| decompress(*compression, 2, &compressed, DecompressLimit(limit));
-            assert_eq!(limit(sample.len()).as_ref(), Ok(&sample), "{compression}");
+            assert_eq!(
+                limit(sample.len()).as_ref(),
+                Ok(&sample),
+                "{compression}: decompression must succeed at exactly the size limit"
+            );
             if let Some(less) = sample.len().checked_sub(1) {
                 let error = RecordsError::Limit {
                     compression: *compression,
                     limit: less,
                 };
-                assert_eq!(limit(less), Err(error), "{compression} {}", sample.len());
+                assert_eq!(
+                    limit(less),
+                    Err(error),
+                    "{compression}: decompressing {} bytes must exceed the size limit",
+                    sample.len()
+                );
             }
         }
     }
 }
 
 #[test]
-fn compression_reserves_space_for_the_batch_header() {
+fn compressed_output_starts_with_zeroed_space_for_the_batch_header() {
     for compression in Compression::ALL {
         let out = compress(compression.into(), b"some bytes", 61).unwrap();
         assert_eq!(out[..61], [0; 61]);
@@ -56,7 +65,7 @@ fn compression_reserves_space_for_the_batch_header() {
 }
 
 #[test]
-fn snappy_writes_xerial_framing_and_also_reads_raw_blocks() {
+fn snappy_codec_writes_xerial_framing_and_reads_both_xerial_and_raw_snappy() {
     let text = b"snappy, snappy, snappy".repeat(3000);
     let stream = compress(SNAPPY.into(), &text, 0).unwrap();
     assert_eq!(stream[..16], *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01");
@@ -73,7 +82,7 @@ fn snappy_writes_xerial_framing_and_also_reads_raw_blocks() {
 
 /// The five-byte length prefix declares 0xffffffff bytes.
 #[test]
-fn snappy_block_with_an_impossible_length_is_rejected() {
+fn snappy_block_that_declares_a_4_gib_uncompressed_length_is_rejected() {
     let result = decompress(
         SNAPPY,
         2,
@@ -82,7 +91,7 @@ fn snappy_block_with_an_impossible_length_is_rejected() {
     );
     assert!(
         matches!(result, Err(RecordsError::Decompress { .. })),
-        "{result:?}"
+        "expected a decompression error: {result:?}"
     );
 }
 

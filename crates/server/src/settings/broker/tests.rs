@@ -7,7 +7,8 @@ const BROKER: &str = "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://loc
 
 fn read(text: &str) -> Result<(BrokerSettings, Vec<Warning>), ConfigError> {
     BrokerSettings::read(
-        &Properties::parse("server.properties", text).expect("the properties should parse"),
+        &Properties::parse("server.properties", text)
+            .expect("the test's server.properties should parse"),
     )
 }
 
@@ -47,7 +48,11 @@ fn only_an_unknown_replica_selector_class_causes_a_warning() {
         ("com.example.Selector", 1),
     ] {
         let (_, warnings) = read(&format!("{BROKER}replica.selector.class={class}\n")).unwrap();
-        assert_eq!(warnings.len(), count, "{warnings:?}");
+        assert_eq!(
+            warnings.len(),
+            count,
+            "wrong number of replica.selector.class warnings: {warnings:?}"
+        );
         assert!(
             warnings
                 .iter()
@@ -57,7 +62,7 @@ fn only_an_unknown_replica_selector_class_causes_a_warning() {
 }
 
 #[test]
-fn format_does_not_warn_about_configs_that_the_running_node_uses() {
+fn storage_format_does_not_warn_that_broker_only_configs_are_unused() {
     let text = format!(
         "{BROKER}sasl.enabled.mechanisms=PLAIN\nssl.keystore.type=PEM\n\
          listener.name.internal.ssl.client.auth=required\nconnections.max.reauth.ms=1\n\
@@ -122,7 +127,7 @@ fn unused_and_unknown_broker_configs_cause_warnings() {
 }
 
 #[test]
-fn auto_created_topics_use_the_controller_defaults_unless_overridden() {
+fn topic_auto_creation_sends_num_partitions_and_replication_factor_only_if_configured() {
     for (text, expected) in [
         ("", (-1, -1)),
         ("num.partitions=1", (1, -1)),
@@ -141,12 +146,18 @@ fn invalid_topic_defaults_in_the_broker_config_are_rejected() {
     let error = read(&text)
         .expect_err("the broker config should be rejected")
         .to_string();
-    assert!(error.contains("log.retention.bytes=lots"), "{error}");
-    assert!(error.contains("log.segment.bytes=1"), "{error}");
+    assert!(
+        error.contains("log.retention.bytes=lots"),
+        "the error must name the invalid log.retention.bytes: {error}"
+    );
+    assert!(
+        error.contains("log.segment.bytes=1"),
+        "the error must name the invalid log.segment.bytes: {error}"
+    );
 }
 
 #[test]
-fn outgoing_connections_never_fall_back_to_plaintext() {
+fn broker_config_is_rejected_if_an_ssl_connection_would_fall_back_to_plaintext() {
     for (settings, problem) in [
         (
             "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
@@ -160,6 +171,9 @@ fn outgoing_connections_never_fall_back_to_plaintext() {
         let error = read(&format!("{BROKER}{settings}\n"))
             .unwrap_err()
             .to_string();
-        assert!(error.contains(problem), "{error}");
+        assert!(
+            error.contains(problem),
+            "the error must name the security protocol problem: {error}"
+        );
     }
 }

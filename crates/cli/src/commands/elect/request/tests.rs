@@ -52,8 +52,8 @@ fn election_type_is_required_and_case_insensitive() {
         let args = args(&format!("--election-type {text} --all-topic-partitions"));
         assert_eq!(args.map(|args| args.election_type), Ok(election));
     }
-    let error =
-        args("--election-type wrong --all-topic-partitions").expect_err("input should be rejected");
+    let error = args("--election-type wrong --all-topic-partitions")
+        .expect_err("invalid or missing --election-type should be rejected");
     expect![[r#"
         error: invalid value 'wrong' for '--election-type <TYPE>'
           [possible values: preferred, unclean]
@@ -61,7 +61,8 @@ fn election_type_is_required_and_case_insensitive() {
         For more information, try '--help'.
     "#]]
     .assert_eq(&error);
-    let error = args("--all-topic-partitions").expect_err("input should be rejected");
+    let error = args("--all-topic-partitions")
+        .expect_err("invalid or missing --election-type should be rejected");
     expect![[r#"
         error: the following required arguments were not provided:
           --election-type <TYPE>
@@ -74,7 +75,7 @@ fn election_type_is_required_and_case_insensitive() {
 }
 
 #[test]
-fn partition_selection_flags_combine_as_in_kafka_leader_election() {
+fn elect_validates_partition_selection_flags_like_kafka_leader_election_sh() {
     check(
         &[
             "",
@@ -187,7 +188,7 @@ fn topic_flag_accepts_multiple_names_and_globs() {
 }
 
 #[test]
-fn connection_and_batching_flags_are_validated() {
+fn elect_rejects_conflicting_or_invalid_connection_and_batching_flags() {
     check(
         &[
             "--all-topic-partitions --bootstrap-server a:1 --bootstrap-controller b:1",
@@ -220,8 +221,8 @@ fn connection_and_batching_flags_are_validated() {
     );
     let args = args("--election-type unclean --all-topic-partitions --batch-size 5 --pause 10s");
     let request = args
-        .map(|args| Request::new(&args).expect("request should be valid"))
-        .expect("arguments should parse");
+        .map(|args| Request::new(&args).expect("elect arguments should pass validation"))
+        .expect("elect arguments should parse");
     assert_eq!(
         (request.batch_size, request.pause),
         (NonZeroUsize::new(5), Duration::from_secs(10))
@@ -230,7 +231,7 @@ fn connection_and_batching_flags_are_validated() {
 }
 
 #[test]
-fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
+fn elect_with_bootstrap_controller_rejects_flags_that_need_the_metadata_api() {
     let shown: String = [
         "--all-topic-partitions",
         "--topic a --partition 0",
@@ -244,10 +245,10 @@ fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
         "--topic a --partition 0 --batch-size 5 --stop-if-degraded",
     ]
     .map(|line| {
-        let args =
-            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
+        let args = args(&format!("--election-type preferred {line}"))
+            .expect("elect arguments should parse");
         match Request::new(&args)
-            .expect("request should be valid")
+            .expect("elect arguments should pass validation")
             .check_for_controllers()
         {
             Ok(()) => format!("{line}\n  works\n"),
@@ -290,7 +291,7 @@ fn bootstrap_controller_rejects_flags_that_need_topic_metadata() {
 }
 
 #[test]
-fn topic_selection_is_resolved_against_cluster_metadata() {
+fn topic_names_and_globs_expand_to_the_matching_partitions_in_cluster_metadata() {
     let none: &[i32] = &[];
     let cluster = cluster(
         &[1],
@@ -302,8 +303,8 @@ fn topic_selection_is_resolved_against_cluster_metadata() {
         ],
     );
     let selected = |line: &str| {
-        let args =
-            args(&format!("--election-type preferred {line}")).expect("arguments should parse");
+        let args = args(&format!("--election-type preferred {line}"))
+            .expect("elect arguments should parse");
         let Ok(Request {
             scope: Scope::Selected(selection),
             ..

@@ -14,7 +14,7 @@ fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     let servers = brokers.filter_map(|(_, address)| Some(address?.to_string()));
     let servers = ServerAddress::parse_list(&servers.collect::<Vec<_>>().join(","));
     ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(
-        servers.expect("addresses should parse"),
+        servers.expect("bootstrap servers should parse"),
     )))
 }
 
@@ -80,7 +80,7 @@ async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> Rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
+async fn drill_consumer_ignores_the_stale_log_of_a_network_partitioned_leader() {
     let started = EmbeddedCluster::builder()
         .brokers(3)
         .property("broker.session.timeout.ms", "3000")
@@ -97,11 +97,11 @@ async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
     let others: Vec<BrokerId> = ids.into_iter().filter(|id| *id != first).collect();
     cluster
         .part(first, EmbeddedCluster::CONTROLLER)
-        .expect("both nodes should exist");
+        .expect("failed to disconnect the leader from the controller");
     for other in &others {
         cluster
             .part(first, *other)
-            .expect("both nodes should exist");
+            .expect("failed to disconnect the leader from a follower");
     }
     let others = clients_of(&cluster, &others);
     let admin = others.admin().await.expect("admin client should connect");
@@ -123,7 +123,7 @@ async fn read_back_ignores_the_stale_log_of_a_network_partitioned_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_back_skips_only_the_leaderless_partition() {
+async fn drill_consumer_skips_a_leaderless_partition_and_reads_the_others() {
     let started = EmbeddedCluster::builder().brokers(2).start().await;
     let mut cluster = started.expect("cluster should start");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
@@ -138,7 +138,7 @@ async fn read_back_skips_only_the_leaderless_partition() {
     cluster
         .kill_broker(gone)
         .await
-        .expect("broker should be running");
+        .expect("failed to kill the broker");
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("admin client should connect");
     while leaders(&admin).await[1].is_some() {

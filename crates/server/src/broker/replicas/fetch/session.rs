@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn fetch_session_still_watches_a_partition_after_reordering_it() {
+    fn fetch_session_detects_new_data_in_a_partition_after_reordering_its_partitions() {
         let mut watchers: [Watchers; 3] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2], &[]), true);

@@ -26,7 +26,7 @@ async fn replicated(properties: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn old_records_are_kept_when_retention_is_unlimited_or_invalid() {
+async fn old_records_are_kept_if_the_retention_config_is_unlimited_or_invalid() {
     for (file, key, value, log_start) in [
         ("", "log.retention.ms", None, 1),
         ("log.retention.hours=-1", "log.retention.ms", None, 0),
@@ -60,7 +60,11 @@ async fn old_records_are_kept_when_retention_is_unlimited_or_invalid() {
         .await;
         retain(&cluster.replicas(1).0);
         let range = offset(&cluster, 1, Log::start)..offset(&cluster, 1, Log::end);
-        assert_eq!(range, log_start..1, "{file}, {key}={value:?}");
+        assert_eq!(
+            range,
+            log_start..1,
+            "wrong offsets after retention with {file}, {key}={value:?}"
+        );
     }
 }
 
