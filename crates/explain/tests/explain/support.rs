@@ -99,7 +99,7 @@ fn assert_covered(start: usize, end: usize, nodes: &[Node], place: &str) {
     }
     assert_eq!(
         at, end,
-        "{place}: child fields must end where their parent ends"
+        "{place}: the last nested field must end at its parent's end offset"
     );
 }
 

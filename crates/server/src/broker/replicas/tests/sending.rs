@@ -235,7 +235,7 @@ async fn segment_truncation_during_a_zero_copy_fetch_closes_the_connection() {
     eventually("the start of the response", begun).await;
     assert!(
         sent(&cluster, 1) - before < CUT as u64,
-        "the response must block until the client reads it"
+        "the broker must not have sent the whole response yet"
     );
     let segment = cluster.dir(1).join("orders-0/00000000000000000000.log");
     let file = std::fs::File::options().write(true).open(segment).unwrap();
