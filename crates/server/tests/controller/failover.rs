@@ -123,6 +123,8 @@ async fn broker_that_reconnects_to_the_controller_within_the_grace_period_is_not
     one.reconnect(&cluster.controller_address(CONTROLLER)).await;
     one.follower.fetch(0).await;
     drop(two);
+    // Like a real broker, it keeps fetching. That proves that it can take over from broker 2.
+    one.follower.fetch_until_fenced(2, true).await;
     observer.fetch_until_fenced(2, true).await;
     assert!(!observer.is_fenced(1));
     assert!(!one.heartbeat().await.is_fenced);

@@ -351,7 +351,7 @@ fn controller_health_checks_fence_crashed_brokers_before_their_sessions_expire()
 /// With only hung disks and controller failovers, the checkers require that hangs are detected.
 #[test]
 fn hung_brokers_are_fenced_and_unfenced_across_controller_failovers() {
-    let plans = (0..12).map(|index| Plan {
+    let plans = (0..36).map(|index| Plan {
         voters: 3,
         faulty: Duration::from_secs(15),
         lost: 0,
@@ -372,7 +372,9 @@ fn hung_brokers_are_fenced_and_unfenced_across_controller_failovers() {
         result.unwrap();
         events.extend(lines);
     }
-    assert!(events.contains("HungFenced") && events.contains("CaughtUp"));
+    for event in ["HungFenced", "CaughtUp"] {
+        assert!(events.contains(event), "no plan reached the event {event}");
+    }
 }
 
 #[test]
