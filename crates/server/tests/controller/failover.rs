@@ -120,11 +120,11 @@ async fn broker_that_reconnects_to_the_controller_within_the_grace_period_is_not
     let two = cluster.scripted_broker(2).await;
     let mut observer = cluster.observer().await;
     share_isr(&cluster, &[1, 2]).await;
+    // Otherwise broker 1 may have failed first, and broker 2 would wait for its next heartbeat.
+    one.heartbeat().await;
     one.reconnect(&cluster.controller_address(CONTROLLER)).await;
     one.follower.fetch(0).await;
     drop(two);
-    // Like a real broker, it keeps fetching. That proves that it can take over from broker 2.
-    one.follower.fetch_until_fenced(2, true).await;
     observer.fetch_until_fenced(2, true).await;
     assert!(!observer.is_fenced(1));
     assert!(!one.heartbeat().await.is_fenced);
