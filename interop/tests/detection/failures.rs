@@ -3,8 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use klamm_harness::{Cluster, Wire, is_full};
-use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_harness::{Cluster, Wire, full_metadata_request, is_full};
 
 use crate::healthy::{assert_no_fencing, restart_controllers};
 use crate::{CONTROLLERS, Logs, hung, wait_for_full_isrs};
@@ -14,13 +13,7 @@ const VICTIM: u32 = 1;
 fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repair: impl FnOnce()) {
     wait_for_full_isrs(cluster);
     let mut survivor = Wire::connect(&cluster.broker(2));
-    let mut metadata = || {
-        let request = MetadataRequest {
-            topics: None,
-            ..MetadataRequest::default()
-        };
-        survivor.call(12, &request)
-    };
+    let mut metadata = || survivor.call(12, &full_metadata_request());
     // After the previous failure, the victim's own metadata can be stale and show full ISRs. A
     // broker that is in no ISR is not fenced early.
     cluster.wait("the survivor to list the victim in an ISR", || {
@@ -30,7 +23,7 @@ fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repai
     let logs = Logs::from_now(cluster);
     let start = Instant::now();
     fail();
-    let line = format!("broker={VICTIM} evidence={evidence}");
+    let line = format!("broker={VICTIM} {evidence}");
     let mut detected_after = None;
     let check = || {
         let is_fenced = metadata()
@@ -74,25 +67,28 @@ pub(crate) fn frozen_broker_with_silence_timeout(cluster: &mut Cluster) {
     configure("2250");
     assert_detected(
         cluster,
-        "Unresponsive",
+        "evidence=Unresponsive",
         || cluster.pause(VICTIM),
         || cluster.resume(VICTIM),
     );
     configure("0");
 }
 
-/// Kills a broker together with the active controller, and in the long form also alone.
+/// Kills a broker, and in the long form also together with the active controller.
 pub(crate) fn killed_broker(cluster: &mut Cluster) {
-    let kill = |ids: &[u32]| {
+    let kill = |ids: &[u32], evidence| {
         assert_detected(
             cluster,
-            "ProbesRefused",
+            evidence,
             || ids.iter().for_each(|id| cluster.kill(*id)),
             || ids.iter().for_each(|id| cluster.restart(*id)),
         );
     };
+    kill(&[VICTIM], "evidence=ProbesRefused");
     if is_full() {
-        kill(&[VICTIM]);
+        // The broker's proxy accepts the new controller's probes and closes them, as a live broker
+        // at its connection limit would.
+        let both = [cluster.active_controller(), VICTIM];
+        kill(&both, r#"why="session-timed-out""#);
     }
-    kill(&[cluster.active_controller(), VICTIM]);
 }

@@ -4,9 +4,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Wire, is_full};
+use klamm_harness::{Cluster, Wire, full_metadata_request, is_full};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
-use klamm_protocol::messages::metadata::MetadataRequest;
 
 use crate::healthy::assert_no_fencing;
 use crate::{
@@ -45,10 +44,7 @@ fn assert_fenced_and_readmitted(cluster: &Cluster) {
     balance(cluster);
     // A client could choose the hung broker for its requests.
     let mut survivor = Wire::connect(&cluster.broker(1));
-    let request = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
+    let request = full_metadata_request();
     let mut has_victim_left = || {
         let topics = survivor.call(12, &request).topics;
         let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);

@@ -8,7 +8,7 @@
 //! - A timeout expires only after every input that arrived before it has been handled.
 //! - If more than half of the unfenced brokers are suspect, the controller's own network is the
 //!   likely cause, and early fencing is suspended.
-//! - Brokers that share an ISR are fenced in the order in which they failed, as in Kafka.
+//! - Brokers that share an ISR are fenced in the order of their last heartbeats, as in Kafka.
 //! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
 
 mod suspicion;
@@ -92,6 +92,8 @@ struct Liveness {
     /// The time since which the broker has had no connection to this controller, or `None` if it is
     /// connected.
     disconnected_at: Option<Now>,
+    /// When the broker's last connection closed. A new incarnation's requests do not reset it.
+    last_disconnect: Option<Now>,
     suspicion: Suspicion,
 }
 
@@ -200,6 +202,7 @@ impl FailureDetector {
         for liveness in self.monitored.values_mut() {
             liveness.last_contact = liveness.last_contact.map(|at| at.after(stall));
             liveness.disconnected_at = liveness.disconnected_at.map(|at| at.after(stall));
+            liveness.last_disconnect = liveness.last_disconnect.map(|at| at.after(stall));
             liveness.suspicion.extend(stall);
         }
         self.suspended_until = self.suspended_until.after(stall);
@@ -237,7 +240,7 @@ impl FailureDetector {
     ) -> Option<BrokerId> {
         let broker = self.connections.close(connection)?;
         let liveness = self.monitored.get_mut(&broker)?;
-        liveness.disconnected_at = Some(now);
+        (liveness.disconnected_at, liveness.last_disconnect) = (Some(now), Some(now));
         liveness.suspicion.clear();
         Some(broker)
     }
@@ -245,12 +248,9 @@ impl FailureDetector {
     pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
         if let Some(liveness) = self.monitored.get_mut(&probe.broker) {
             // A connection limit closes probes too, but does not explain why the broker's own
-            // connections closed, or why it has not found a new controller in time.
-            let is_overdue = |since: Now| since.after(self.policy.contact_window) <= now;
-            let is_missing =
-                liveness.last_contact.is_some() || liveness.disconnected_at.is_some_and(is_overdue);
+            // connections closed. A broker that has not found this controller yet has had none.
             let outcome = match outcome {
-                ProbeOutcome::Closed if is_missing => ProbeOutcome::Refused,
+                ProbeOutcome::Closed if liveness.last_contact.is_some() => ProbeOutcome::Refused,
                 outcome => outcome,
             };
             liveness.suspicion.probe_finished(probe, outcome, now);
@@ -426,9 +426,9 @@ impl FailureDetector {
     ///
     /// Only a request since `broker` disconnected proves that `other` has outlived it.
     fn failed_before(&self, other: &Broker, broker: &Broker, now: Now) -> bool {
-        let disconnected_at = (self.monitored.get(&broker.id)).and_then(|it| it.disconnected_at);
+        let last_disconnect = (self.monitored.get(&broker.id)).and_then(|it| it.last_disconnect);
         let is_silent = |it: &Liveness| {
-            !it.is_in_contact(self.policy.contact_window, now) || it.last_contact < disconnected_at
+            !it.is_in_contact(self.policy.contact_window, now) || it.last_contact < last_disconnect
         };
         let has_failed =
             !self.is_connected(other) || self.monitored.get(&other.id).is_some_and(is_silent);

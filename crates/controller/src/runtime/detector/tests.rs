@@ -415,17 +415,16 @@ fn new_controller_fences_a_crashed_broker_before_session_expiry_only_if_most_bro
 /// A proxy closes the probes of a broker that has exited, and so does a live broker at its
 /// connection limit.
 #[test]
-fn new_controller_waits_for_a_missed_heartbeat_to_fence_a_broker_that_closes_connections() {
-    for (is_alive, expected) in [(true, &[][..]), (false, &[(1, ProbesRefused)])] {
+fn new_controller_gives_a_whole_session_to_a_broker_that_closes_probes() {
+    for (is_alive, expected) in [(true, &[][..]), (false, &[(1, None, SESSION_MS)])] {
         let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
         harness.activate();
         harness.listeners.insert(1, Closed);
         harness.in_contact.extend([2, 3]);
-        harness.run_until(2_200);
-        assert_eq!(harness.fenced, []);
+        harness.run_until(SESSION_MS - 100);
         harness.in_contact.extend(is_alive.then_some(1));
-        let fenced = harness.early_fencings().into_iter().map(|it| (it.0, it.1));
-        assert_eq!(Vec::from_iter(fenced), expected);
+        harness.run_until(2 * SESSION_MS);
+        assert_eq!(harness.fenced, expected);
     }
 }
 
@@ -499,6 +498,23 @@ fn disconnected_broker_is_not_considered_stopped_until_it_is_fenced() {
     let brokers = harness.fixture.image.cluster().brokers();
     let states = brokers.map(|broker| harness.detector.incarnation(broker));
     assert!(states.eq([EarlierRun::Connected, EarlierRun::Unknown, EarlierRun::Gone]));
+}
+
+#[test]
+fn broker_reregistration_waits_for_an_isr_member_that_paused_just_before_the_crash() {
+    let mut harness = Harness::with(3, |it| {
+        it.config.silence_timeout = None;
+        it.fixture.topic("pair", &[&[1, 2]]);
+    });
+    harness.silence(2, Unanswered);
+    harness.run_until(300);
+    harness.disconnect(1, Refused);
+    harness.run_until(600);
+    // The new incarnation fetches metadata before it registers.
+    (harness.detector).contact(ConnectionId(9), BrokerId(1), None, harness.now);
+    let (image, detector) = (&harness.fixture.image, &harness.detector);
+    let broker = image.cluster().broker(BrokerId(1)).unwrap();
+    assert!(detector.defers_registration(image, broker, harness.now));
 }
 
 #[test]
