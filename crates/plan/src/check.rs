@@ -174,11 +174,14 @@ pub(crate) fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> O
     (remaining.clone().count() <= quorum.voters.len() / 2).then(|| Finding {
         kind: FindingKind::NoQuorum,
         partition: None,
-        detail: format!(
-            "no controller majority: voters [{}], caught up [{}]",
-            id_list(&quorum.voters),
-            id_list(remaining)
-        ),
+        detail: match quorum.voters.len() == 1 && quorum.voters.is_subset(stopped) {
+            true => "no controller majority: the quorum has no other voter".to_owned(),
+            false => format!(
+                "no controller majority: voters [{}], caught up [{}]",
+                id_list(&quorum.voters),
+                id_list(remaining)
+            ),
+        },
     })
 }
 

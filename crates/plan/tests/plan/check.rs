@@ -36,6 +36,14 @@ fn safe_to_stop_check_counts_only_caught_up_voters_towards_the_quorum_majority()
 }
 
 #[test]
+fn safe_to_stop_check_names_a_single_voter_as_the_cause() {
+    let mut quorum = Quorum::default();
+    (quorum.voters, quorum.caught_up) = (ids(&[7]), ids(&[7]));
+    let findings = check_stop(&cluster(1, &[]), Some(&quorum), &ids(&[7])).unwrap();
+    assert!(findings[0].detail.ends_with("has no other voter"));
+}
+
+#[test]
 fn cluster_health_comparison_reports_only_problems_that_did_not_exist_before() {
     let before = cluster(3, &[&[1, 2, 3]]);
     let mut after = before.clone();
