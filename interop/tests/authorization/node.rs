@@ -1,9 +1,8 @@
 //! A combined node, Apache Kafka's or klamm's, with SASL/PLAIN on both listeners and an authorizer.
 
 use klamm_explain::{Options, decode, json};
-use klamm_harness::{Nodes, Program, Spec, Wire};
+use klamm_harness::{Nodes, Program, Spec, Wire, full_metadata_request};
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
-use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use klamm_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use klamm_protocol::{ApiKey, ApiVersion, Listener};
@@ -89,10 +88,7 @@ impl Node {
     }
 
     pub(crate) fn load_topic_ids(&mut self) {
-        let all = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let all = full_metadata_request();
         let mut wire = self.connect(Listener::Broker, Some("admin"));
         for topic in wire.call(12, &all).topics {
             let name = topic.name.unwrap_or_default().to_string();

@@ -7,8 +7,7 @@ use klamm_client::{
     Admin, Bootstrap, ClientConfig, ConfigChange, ConfigOperation, ConfigResource, ServerAddress,
 };
 use klamm_harness::java::json;
-use klamm_harness::{Cluster, Wire};
-use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_harness::{Cluster, Wire, full_metadata_request};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -80,10 +79,7 @@ impl<'a> Workload<'a> {
         }
 
         for broker in self.cluster.broker_ids() {
-            let request = MetadataRequest {
-                topics: None,
-                ..Default::default()
-            };
+            let request = full_metadata_request();
             let metadata = Wire::connect(&self.cluster.broker(broker)).call(12, &request);
             let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             let epochs: Vec<_> = partitions.map(|partition| partition.leader_epoch).collect();

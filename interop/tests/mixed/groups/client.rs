@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use klamm_harness::Wire;
+use klamm_harness::{Wire, full_metadata_request};
 use klamm_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use klamm_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use klamm_protocol::messages::delete_groups::DeleteGroupsRequest;
@@ -12,7 +12,6 @@ use klamm_protocol::messages::heartbeat::HeartbeatRequest;
 use klamm_protocol::messages::join_group::*;
 use klamm_protocol::messages::leave_group::*;
 use klamm_protocol::messages::list_groups::ListGroupsRequest;
-use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::offset_commit::*;
 use klamm_protocol::messages::offset_delete::*;
 use klamm_protocol::messages::offset_fetch::*;
@@ -259,10 +258,7 @@ impl Client {
     }
 
     fn topic_id(&mut self) -> Uuid {
-        let all = MetadataRequest {
-            topics: None,
-            ..Default::default()
-        };
+        let all = full_metadata_request();
         let mut topics = self.wire.call(12, &all).topics.into_iter();
         topics
             .find(|it| it.name == Some(TOPIC.into()))
