@@ -103,11 +103,11 @@ impl fmt::Display for Client {
 }
 
 impl Library {
-    fn command(self) -> Command {
+    fn command(self, clients: usize) -> Command {
         match self {
             Self::Java => {
                 let class = "klamm.interop.OutageClients";
-                let java = Java::prepared().command(class, 256, &[]);
+                let java = Java::prepared().command(class, 256 + 2 * clients as u32, &[]);
                 let mut command = sandbox::as_client(java.get_program());
                 command.args(java.get_args());
                 command
@@ -141,7 +141,7 @@ impl Clients {
         let deliveries = Arc::<Mutex<Deliveries>>::default();
         let spawn = |(library, arguments): (Library, Vec<String>)| {
             let log = File::create(cluster.dir.join(format!("{library:?}-{first_id}.log")));
-            let mut command = library.command();
+            let mut command = library.command(arguments.len());
             command.arg(cluster.bootstrap()).args(arguments);
             command.env("OUTAGE_PERIOD_MS", PERIOD_MS.to_string());
             command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -63,8 +63,10 @@ pub(crate) fn once(testbed: &mut Testbed, fault: Fault) {
 /// The clients reconnect faster than a frozen broker's listener can queue them.
 pub(crate) fn many_clients(testbed: &mut Testbed) {
     const CROWDED: &str = "crowded";
-    let mut admin = testbed.cluster.admin();
-    admin.create_topic(CROWDED, &[[3, 1, 2], [3, 2, 1]].repeat(3));
+    // Each client also has a connection to a healthy broker. Without one, a Java client that is
+    // short of CPU can fail to refresh its metadata, as docs/development/guard-trials.md explains.
+    let assignment = [[3, 1, 2], [3, 2, 1], [1, 2, 3]].repeat(2);
+    testbed.cluster.admin().create_topic(CROWDED, &assignment);
     let client = Client::producer(Library::Java, CROWDED);
     testbed.set_load(&[client; 200]);
     testbed.wait_for_clients();

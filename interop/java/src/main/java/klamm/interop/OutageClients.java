@@ -3,9 +3,12 @@ package klamm.interop;
 import java.io.IOException;
 import java.io.OutputStream;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedTransferQueue;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -29,10 +32,16 @@ public final class OutageClients {
         "default", Map.of(),
         "tuned", Map.of("request.timeout.ms", 5000),
         "acks=1", Map.of("acks", "1"));
+    /**
+     * A callback runs on its producer's network thread, which must not wait for standard output:
+     * among 200 producers, one can wait for that lock for many seconds.
+     */
+    private static final BlockingQueue<String> REPORTS = new LinkedTransferQueue<>();
 
     private OutageClients() {}
 
     public static void main(String[] args) throws IOException {
+        new Thread(OutageClients::printReports, "reports").start();
         for (String client : List.of(args).subList(1, args.length)) {
             String[] words = client.split(",");
             Map<String, Object> config = new HashMap<>(SETTINGS.get(words[2]));
@@ -86,7 +95,18 @@ public final class OutageClients {
 
     private static void report(String event, String id, int partition, long sent, long offset) {
         long now = System.currentTimeMillis();
-        System.out.println(
-            event + " " + id + " " + partition + " " + sent + " " + now + " " + offset);
+        REPORTS.add(event + " " + id + " " + partition + " " + sent + " " + now + " " + offset);
+    }
+
+    private static void printReports() {
+        try {
+            while (true) {
+                List<String> lines = new ArrayList<>(List.of(REPORTS.take()));
+                REPORTS.drainTo(lines);
+                System.out.println(String.join("\n", lines));
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
     }
 }
