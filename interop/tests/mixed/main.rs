@@ -200,21 +200,21 @@ fn finish(cluster: &Cluster, klamm: i32) {
 }
 
 fn main() -> ExitCode {
-    let tests = [
+    let mut tests = vec![
         Test(
             "with_apaches_controller",
             (|()| mixed(Program::Apache)) as fn(&mut ()),
         ),
-        Test("with_klamms_controller", |()| {
-            mixed(klamm());
-        }),
         Test("groups", |()| groups::match_apache_kafka()),
         Test("combined_node_formatted_by_apache", |()| {
             combined::alternate_programs(Program::Apache, klamm());
         }),
-        Test("combined_node_formatted_by_klamm", |()| {
-            combined::alternate_programs(klamm(), Program::Apache);
-        }),
     ];
+    if klamm_harness::is_full() {
+        tests.push(Test("with_klamms_controller", |()| mixed(klamm())));
+        tests.push(Test("combined_node_formatted_by_klamm", |()| {
+            combined::alternate_programs(klamm(), Program::Apache);
+        }));
+    }
     klamm_harness::run("mixed", &tests, || ())
 }

@@ -235,8 +235,14 @@ fn main() -> ExitCode {
             Test("transactions::large_topic", transactions::large_topic),
         ]);
     }
+    // The `migration` suite has a takeover in its short form.
+    if klamm_harness::is_full() {
+        tests.push(Test(
+            "takeover::in_both_directions",
+            takeover::in_both_directions,
+        ));
+    }
     tests.extend([
-        Test("takeover::in_both_directions", takeover::in_both_directions),
         Test("moves::fourth_broker", moves::fourth_broker),
         Test(
             "clients::background_producer_loses_no_records",

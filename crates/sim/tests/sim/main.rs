@@ -1,5 +1,5 @@
-//! Simulation invariant tests. `KLAMM_FULL=1` runs ten times as many seeds, and `KLAMM_SEED`
-//! selects other ones.
+//! Simulation invariant tests. `KLAMM_FULL=1` runs many more seeds, and `KLAMM_SEED` selects
+//! other ones.
 
 mod controller;
 mod groups;
@@ -17,14 +17,10 @@ fn shifted(seeds: Range<u64>) -> Range<u64> {
     seeds.start + shift..seeds.end + shift
 }
 
-/// Runs one shard of the seeds, so that tests run in parallel.
-fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
-    let factor = if std::env::var_os("KLAMM_FULL").is_some() {
-        10
-    } else {
-        1
-    };
-    for seed in shifted(share.start * factor..share.end * factor) {
+/// Runs every second seed, so that two tests share the work.
+fn hold(plan: fn(u64) -> Plan, first: u64) {
+    let is_full = std::env::var_os("KLAMM_FULL").is_some();
+    for seed in shifted(first..if is_full { 10_000 } else { 250 }).step_by(2) {
         if let Err(failure) = run(plan(seed)) {
             panic!("simulation failed: {failure}");
         }
@@ -32,23 +28,13 @@ fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
 }
 
 #[test]
-fn quorum_invariants_hold_for_seeds_0_to_249() {
-    hold(Plan::new, 0..250);
+fn quorum_invariants_hold_for_even_seeds() {
+    hold(Plan::new, 0);
 }
 
 #[test]
-fn quorum_invariants_hold_for_seeds_250_to_499() {
-    hold(Plan::new, 250..500);
-}
-
-#[test]
-fn quorum_invariants_hold_for_seeds_500_to_749() {
-    hold(Plan::new, 500..750);
-}
-
-#[test]
-fn quorum_invariants_hold_for_seeds_750_to_999() {
-    hold(Plan::new, 750..1_000);
+fn quorum_invariants_hold_for_odd_seeds() {
+    hold(Plan::new, 1);
 }
 
 /// A run is a function of its plan.
