@@ -66,8 +66,8 @@ impl Home {
                 .expect("timed out waiting for the startup log lines")
                 .expect("failed to read klamm's stderr");
             let line = line.expect("node should log that it is serving");
-            if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
-                address = Some(told.to_owned());
+            if let Some((_, logged)) = line.split_once("bound broker listener node=1 address=") {
+                address = Some(logged.to_owned());
             }
             feature_warnings += usize::from(line.contains("does not serve share groups"));
             is_serving |= line.contains("serving node=1");

@@ -125,7 +125,7 @@ pub(crate) struct Running {
     pub(crate) replica: Replica,
     pub(crate) settings: Settings,
     /// The last partition epoch applied from the metadata.
-    pub(crate) told: PartitionEpoch,
+    pub(crate) applied_epoch: PartitionEpoch,
     /// Produce requests waiting for acks=all.
     pub(crate) waiting: BTreeMap<WaiterId, Waiting>,
     /// An ISR proposal that has not been sent yet.

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_went_and_changed_is_told() {
+    fn additions_removals_and_changes_are_reported() {
         let new = r#"{"apiKey": 1, "type": "request", "name": "ARequest",
             "validVersions": "0-2", "flexibleVersions": "1+", "fields": [
             {"name": "Two", "type": "[]Part", "versions": "0+", "fields": [

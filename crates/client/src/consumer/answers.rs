@@ -53,13 +53,13 @@ impl Consumer {
                     return;
                 };
                 for topic in answer.response.topics {
-                    for told in topic.partitions {
-                        let key = TopicPartition::new(topic.name.clone(), told.partition_index);
+                    for result in topic.partitions {
+                        let key = TopicPartition::new(topic.name.clone(), result.partition_index);
                         let Some(asked) = asked.get(&key) else {
                             continue;
                         };
-                        let code = ErrorCode(told.error_code);
-                        let found = (told.offset >= 0).then_some(Offset(told.offset));
+                        let code = ErrorCode(result.error_code);
+                        let found = (result.offset >= 0).then_some(Offset(result.offset));
                         if self.is_usable(&key, asked, code, Leadership::default(), &answer.server)
                         {
                             self.found(&key, asked, found);
@@ -76,16 +76,16 @@ impl Consumer {
                     return;
                 };
                 for topic in answer.response.topics {
-                    for told in topic.partitions {
-                        let key = TopicPartition::new(topic.topic.clone(), told.partition);
+                    for result in topic.partitions {
+                        let key = TopicPartition::new(topic.topic.clone(), result.partition);
                         let Some(asked) = asked.get(&key) else {
                             continue;
                         };
-                        let code = ErrorCode(told.error_code);
+                        let code = ErrorCode(result.error_code);
                         if self.is_usable(&key, asked, code, Leadership::default(), &answer.server)
                         {
-                            let is_known = told.end_offset >= 0 && told.leader_epoch >= 0;
-                            let end = is_known.then_some(Offset(told.end_offset));
+                            let is_known = result.end_offset >= 0 && result.leader_epoch >= 0;
+                            let end = is_known.then_some(Offset(result.end_offset));
                             self.compared(&key, asked, end);
                         }
                     }
@@ -179,10 +179,10 @@ impl Consumer {
             let Some(name) = named.unwrap_or(Some(&topic.topic)).cloned() else {
                 continue;
             };
-            for told in topic.partitions {
-                let key = TopicPartition::new(name.clone(), told.partition_index);
+            for data in topic.partitions {
+                let key = TopicPartition::new(name.clone(), data.partition_index);
                 if let Some(asked) = asked.get(&key) {
-                    came.extend(self.partition_fetched(key, asked, told, &answer.server));
+                    came.extend(self.partition_fetched(key, asked, data, &answer.server));
                 }
             }
         }
@@ -195,14 +195,14 @@ impl Consumer {
         &mut self,
         key: TopicPartition,
         asked: &Asked<Wanted>,
-        told: PartitionData,
+        data: PartitionData,
         server: &ServerAddress,
     ) -> Option<PartitionRecords> {
         let moved = Leadership::from_hint(
-            told.current_leader.leader_id,
-            told.current_leader.leader_epoch,
+            data.current_leader.leader_id,
+            data.current_leader.leader_epoch,
         );
-        if !self.is_usable(&key, asked, ErrorCode(told.error_code), moved, server) {
+        if !self.is_usable(&key, asked, ErrorCode(data.error_code), moved, server) {
             return None;
         }
         let position = self.positions.get_mut(&key)?;
@@ -210,9 +210,9 @@ impl Consumer {
         if position.offset() != Some(from) {
             return None;
         }
-        let aborted = told.aborted_transactions.unwrap_or_default();
+        let aborted = data.aborted_transactions.unwrap_or_default();
         match read(
-            told.records.unwrap_or_default(),
+            data.records.unwrap_or_default(),
             from,
             aborted,
             &self.options,
@@ -227,7 +227,7 @@ impl Consumer {
                     partition: key,
                     from,
                     next: read.next,
-                    high_watermark: Offset(told.high_watermark),
+                    high_watermark: Offset(data.high_watermark),
                     batches: read.batches,
                 })
             }

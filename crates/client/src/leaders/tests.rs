@@ -1,6 +1,6 @@
 use super::*;
 
-fn told(id: u8, leaders: &[(i32, i32)]) -> TopicDescription {
+fn topic_description(id: u8, leaders: &[(i32, i32)]) -> TopicDescription {
     let partitions = (0..).zip(leaders).map(|(index, (leader, epoch))| {
         let Leadership { leader, epoch } = Leadership::from_hint(*leader, *epoch);
         crate::PartitionDescription {
@@ -34,8 +34,8 @@ fn first(leaders: &Leaders) -> Leadership {
 #[test]
 fn leader_cache_ignores_updates_with_a_stale_leader_epoch() {
     let mut leaders = Leaders::default();
-    learn(&mut leaders, told(1, &[(1, 5)]));
-    learn(&mut leaders, told(1, &[(2, 4), (2, 0)]));
+    learn(&mut leaders, topic_description(1, &[(1, 5)]));
+    learn(&mut leaders, topic_description(1, &[(2, 4), (2, 0)]));
     assert_eq!(first(&leaders), Leadership::from_hint(1, 5));
     assert_eq!(leaders.partitions(&"a".into()), Some(Ok(2)));
     let partition = TopicPartition::new("a", 0);
@@ -48,8 +48,8 @@ fn leader_cache_ignores_updates_with_a_stale_leader_epoch() {
 #[test]
 fn recreated_topic_resets_cached_leader_epochs() {
     let mut leaders = Leaders::default();
-    learn(&mut leaders, told(1, &[(1, 5), (1, 5)]));
-    learn(&mut leaders, told(2, &[(2, 0)]));
+    learn(&mut leaders, topic_description(1, &[(1, 5), (1, 5)]));
+    learn(&mut leaders, topic_description(2, &[(2, 0)]));
     assert_eq!(first(&leaders), Leadership::from_hint(2, 0));
     assert_eq!(leaders.partitions(&"a".into()), Some(Ok(1)));
     let [old, new] = [1, 2].map(|id| Uuid::from_bytes([id; 16]));
@@ -63,8 +63,8 @@ fn recreated_topic_resets_cached_leader_epochs() {
 fn leaderless_partition_triggers_a_metadata_refresh() {
     let mut leaders = Leaders::default();
     leaders.invalidate(&"a".into());
-    learn(&mut leaders, told(1, &[(-1, 5)]));
+    learn(&mut leaders, topic_description(1, &[(-1, 5)]));
     assert!(leaders.is_stale());
-    learn(&mut leaders, told(1, &[(1, 6)]));
+    learn(&mut leaders, topic_description(1, &[(1, 6)]));
     assert!(!leaders.is_stale());
 }

@@ -20,7 +20,7 @@ pub(super) fn handle_response(shared: &Shared, produced: Produced, backoff: &Bac
     let mut state = shared.state();
     match produced.outcome {
         Ok(answer) => {
-            let mut told = by_partition(&state.leaders, answer.response, shared);
+            let mut responses = by_partition(&state.leaders, answer.response, shared);
             for (partition, batch) in produced.batches {
                 let handler = PartitionHandler {
                     shared,
@@ -29,8 +29,8 @@ pub(super) fn handle_response(shared: &Shared, produced: Produced, backoff: &Bac
                     server: &answer.server,
                     backoff,
                 };
-                match told.remove(&handler.partition) {
-                    Some(told) => handler.told(&mut state, batch, told),
+                match responses.remove(&handler.partition) {
+                    Some(response) => handler.handle(&mut state, batch, response),
                     None => handler.handle_missing(&mut state, batch),
                 }
             }
@@ -62,7 +62,7 @@ fn by_partition(
     let nodes = response.node_endpoints.iter();
     let nodes = nodes.map(|node| (node.node_id, node.host.as_str(), node.port));
     shared.client.learned_nodes(nodes);
-    let mut told = HashMap::new();
+    let mut responses = HashMap::new();
     for topic in response.responses {
         let named = (topic.topic_id != Uuid::ZERO).then(|| leaders.named(topic.topic_id));
         let Some(name) = named.unwrap_or(Some(&topic.name)).cloned() else {
@@ -70,10 +70,10 @@ fn by_partition(
         };
         for partition in topic.partition_responses {
             let key = TopicPartition::new(name.clone(), partition.index);
-            told.insert(key, partition);
+            responses.insert(key, partition);
         }
     }
-    told
+    responses
 }
 
 /// The context for handling one partition of a Produce response.
@@ -86,13 +86,14 @@ struct PartitionHandler<'a> {
 }
 
 impl PartitionHandler<'_> {
-    fn told(&self, state: &mut State, mut batch: Batch, told: PartitionProduceResponse) {
-        let code = ErrorCode(told.error_code);
+    fn handle(&self, state: &mut State, mut batch: Batch, response: PartitionProduceResponse) {
+        let code = ErrorCode(response.error_code);
         match code {
             // A duplicate means that an earlier attempt succeeded but its response was lost.
             ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                let offset = (told.base_offset >= 0).then_some(Offset(told.base_offset));
-                let append_time = (told.log_append_time_ms >= 0).then_some(told.log_append_time_ms);
+                let offset = (response.base_offset >= 0).then_some(Offset(response.base_offset));
+                let append_time =
+                    (response.log_append_time_ms >= 0).then_some(response.log_append_time_ms);
                 state.queue(&self.partition).acknowledged(batch.ordinal);
                 self.shared.release(state, &batch);
                 batch.acknowledge(&self.partition, offset, append_time);
@@ -106,7 +107,7 @@ impl PartitionHandler<'_> {
                 if queue.is_lowest(batch.ordinal) {
                     queue.confirm_gap();
                 }
-                self.again(state, batch, told);
+                self.again(state, batch, response);
             }
             ErrorCode::MESSAGE_TOO_LARGE if batch.records() > 1 => {
                 let flush_id = batch.flush_id;
@@ -117,8 +118,8 @@ impl PartitionHandler<'_> {
             code if code.is_retriable() => {
                 batch.may_be_written |= !is_before_the_write(code);
                 let moved = Leadership::from_hint(
-                    told.current_leader.leader_id,
-                    told.current_leader.leader_epoch,
+                    response.current_leader.leader_id,
+                    response.current_leader.leader_epoch,
                 );
                 if code.is_invalid_metadata() && !state.leaders.moved(&self.partition, moved) {
                     state.leaders.invalidate(&self.partition.topic);
@@ -129,41 +130,41 @@ impl PartitionHandler<'_> {
                     state.leaders.invalidate(&self.partition.topic);
                     state.timed_out_leader = Some(self.leader);
                 }
-                self.again(state, batch, told);
+                self.again(state, batch, response);
             }
             _ => {
-                let error = self.refused(&told);
+                let error = self.refused(&response);
                 fail(self.shared, state, &self.partition, batch, &error);
             }
         }
     }
 
-    fn again(&self, state: &mut State, mut batch: Batch, told: PartitionProduceResponse) {
-        batch.last = Some(Box::new(self.refused(&told)));
+    fn again(&self, state: &mut State, mut batch: Batch, response: PartitionProduceResponse) {
+        batch.last = Some(Box::new(self.refused(&response)));
         // Retry without backoff if the response names the new leader (KIP-951).
         let is_led = state.leaders.of(&self.partition).epoch.map(|epoch| epoch.0)
-            == Some(told.current_leader.leader_epoch);
+            == Some(response.current_leader.leader_epoch);
         batch.not_before = (!is_led).then(|| Instant::now() + self.backoff.after(batch.attempts));
         state.again(&self.partition, batch);
     }
 
-    fn refused(&self, told: &PartitionProduceResponse) -> ProduceError {
+    fn refused(&self, response: &PartitionProduceResponse) -> ProduceError {
         ProduceError::Refused {
             partition: self.partition.clone(),
             server: self.server.clone(),
-            code: ErrorCode(told.error_code),
-            message: told.error_message.clone(),
+            code: ErrorCode(response.error_code),
+            message: response.error_message.clone(),
         }
     }
 
     fn handle_missing(&self, state: &mut State, mut batch: Batch) {
         batch.may_be_written = true;
-        let told = PartitionProduceResponse {
+        let response = PartitionProduceResponse {
             error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
             error_message: Some(SmallString::from_static("missing from the response")),
             ..Default::default()
         };
-        self.again(state, batch, told);
+        self.again(state, batch, response);
     }
 }
 

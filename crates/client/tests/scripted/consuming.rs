@@ -176,7 +176,7 @@ fn compares(cluster: &Cluster, end_offset: i64) {
         .broker(2)
         .on(move |_, request: OffsetForLeaderEpochRequest| {
             let asked = &request.topics[0].partitions[0];
-            let told = EpochEndOffset {
+            let result = EpochEndOffset {
                 leader_epoch: asked.leader_epoch,
                 end_offset,
                 ..Default::default()
@@ -184,7 +184,7 @@ fn compares(cluster: &Cluster, end_offset: i64) {
             Reply::Answer(OffsetForLeaderEpochResponse {
                 topics: vec![OffsetForLeaderTopicResult {
                     topic: "a".into(),
-                    partitions: vec![told],
+                    partitions: vec![result],
                     ..Default::default()
                 }],
                 ..Default::default()

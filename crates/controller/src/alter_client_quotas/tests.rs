@@ -101,7 +101,7 @@ fn client_quota_entity_type_must_be_user_client_id_or_ip() {
         assert_eq!(text(&[("ip", right)], &connections), "");
         assert!(text(&[("ip", right)], &rate).starts_with("Invalid configuration key"));
     }
-    for (wrong, told) in [
+    for (wrong, expected) in [
         (&[][..], "Invalid empty client quota entity"),
         (&[("user", Some(""))], "Empty user not supported"),
         (
@@ -118,7 +118,7 @@ fn client_quota_entity_type_must_be_user_client_id_or_ip() {
         ),
     ] {
         assert!(
-            text(wrong, &connections).starts_with(told),
+            text(wrong, &connections).starts_with(expected),
             "wrong error message for the invalid quota entity {wrong:?}"
         );
     }
@@ -126,7 +126,7 @@ fn client_quota_entity_type_must_be_user_client_id_or_ip() {
 
 #[test]
 fn quota_values_must_be_positive_and_fit_their_type() {
-    for (key, value, told) in [
+    for (key, value, expected) in [
         (RATE, 5.0, ""),
         (
             RATE,
@@ -156,7 +156,7 @@ fn quota_values_must_be_positive_and_fit_their_type() {
     ] {
         assert_eq!(
             text(&[ALICE], &[(key, Some(value))]),
-            told,
+            expected,
             "wrong validation result for quota {key} with value {value}"
         );
     }
@@ -190,7 +190,7 @@ fn duplicate_quota_entities_and_keys_are_rejected() {
         .map(|entry| ErrorCode(entry.error_code));
     assert!(codes.eq([ErrorCode::INVALID_REQUEST, ErrorCode::NONE]));
     assert_eq!(decision.records.len(), 1);
-    let told = text(&[ALICE], &[(RATE, Some(5.0)), (RATE, None)]);
+    let message = text(&[ALICE], &[(RATE, Some(5.0)), (RATE, None)]);
     let expected = "Ignoring duplicate entity ClientQuotaEntity(entries={user=alice})";
-    assert_eq!(told, expected);
+    assert_eq!(message, expected);
 }

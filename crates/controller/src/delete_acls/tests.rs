@@ -104,15 +104,15 @@ fn delete_acls_and_describe_acls_filters_match_the_reference_model() {
         for (filter, result) in filters.iter().zip(&decision.response.filter_results) {
             let meant = (1u8..).zip(&acls).filter(|(_, acl)| is_meant(filter, acl));
             let meant: Vec<_> = meant.map(|(number, acl)| (number, matching(acl))).collect();
-            let told: Vec<_> = meant.iter().map(|(_, acl)| acl.clone()).collect();
+            let expected_acls: Vec<_> = meant.iter().map(|(_, acl)| acl.clone()).collect();
             assert_eq!(
-                result.matching_acls, told,
+                result.matching_acls, expected_acls,
                 "DeleteAcls matched the wrong ACLs for {filter:?}"
             );
-            assert!(told.iter().all(|acl| acl.error_message.is_none()));
+            assert!(expected_acls.iter().all(|acl| acl.error_message.is_none()));
             assert_eq!(
                 described(&fixture, filter),
-                told.len(),
+                expected_acls.len(),
                 "DescribeAcls returned the wrong number of ACLs for {filter:?}"
             );
             expected.extend(

@@ -38,8 +38,8 @@ fn describe_acls_groups_acls_by_resource() {
         };
         fixture.apply(acl.to_record(Uuid::from_bytes([number; 16])));
     }
-    let told = ask(&fixture, 1, true);
-    let resources = told.resources.iter();
+    let response = ask(&fixture, 1, true);
+    let resources = response.resources.iter();
     let resources = resources.map(|resource| (&*resource.resource_name, resource.acls.len()));
     assert!(resources.eq([("t", 1), ("u", 2)]));
     assert_eq!(ask(&fixture, 3, true).resources, []);

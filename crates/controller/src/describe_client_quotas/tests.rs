@@ -69,8 +69,8 @@ fn describe_client_quotas_returns_the_entities_that_match_the_filter() {
         1
     );
     assert_eq!(count(vec![component("ip", 2, None)], false), 1);
-    let told = ask(&fixture, vec![component("client-id", 1, None)], false);
-    let entry = &told.entries.unwrap()[0];
+    let response = ask(&fixture, vec![component("client-id", 1, None)], false);
+    let entry = &response.entries.unwrap()[0];
     assert_eq!(
         (entry.entity[0].entity_name.as_ref(), entry.values[0].value),
         (None, 5.0)
@@ -81,9 +81,9 @@ fn describe_client_quotas_returns_the_entities_that_match_the_filter() {
 fn invalid_quota_filters_are_rejected() {
     let fixture = cluster();
     let code = |components| {
-        let told = ask(&fixture, components, false);
-        assert_eq!(told.entries, None);
-        ErrorCode(told.error_code)
+        let response = ask(&fixture, components, false);
+        assert_eq!(response.entries, None);
+        ErrorCode(response.error_code)
     };
     let any = |kind| component(kind, 2, None);
     let invalid = ErrorCode::INVALID_REQUEST;

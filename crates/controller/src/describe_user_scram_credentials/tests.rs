@@ -28,7 +28,7 @@ fn each_scram_user_is_described_once_with_its_credentials() {
             ..Default::default()
         };
         let results = describe_user_scram_credentials(&fixture.view(), &request).results;
-        let told = results.iter().map(|result| {
+        let described = results.iter().map(|result| {
             let mechanisms = result.credential_infos.iter().map(|info| info.mechanism);
             let mechanisms: Vec<_> = mechanisms.collect();
             (
@@ -37,7 +37,7 @@ fn each_scram_user_is_described_once_with_its_credentials() {
                 mechanisms,
             )
         });
-        told.collect::<Vec<_>>()
+        described.collect::<Vec<_>>()
     };
     let all = [("a", vec![1, 2]), ("b", vec![1])];
     let all = all.map(|(user, mechanisms)| (user.to_owned(), ErrorCode::NONE, mechanisms));

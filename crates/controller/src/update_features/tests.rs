@@ -127,34 +127,34 @@ fn update_features_returns_per_feature_results_only_before_v2() {
 #[test]
 fn update_features_rejects_invalid_upgrades_and_downgrades() {
     let fixture = cluster(33);
-    let told = |feature, level, kind, part: &str| {
+    let assert_rejected = |feature, level, kind, part: &str| {
         let text = refused(&fixture, feature, level, kind);
         assert!(
             text.contains(part),
             "unexpected UpdateFeatures error message: {text}"
         );
     };
-    told(MV, 32, UPGRADE, "without setting the upgrade type");
-    told(MV, 32, SAFE_DOWNGRADE, "might delete metadata information");
-    told(MV, 32, UNSAFE_DOWNGRADE, "not supported in this version");
-    told(
+    assert_rejected(MV, 32, UPGRADE, "without setting the upgrade type");
+    assert_rejected(MV, 32, SAFE_DOWNGRADE, "might delete metadata information");
+    assert_rejected(MV, 32, UNSAFE_DOWNGRADE, "not supported in this version");
+    assert_rejected(
         MV,
         34,
         UPGRADE,
         "Local controller 100 only supports versions 7-33",
     );
-    told(MV, -1, UPGRADE, "less than 0");
-    told(MV, 33, 0, "upgrade type");
-    told(MV, 33, 4, "upgrade type");
-    told(
+    assert_rejected(MV, -1, UPGRADE, "less than 0");
+    assert_rejected(MV, 33, 0, "upgrade type");
+    assert_rejected(MV, 33, 4, "upgrade type");
+    assert_rejected(
         "group.version",
         1,
         SAFE_DOWNGRADE,
         "Can't downgrade to a newer version",
     );
-    told("no.such", 1, UPGRADE, "does not support this feature");
-    told("no.such", 0, UPGRADE, "not found");
-    told("kraft.version", 0, SAFE_DOWNGRADE, "Can't downgrade");
+    assert_rejected("no.such", 1, UPGRADE, "does not support this feature");
+    assert_rejected("no.such", 0, UPGRADE, "not found");
+    assert_rejected("kraft.version", 0, SAFE_DOWNGRADE, "Can't downgrade");
     let same = decide(&fixture, vec![update("kraft.version", 1, UPGRADE)]);
     assert_eq!((same.response.error_code, same.records.len()), (0, 0));
     // The record format is the same at both levels.

@@ -221,7 +221,7 @@ fn flip_all(log: &Written, known: Known, options: LogOptions) {
                         header,
                         "{case}: recovery must keep a batch with an undetectable bit flip"
                     );
-                    // Who may have it from a leader is told.
+                    // Recovery reports the suspect offset, so that a follower can refetch the batch.
                     let was = log.batches[place].header().base_offset;
                     let has_moved = header.base_offset != was;
                     assert_eq!(

@@ -86,7 +86,7 @@ fn log_of_epochs(dir: &MemDir) {
 #[test]
 fn metadata_log_fails_to_open_if_its_segments_are_lost_but_its_epoch_checkpoint_remains() {
     let is_segment = |name: &String| name.ends_with(".log");
-    let told = |dir: &MemDir, recover| match open(dir, VOTER, recover).map(|_| ()) {
+    let open_error = |dir: &MemDir, recover| match open(dir, VOTER, recover).map(|_| ()) {
         Err(refused @ LogError::Emptied { .. }) => refused.to_string(),
         other => panic!("expected LogError::Emptied, got {other:?}"),
     };
@@ -103,7 +103,7 @@ fn metadata_log_fails_to_open_if_its_segments_are_lost_but_its_epoch_checkpoint_
                     began at offset 2: records have been lost. Nothing was changed.";
         // Also the second time: the first has not changed what tells of it.
         for _ in 0..2 {
-            let refused = told(&dir, Recover::All);
+            let refused = open_error(&dir, Recover::All);
             assert!(
                 refused.contains(text),
                 "error must report that the log's records were lost: {refused}"
@@ -111,7 +111,7 @@ fn metadata_log_fails_to_open_if_its_segments_are_lost_but_its_epoch_checkpoint_
         }
         // Records may have followed the snapshot, in its own epoch too.
         for snapshot_end in 1..=3 {
-            told(&dir, Recover::From(Offset(snapshot_end)));
+            open_error(&dir, Recover::From(Offset(snapshot_end)));
         }
     }
     // Retention has deleted every record.

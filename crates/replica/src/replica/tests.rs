@@ -206,7 +206,7 @@ fn lagging_follower_leaves_the_isr_once_alter_partition_succeeds() {
     replica.isr_answered(ProposalId(1), Ok(committed), late, &AllUp);
     assert_eq!(outputs(&mut replica), [Output::HighWatermark(Offset(1))]);
     assert_eq!(replica.partition_epoch(), PartitionEpoch(9));
-    // What the metadata log told before the answer is passed over.
+    // A metadata update that is older than the AlterPartition response is ignored.
     assert!(!replica.update(&partition(0, 5, 8, &[0, 1, 2]), late, &AllUp));
 }
 

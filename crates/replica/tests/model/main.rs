@@ -59,8 +59,8 @@ proptest! {
     }
 }
 
-/// The answer of the controller was here before the metadata log told the same: what was asked for
-/// after it may still be carried out, so it counts.
+/// The controller's response arrives before the metadata log reports the same change. An ISR change
+/// requested after that response may still be committed, so its pending member counts.
 #[test]
 fn pending_isr_member_still_holds_back_the_high_watermark_after_a_redundant_metadata_update() {
     let mut world = World::new();

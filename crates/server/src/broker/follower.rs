@@ -20,7 +20,7 @@ pub(super) struct Follower {
     delta: MetadataDelta,
     /// The last published image.
     image: Arc<Image>,
-    told: Option<(Offset, i16)>,
+    last_published: Option<(Offset, i16)>,
 }
 
 impl Follower {
@@ -60,11 +60,11 @@ impl Follower {
     /// Publishes the current metadata image and its delta to the rest of the broker through `feed`.
     /// Does nothing while a metadata transaction is open.
     pub(super) fn publish(&mut self, kraft_version: i16, feed: &Feed) {
-        let is_told = self.told == Some((self.end, kraft_version));
-        if is_told || self.loader.in_transaction() || self.end == Offset(0) {
+        let is_published = self.last_published == Some((self.end, kraft_version));
+        if is_published || self.loader.in_transaction() || self.end == Offset(0) {
             return;
         }
-        self.told = Some((self.end, kraft_version));
+        self.last_published = Some((self.end, kraft_version));
         if !self.delta.is_empty() {
             self.image = Arc::new(self.loader.image().clone());
         }

@@ -55,7 +55,7 @@ impl Answers {
 
     /// Checks a controller response against the committed metadata. `arrived` is the metadata log
     /// end offset when the request arrived.
-    pub(crate) fn told(
+    pub(crate) fn check_response(
         &mut self,
         ask: &Request,
         reply: &Response,
@@ -109,14 +109,14 @@ impl Answers {
                 .topics
                 .iter()
                 .zip(&response.responses)
-                .all(|(asked, told)| {
+                .all(|(asked, topic)| {
                     asked
                         .partitions
                         .iter()
-                        .zip(&told.partitions)
-                        .all(|(asked, told_one)| {
-                            told_one.error_code != 0
-                                || by_name(model, &told.name).is_none_or(|(id, _)| {
+                        .zip(&topic.partitions)
+                        .all(|(asked, result)| {
+                            result.error_code != 0
+                                || by_name(model, &topic.name).is_none_or(|(id, _)| {
                                     reassigned(
                                         place(id, asked.partition_index),
                                         asked,
@@ -193,15 +193,15 @@ fn altered(
             .zip(&response.topics)
             .all(|(_, topic)| {
                 let good = topic.partitions.iter().filter(|p| p.error_code == 0);
-                good.into_iter().all(|told| {
+                good.into_iter().all(|result| {
                     let history = model
                         .history
-                        .get(&place(topic.topic_id, told.partition_index));
+                        .get(&place(topic.topic_id, result.partition_index));
                     history.is_some_and(|history| {
                         history.iter().any(|(_, state)| {
-                            state.partition_epoch == told.partition_epoch
-                                && state.leader_epoch == told.leader_epoch
-                                && *state.isr == *told.isr
+                            state.partition_epoch == result.partition_epoch
+                                && state.leader_epoch == result.leader_epoch
+                                && *state.isr == *result.isr
                         })
                     })
                 })
@@ -216,8 +216,8 @@ fn elected(response: &ElectLeadersResponse, arrived: Offset, model: &Model) -> b
             return true;
         };
         let good = topic.partition_result.iter().filter(|p| p.error_code == 0);
-        good.into_iter().all(|told| {
-            let history = model.history.get(&place(id, told.partition_id));
+        good.into_iter().all(|result| {
+            let history = model.history.get(&place(id, result.partition_id));
             history.is_some_and(|history| history.iter().any(|(at, _)| *at >= arrived))
                 || arrived_before_topic(model, id, arrived)
         })
@@ -252,11 +252,11 @@ fn reassigned(place: Place, asked: &ReassignablePartition, arrived: Offset, mode
 /// some point during the request. Every reassignment that was active for the whole request must be
 /// listed.
 fn listed(response: &ListPartitionReassignmentsResponse, arrived: Offset, model: &Model) -> bool {
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     for topic in &response.topics {
         for partition in &topic.partitions {
             let key = (&*topic.name, partition.partition_index);
-            told.insert(
+            reported.insert(
                 key,
                 (&*partition.adding_replicas, &*partition.removing_replicas),
             );
@@ -272,7 +272,7 @@ fn listed(response: &ListPartitionReassignmentsResponse, arrived: Offset, model:
             return true;
         };
         let mut states = history[first..].iter().map(|(_, state)| state);
-        match told.get(&(name.as_str(), place.index.0)) {
+        match reported.get(&(name.as_str(), place.index.0)) {
             Some((adding, removing)) => {
                 states.any(|state| *state.adding == **adding && *state.removing == **removing)
             }

@@ -30,7 +30,7 @@ struct Partition {
     /// The last committed sequence number of each producer id.
     sequences: BTreeMap<i64, i32>,
     /// The high watermark returned to clients, with its leader epoch.
-    told: (LeaderEpoch, Offset),
+    reported: (LeaderEpoch, Offset),
     /// The first leader epoch whose writes must survive. Earlier writes may have been lost in an
     /// unclean election.
     from_epoch: LeaderEpoch,
@@ -160,10 +160,10 @@ impl Data {
 
     /// The partition's high watermark that was last returned to a client. Returns 0 if the records
     /// of leader epoch `epoch` are allowed to be lost, as after an unclean election.
-    pub(crate) fn told(&self, place: Place, epoch: LeaderEpoch) -> Offset {
+    pub(crate) fn reported_high_watermark(&self, place: Place, epoch: LeaderEpoch) -> Offset {
         let partition = self.partitions.get(&place);
-        let told = partition.filter(|partition| partition.counts(epoch));
-        told.map_or(Offset(0), |partition| partition.told.1)
+        let partition = partition.filter(|partition| partition.counts(epoch));
+        partition.map_or(Offset(0), |partition| partition.reported.1)
     }
 
     /// Checks that the high watermark visible to clients never decreases.
@@ -178,16 +178,16 @@ impl Data {
         self.committed(place, by, log, end)?;
         let partition = self.partitions.entry(place).or_default();
         let (broker, epoch) = by;
-        let (told_in, told) = partition.told;
-        if !partition.counts(epoch) || epoch < told_in {
+        let (last_epoch, last_end) = partition.reported;
+        if !partition.counts(epoch) || epoch < last_epoch {
             return Ok(());
         }
-        partition.told = (epoch, end);
+        partition.reported = (epoch, end);
         match refused {
-            None if end >= told => Ok(()),
+            None if end >= last_end => Ok(()),
             refused => Err(format!(
                 "{place}: the readable log ends at {end} with {broker} in epoch {epoch}, and \
-                 ended at {told} in {told_in}: {refused:?}"
+                 ended at {last_end} in {last_epoch}: {refused:?}"
             )),
         }
     }

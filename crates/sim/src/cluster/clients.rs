@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Handles an admin response or timeout.
-    pub(super) fn client_told(&mut self, ticket: u64, reply: Option<Response>) {
+    pub(super) fn handle_admin_response(&mut self, ticket: u64, reply: Option<Response>) {
         if let Some(asked) = self.client.open.remove(&ticket) {
             self.client.controller = match reply {
                 None | Some(Response::NotController) => None,

@@ -410,7 +410,7 @@ impl Cluster {
             self.log(Some(id), &abbreviate(&line));
         }
         self.answers
-            .told(request, &response, base, &self.truth.model)?;
+            .check_response(request, &response, base, &self.truth.model)?;
         self.reply_to(id, inbound.from, inbound.ticket, response);
         Ok(())
     }

@@ -149,10 +149,10 @@ impl Cluster {
                 self.receive_request(to, from, ticket, ask);
             }
             Mail::Response { to, ticket, reply } => match to {
-                Party::Client => self.client_told(ticket, reply),
+                Party::Client => self.handle_admin_response(ticket, reply),
                 Party::Broker { id, generation, .. } => {
                     if self.nodes[&id].generation == generation && self.nodes[&id].raft.is_some() {
-                        self.broker_told(id, ticket, reply);
+                        self.handle_controller_response(id, ticket, reply);
                     }
                 }
             },
@@ -181,7 +181,7 @@ impl Cluster {
                 partitions,
             } => {
                 if self.is_up(to) && self.nodes[&to].generation == generation {
-                    self.fetch_told(to, from, partitions);
+                    self.handle_fetch_response(to, from, partitions);
                 }
             }
             Mail::Produce {
@@ -199,7 +199,7 @@ impl Cluster {
                 header,
                 epoch,
                 result,
-            } => self.produce_told(place, &header, epoch, result),
+            } => self.handle_produce_response(place, &header, epoch, result),
             Mail::Read { to, place, epoch } => {
                 if self.is_up(to) && self.connects(CLIENT, to) {
                     self.read_asked(to, place, epoch);

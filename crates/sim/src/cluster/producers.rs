@@ -138,7 +138,7 @@ impl Cluster {
     }
 
     /// Handles a produce response.
-    pub(super) fn produce_told(
+    pub(super) fn handle_produce_response(
         &mut self,
         place: Place,
         header: &BatchHeader,

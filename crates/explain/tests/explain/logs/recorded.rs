@@ -266,7 +266,7 @@ fn damaged_producer_snapshots_and_indexes_are_detected() {
 /// If the topic is not specified, it is inferred from the segment's records.
 #[test]
 fn internal_topic_of_a_log_segment_is_inferred_from_its_records() {
-    let mut told = 0;
+    let mut inferred = 0;
     for file in segments() {
         let guess = Contents::guess(&file.bytes);
         // A segment with only control records does not identify its topic.
@@ -275,11 +275,11 @@ fn internal_topic_of_a_log_segment_is_inferred_from_its_records() {
             "{}: wrong internal topic inferred from the records: {guess:?}",
             file.place
         );
-        told += usize::from(guess != Contents::Opaque);
+        inferred += usize::from(guess != Contents::Opaque);
     }
     assert!(
-        told >= 5,
-        "internal topic was inferred for only {told} log segments, expected at least 5"
+        inferred >= 5,
+        "internal topic was inferred for only {inferred} log segments, expected at least 5"
     );
     assert_eq!(Contents::guess(b""), Contents::Opaque);
     assert_eq!(

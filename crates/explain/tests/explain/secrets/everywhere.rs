@@ -137,7 +137,7 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
         Direction::Request => decode::request(bytes, options),
         Direction::Response => decode::response(bytes, api, options),
     };
-    for (options, is_told) in [(DEFAULT, false), (SHOW, true)] {
+    for (options, is_revealed) in [(DEFAULT, false), (SHOW, true)] {
         let ask = Ask {
             api: (direction == Direction::Response).then_some(api),
             form: Some(Form::Frames),
@@ -152,7 +152,7 @@ fn check_frame(bytes: &Bytes, api: ApiVersion, direction: Direction, place: &str
         );
         assert_eq!(
             all_tell(bytes, &ask, &tree),
-            [is_told; 3],
+            [is_revealed; 3],
             "{place}: output must contain the secret only if redaction is disabled"
         );
     }
@@ -172,12 +172,12 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
     connection.send(true, request, 1448);
     connection.send(false, response, 1448);
     let file = Bytes::from(pcap(&connection.close()));
-    for (options, is_told) in [(DEFAULT, false), (SHOW, true)] {
+    for (options, is_revealed) in [(DEFAULT, false), (SHOW, true)] {
         let mut capture = Capture::new(capture::Options {
             keeps_bytes: true,
             ..Default::default()
         });
-        let mut told = [false; 2];
+        let mut revealed = [false; 2];
         let mut sink = |event| {
             if let Event::Message(message) = event {
                 let tree = message.explain(&options).unwrap();
@@ -186,8 +186,8 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
                     "{place}: unexpected decode errors: {:?}",
                     tree.problems
                 );
-                told[0] |= tree_tells(&tree)[0];
-                told[1] |= tells(&json::captured(&message, &tree).to_string());
+                revealed[0] |= tree_tells(&tree)[0];
+                revealed[1] |= tells(&json::captured(&message, &tree).to_string());
             }
         };
         capture.push(&file, &mut sink).unwrap();
@@ -202,8 +202,8 @@ fn check_capture(request: &[u8], response: &[u8], place: &str) {
         };
         let page = page_tells(&page(file.clone(), &ask).html);
         assert_eq!(
-            [told[0], told[1], page],
-            [is_told; 3],
+            [revealed[0], revealed[1], page],
+            [is_revealed; 3],
             "{place}: capture output must contain the secret only if redaction is disabled"
         );
         let lines = [
@@ -300,22 +300,22 @@ fn log_tells(bytes: &Bytes, options: &Options) -> [bool; 4] {
     if let Some(Tail::Cut { piece, .. }) = cutter.finish() {
         pieces.push((piece.bytes, true));
     }
-    let mut told = [false; 4];
+    let mut revealed = [false; 4];
     for (bytes, is_cut) in pieces {
         if let Ok(batch) = Batch::new(bytes.clone(), Contents::Metadata, is_cut) {
             let read = batch.entries(options, &mut |entry| {
-                told[0] |= tells(&text::log_entry(&batch, &entry, Default::default()));
-                told[1] |= tells(&json::log_entry(&batch, &entry, 0).to_string());
+                revealed[0] |= tells(&text::log_entry(&batch, &entry, Default::default()));
+                revealed[1] |= tells(&json::log_entry(&batch, &entry, 0).to_string());
                 Ok::<(), ()>(())
             });
             assert!(read.is_ok());
         }
         let tree = decode::records(bytes, Contents::Metadata, options);
         let [text, json] = tree_tells(&tree);
-        told[2] |= text;
-        told[3] |= json;
+        revealed[2] |= text;
+        revealed[3] |= json;
     }
-    told
+    revealed
 }
 
 #[test]
@@ -333,10 +333,10 @@ fn secrets_in_metadata_records_are_redacted() {
             for compression in Compression::ALL {
                 let bytes = batch(&value, compression);
                 let place = format!("{name} v{version}, {compression}");
-                for (options, is_told) in [(DEFAULT, false), (SHOW, true)] {
+                for (options, is_revealed) in [(DEFAULT, false), (SHOW, true)] {
                     assert_eq!(
                         log_tells(&bytes, &options),
-                        [is_told; 4],
+                        [is_revealed; 4],
                         "{place}: log output must contain the secret only if redaction is disabled"
                     );
                     let ask = Ask {
@@ -347,7 +347,7 @@ fn secrets_in_metadata_records_are_redacted() {
                     let html = page(bytes.clone(), &ask).html;
                     assert_eq!(
                         page_tells(&html),
-                        is_told,
+                        is_revealed,
                         "{place}: HTML must contain the secret only if redaction is disabled"
                     );
                 }

@@ -167,14 +167,14 @@ impl LifecycleManager {
         let begun = Instant::now();
         let deadline = begun + self.registration_timeout;
         let mut refused: Option<ErrorCode> = None;
-        let mut is_told = false;
+        let mut has_warned = false;
         loop {
             let answer = {
                 let mut answer = pin!(self.channel.send(&self.registration, deadline));
                 tokio::select! {
                     answer = &mut answer => answer,
-                    () = sleep_until(begun + WARN_AFTER), if !is_told => {
-                        is_told = true;
+                    () = sleep_until(begun + WARN_AFTER), if !has_warned => {
+                        has_warned = true;
                         self.warn_unregistered(refused);
                         answer.await
                     }

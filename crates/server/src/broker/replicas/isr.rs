@@ -60,8 +60,8 @@ pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedRec
             return;
         };
         let answer = send_batch(&shared, &batch).await;
-        let told = tokio::task::spawn_blocking(move || apply_results(&shared, batch, answer));
-        let _ = told.await;
+        let task = tokio::task::spawn_blocking(move || apply_results(&shared, batch, answer));
+        let _ = task.await;
     }
 }
 

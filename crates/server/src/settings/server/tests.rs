@@ -73,8 +73,8 @@ fn combined_node_reads_broker_and_controller_settings_from_one_file() {
         &controller.controller.properties,
         &broker.configs.properties,
     ] {
-        let told = |key: &str| properties.get(key).map(String::as_str);
-        assert_eq!(told("log.retention.hours"), Some("1"));
+        let property = |key: &str| properties.get(key).map(String::as_str);
+        assert_eq!(property("log.retention.hours"), Some("1"));
     }
 }
 

@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Handles a fetch response.
-    pub(in crate::cluster) fn fetch_told(
+    pub(in crate::cluster) fn handle_fetch_response(
         &mut self,
         id: BrokerId,
         from: BrokerId,
@@ -172,7 +172,7 @@ impl Cluster {
             true => Ok(replica.log().high_watermark()),
             false => replica.latest_offset(Some(isolation), Some(epoch)),
         };
-        let told = self.truth.data.told(place, epoch);
+        let reported = self.truth.data.reported_high_watermark(place, epoch);
         let Some((hosted, _)) = self.brokers.get_mut(&id).and_then(|b| b.online(place)) else {
             return;
         };
@@ -185,9 +185,9 @@ impl Cluster {
         };
         let position = FetchPosition {
             current_leader_epoch: Some(epoch),
-            offset: told,
+            offset: reported,
             last_fetched_epoch: None,
-            log_start: told,
+            log_start: reported,
         };
         let reader = Reader::Consumer {
             isolation,

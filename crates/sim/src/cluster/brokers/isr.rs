@@ -101,10 +101,12 @@ fn by_place(
     }
     let topics = response.topics.into_iter();
     let found = topics.flat_map(|topic| {
-        topic
-            .partitions
-            .into_iter()
-            .map(move |told| (checker::place(topic.topic_id, told.partition_index), told))
+        topic.partitions.into_iter().map(move |result| {
+            (
+                checker::place(topic.topic_id, result.partition_index),
+                result,
+            )
+        })
     });
     Ok(found.collect())
 }

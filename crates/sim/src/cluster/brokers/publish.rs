@@ -43,7 +43,8 @@ impl Cluster {
                 let hosted = broker.replicas.get(&place);
                 let running = hosted.and_then(|hosted| hosted.running.as_ref());
                 let is_known = running.is_some_and(|running| {
-                    running.told == partition.partition_epoch() && running.settings == settings
+                    running.applied_epoch == partition.partition_epoch()
+                        && running.settings == settings
                 });
                 if !is_known {
                     let partition = partition.clone();
@@ -72,14 +73,14 @@ impl Cluster {
             partition,
             settings,
         } = news;
-        let Some(is_told) = self.open(id, place, &partition, settings) else {
+        let Some(is_applied) = self.open(id, place, &partition, settings) else {
             return;
         };
         let partition = self.with_flaw_of_broker(id, partition);
         let began = self.with_replica(id, place, |_, replica, now, brokers| {
             let before = (replica.role(), replica.leader_epoch());
             replica.set_settings(settings);
-            if !is_told {
+            if !is_applied {
                 replica.update(&partition, now, brokers);
             }
             let after = (replica.role(), replica.leader_epoch());
@@ -118,10 +119,10 @@ impl Cluster {
             broker.replicas.insert(place, hosted);
         }
         let (hosted, _) = broker.online(place)?;
-        let told = partition.partition_epoch();
+        let epoch = partition.partition_epoch();
         if let Some(running) = &mut hosted.running {
             running.settings = settings;
-            return Some(std::mem::replace(&mut running.told, told) == told);
+            return Some(std::mem::replace(&mut running.applied_epoch, epoch) == epoch);
         }
         let mut replica = hosted.log.open(id, settings);
         if forgets {
@@ -130,7 +131,7 @@ impl Cluster {
         hosted.running = Some(Running {
             replica,
             settings,
-            told,
+            applied_epoch: epoch,
             waiting: Default::default(),
             proposal: None,
         });
@@ -140,8 +141,8 @@ impl Cluster {
 
     /// Injects the fault in which a broker acts as leader without being elected.
     fn with_flaw_of_broker(&mut self, id: BrokerId, partition: Partition) -> Partition {
-        let is_told = self.broker_plan().flaw == Some(Flaw::LeadsUninvited);
-        if !is_told || self.rng.u8(..8) > 0 {
+        let has_flaw = self.broker_plan().flaw == Some(Flaw::LeadsUninvited);
+        if !has_flaw || self.rng.u8(..8) > 0 {
             return partition;
         }
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0).collect();

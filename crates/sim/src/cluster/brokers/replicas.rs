@@ -249,7 +249,7 @@ impl Cluster {
         let header = *sent.header();
         if result == Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) {
             // Earlier batches may be acknowledged while this response is in flight.
-            return self.produce_told(place, &header, epoch, result);
+            return self.handle_produce_response(place, &header, epoch, result);
         }
         self.post_to_client(
             id,

@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Handles a controller response or timeout.
-    pub(in crate::cluster) fn broker_told(
+    pub(in crate::cluster) fn handle_controller_response(
         &mut self,
         id: BrokerId,
         ticket: u64,

@@ -154,12 +154,14 @@ impl Cluster {
         let replicas = Replicas::open(opening).unwrap();
         let (closing, is_closing) = watch::channel(false);
         let address = bound.address();
-        let (told, mut news) = mpsc::unbounded_channel();
+        let (sender, mut news) = mpsc::unbounded_channel();
         let epoch = {
             let mut inner = self.controller.inner();
-            told.send((inner.published(), MetadataDelta::All)).unwrap();
+            sender
+                .send((inner.published(), MetadataDelta::All))
+                .unwrap();
             inner.brokers.retain(|(other, _)| *other != id);
-            inner.brokers.push((id, told));
+            inner.brokers.push((id, sender));
             inner.end
         };
         self.controller.write(&[register(id, epoch, address)]);

@@ -77,12 +77,12 @@ impl Controller {
         }
         let news = (inner.published(), delta);
         let Inner { brokers, held, .. } = &mut *inner;
-        brokers.retain(|(id, told)| match held.get_mut(id) {
+        brokers.retain(|(id, sender)| match held.get_mut(id) {
             Some(held) => {
                 held.push(news.clone());
                 true
             }
-            None => told.send(news.clone()).is_ok(),
+            None => sender.send(news.clone()).is_ok(),
         });
     }
 
@@ -96,9 +96,9 @@ impl Controller {
         let mut inner = self.inner();
         let held = inner.held.remove(&id).unwrap();
         let mut brokers = inner.brokers.iter();
-        let (_, told) = brokers.find(|(broker, _)| *broker == id).unwrap();
+        let (_, sender) = brokers.find(|(broker, _)| *broker == id).unwrap();
         for news in held {
-            told.send(news).unwrap();
+            sender.send(news).unwrap();
         }
     }
 

@@ -239,18 +239,18 @@ async fn fetch_with_a_newer_leader_epoch_is_delayed_until_the_leader_learns_that
     let unknown = ErrorCode::UNKNOWN_LEADER_EPOCH.0;
     let mut epoch = 1;
     let mut asked = following(1, 1);
-    let told = loop {
+    let codes = loop {
         let mut early = within(asked, &session, epoch);
         early.max_wait_ms = 20;
-        let told = error(&follow(&cluster, early).await);
+        let codes = error(&follow(&cluster, early).await);
         epoch += 1;
-        if !told.is_empty() {
-            break told;
+        if !codes.is_empty() {
+            break codes;
         }
         // The fetch was recalled early, because broker 1 just became leader.
         asked = nothing_new();
     };
-    assert_eq!(told, [(1, unknown)]);
+    assert_eq!(codes, [(1, unknown)]);
     // Another partition's records are returned immediately, without this partition.
     produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
     let answer = follow(&cluster, within(nothing_new(), &session, epoch)).await;
@@ -262,18 +262,18 @@ async fn fetch_with_a_newer_leader_epoch_is_delayed_until_the_leader_learns_that
     let waits = follow(&cluster, within(next, &session, epoch));
     // The fetch is polled first, so it is waiting when the election happens.
     let (answer, ()) = tokio::join!(biased; waits, elects);
-    let mut told = error(&answer);
-    while !told.iter().any(|(index, _)| *index == 1) {
+    let mut codes = error(&answer);
+    while !codes.iter().any(|(index, _)| *index == 1) {
         assert!(
-            told.iter().all(|(_, code)| *code == 0),
-            "the follower fetch must return no partition errors: {told:?}"
+            codes.iter().all(|(_, code)| *code == 0),
+            "the follower fetch must return no partition errors: {codes:?}"
         );
         epoch += 1;
-        told = error(&follow(&cluster, within(nothing_new(), &session, epoch)).await);
+        codes = error(&follow(&cluster, within(nothing_new(), &session, epoch)).await);
     }
     assert!(
-        told.contains(&(1, 0)),
-        "partition 1 must be returned without an error: {told:?}"
+        codes.contains(&(1, 0)),
+        "partition 1 must be returned without an error: {codes:?}"
     );
     // The same outside of a session.
     let mut waiting = following(1, 2);
