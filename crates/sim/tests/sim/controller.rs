@@ -442,5 +442,5 @@ fn simulator_accepts_repeated_broker_registrations_and_rejected_isr_expansions()
 /// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
 #[test]
 fn cluster_recovers_although_removed_voters_keep_bumping_the_quorum_epoch() {
-    hold(Plan::controller, 2_123..2_124);
+    run(Plan::controller(2_123)).unwrap();
 }
