@@ -69,7 +69,7 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             format!("broker {id} is starting"),
             format!(
                 "run 'klamm check --wait 10m'; if broker {id} stays fenced, read its log and the \
-                 controller's"
+                 controller's, which may have fenced it as hung"
             ),
         ),
         Cause::BrokerFaulty(id, status) => {
