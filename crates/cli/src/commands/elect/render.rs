@@ -7,7 +7,9 @@ use serde::Serialize;
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
-use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, wrapped};
+use crate::ui::table::{
+    Align, Cell, Look, Style, Table, closing, first_rows, plural, printable, wrapped,
+};
 
 use super::advice::advice;
 use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
@@ -29,7 +31,7 @@ pub(crate) fn results(report: &Report, format: Format, look: Look) -> String {
 fn table(report: &Report, look: Look) -> String {
     let mut out = String::new();
     if !report.rows.is_empty() {
-        out.push_str(&partitions(report, look));
+        out.push_str(&first_rows(partitions(report, look), look));
         out.push('\n');
     }
     if let Some(brokers) = report
@@ -71,7 +73,10 @@ pub(crate) fn preview(mut forecast: Report, look: Look) -> String {
         out.push_str(&partitions(&forecast, look));
     }
     if omitted > 0 {
-        let _ = writeln!(out, "and {omitted} more (--dry-run lists them all)");
+        let _ = writeln!(
+            out,
+            "and {omitted} more (--dry-run --output plain lists them all)"
+        );
     }
     format!("{out}Forecast: {elected} of {total} would get a leader.")
 }

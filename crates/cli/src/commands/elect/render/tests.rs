@@ -309,3 +309,18 @@ fn election_report_lists_at_most_ten_partitions_per_error() {
     );
     assert!(text.contains("  a-9\n  and 3 more\n"), "{text}");
 }
+
+#[test]
+fn long_election_table_shows_its_first_rows_and_the_totals_on_a_terminal() {
+    let report = report(Vec::from_iter(
+        (0..40).map(|n| row("a", n, Outcome::Changed, 2, 1)),
+    ));
+    let terminal = Look {
+        width: Some(80),
+        ..Look::default()
+    };
+    let text = results(&report, Format::Table, terminal);
+    assert!(text.contains("and 10 more rows"), "{text}");
+    assert!(text.ends_with(&summary(&report, terminal)), "{text}");
+    assert!(results(&report, Format::Table, Look::default()).contains("a-39"));
+}
