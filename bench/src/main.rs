@@ -20,9 +20,10 @@ mod toolkit;
 mod topics;
 mod usage;
 
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use klamm_harness::Program;
 use klamm_testkit::Client;
 use tokio::runtime::{Builder, Runtime};
@@ -98,7 +99,8 @@ fn main() -> ExitCode {
     if let Some(status) = process::run_as_measuring_parent() {
         return status;
     }
-    let cli = Cli::parse();
+    let matches = Cli::command().get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let mut report = Report::new(cli.json);
     let result = match cli.benchmark {
         Benchmark::Broker(comparison) => broker::run(comparison, &mut report),
@@ -113,8 +115,10 @@ fn main() -> ExitCode {
         Benchmark::Quorum(options) => quorum::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
     };
+    let name = matches.subcommand_name().expect("clap requires one");
+    let saved = report.save(&Path::new("target/bench").join(name).with_extension("json"));
     let meets_targets = report.finish();
-    if let Err(error) = result {
+    if let Err(error) = result.and(saved) {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
     }

@@ -1,6 +1,8 @@
 //! The results of a benchmark, as a Markdown table or as JSON.
 
 use std::fmt;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -87,11 +89,21 @@ impl Report {
         self.rows.push(row);
     }
 
+    /// Writes every row to a JSON file.
+    pub(crate) fn save(&self, path: &Path) -> crate::Result<()> {
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+        let written = created.and_then(|()| fs::write(path, self.to_json()));
+        Ok(written.map_err(|error| format!("failed to write {}: {error}", path.display()))?)
+    }
+
+    fn to_json(&self) -> String {
+        serde_json::to_string_pretty(&self.rows).expect("rows are serializable")
+    }
+
     /// Prints the JSON form and the missed targets. Returns whether all targets are met.
     pub(crate) fn finish(self) -> bool {
         if self.json {
-            let json = serde_json::to_string_pretty(&self.rows);
-            println!("{}", json.expect("rows are serializable"));
+            println!("{}", self.to_json());
         }
         let is_checked = |row: &&Row| !self.checks_only_memory || row.unit == Unit::MiB;
         let misses = self.rows.iter().filter(is_checked).filter_map(Row::miss);
