@@ -47,8 +47,8 @@ impl Variant {
         let mut classpath = Java::prepared().classpath().to_owned();
         if self == Self::Kafka39 {
             let jars = fs::read_to_string(env::var(sandbox::KAFKA_3_9).unwrap()).unwrap();
-            let (classes, _) = classpath.split_once(':').unwrap();
-            classpath = format!("{classes}:{}", jars.trim());
+            let (_, classes) = classpath.rsplit_once(':').unwrap();
+            classpath = format!("{}:{classes}", jars.trim());
         }
         let entries = env::split_paths(&classpath).map(|entry| sandbox::share(&entry));
         env::join_paths(entries).unwrap().into_string().unwrap()

@@ -19,6 +19,8 @@ pub struct Java {
     latest: String,
     oldest: String,
     zookeeper: String,
+    /// The JVM option that maps the archived classes of the latest release.
+    class_archive: String,
 }
 
 impl Java {
@@ -47,12 +49,15 @@ impl Java {
             let file = target.join(name);
             let jars = std::fs::read_to_string(&file)
                 .unwrap_or_else(|e| panic!("cannot read {}: {e}", file.display()));
-            format!("{}:{}", target.join("classes").display(), jars.trim())
+            // The class archive applies only to a class path that begins with its jars.
+            format!("{}:{}", jars.trim(), target.join("classes").display())
         };
+        let archive = target.join("classes.jsa");
         Self {
             latest: classpath("classpath.txt"),
             oldest: classpath("classpath-oldest.txt"),
             zookeeper: classpath("classpath-zookeeper.txt"),
+            class_archive: format!("-XX:SharedArchiveFile={}", archive.display()),
         }
     }
 
@@ -93,12 +98,13 @@ impl Java {
         heap_mib: u32,
         options: &[&str],
     ) -> Command {
-        let classpath = match release {
-            Release::Latest => &self.latest,
-            Release::Oldest => &self.oldest,
-            Release::ZooKeeper => &self.zookeeper,
+        let (classpath, archive) = match release {
+            Release::Latest => (&self.latest, Some(&*self.class_archive)),
+            Release::Oldest => (&self.oldest, None),
+            Release::ZooKeeper => (&self.zookeeper, None),
         };
-        Self::command_on(classpath, class, heap_mib, options)
+        let options = [archive.as_slice(), options].concat();
+        Self::command_on(classpath, class, heap_mib, &options)
     }
 
     pub(crate) fn command_on(
@@ -124,6 +130,7 @@ impl Java {
             ])
             .args([
                 "-Xshare:auto",
+                "-Xlog:cds*=off",
                 "-Djava.awt.headless=true",
                 "-Dfile.encoding=UTF-8",
             ])
