@@ -32,10 +32,7 @@ pub(crate) fn check(testbed: &mut Testbed, fault: Fault) {
     for run in 0..RUNS {
         guarded.push(with_guard(testbed, fault));
         if run >= RUNS - baseline_runs {
-            unguarded.push(testbed.trial(Mode::Unguarded, |testbed| {
-                testbed.inject(fault, &[testbed.victim]);
-                testbed.wait_for_failover(FAULT_LIMIT);
-            }));
+            unguarded.push(without_guard(testbed, fault));
         }
     }
     println!("  {fault:?}: the longest times (ms), with and without a guard");
@@ -73,6 +70,7 @@ pub(crate) fn many_clients(testbed: &mut Testbed) {
     let before = listen_overflows();
     let outcome = with_guard(testbed, Fault::Sigstop);
     println!("    {} accept queue overflows", listen_overflows() - before);
+    without_guard(testbed, Fault::Sigstop);
     assert_handled(&outcome, Fault::Sigstop);
     assert!(outcome.longest[&client] <= LIMIT_MS, "over {LIMIT_MS} ms");
 }
@@ -91,6 +89,13 @@ fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
         if is_hang(fault) {
             assert!(testbed.cluster.is_stopped(testbed.victim), "not paused");
         }
+    })
+}
+
+fn without_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
+    testbed.trial(Mode::Unguarded, |testbed| {
+        testbed.inject(fault, &[testbed.victim]);
+        testbed.wait_for_failover(FAULT_LIMIT);
     })
 }
 

@@ -53,10 +53,10 @@ pub(crate) fn another_broker_is_down(testbed: &mut Testbed) {
 }
 
 /// A pause that Apache Kafka would sit out becomes a failover.
-pub(crate) fn pause_just_over_the_timeout(testbed: &mut Testbed) {
+pub(crate) fn pause_just_over_the_timeout(testbed: &mut Testbed, seconds: u64) {
     compare(testbed, |testbed| {
         testbed.inject(Sigstop, &[3]);
-        testbed.repair_at(TIMEOUT.as_secs() + 1, &[3]);
+        testbed.repair_at(seconds, &[3]);
     });
 }
 
