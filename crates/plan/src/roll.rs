@@ -178,6 +178,30 @@ impl RollPlan {
         step
     }
 
+    /// Names a node for which `step` must wait even if [`View::check_stop`] accepts it, and says
+    /// why. `initial` is the view at the start of the roll.
+    pub fn obstacle(
+        &self,
+        step: &BTreeSet<BrokerId>,
+        view: &View,
+        initial: &View,
+    ) -> Option<(BrokerId, String)> {
+        for node in self.nodes.iter().filter(|node| step.contains(&node.id)) {
+            let absence = node.absence(view);
+            let absence = absence.map(|it| format!("{it}; a roll restarts only running nodes"));
+            if let Some(reason) = absence.or_else(|| node.awaited_replica(view)) {
+                return Some((node.id, reason));
+            }
+        }
+        // The step's partitions could fail over to a broker that clients cannot reach.
+        let lost = view.brokers.iter().find(|&(id, broker)| {
+            !step.contains(id)
+                && broker.status == BrokerStatus::Unreachable
+                && initial.status(*id) == Some(BrokerStatus::Responding)
+        });
+        lost.map(|(&id, it)| (id, format!("broker {id} no longer responds: {}", it.reason)))
+    }
+
     /// Serializes the plan.
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("strings and numbers serialize") + "\n"
@@ -222,6 +246,22 @@ impl RollNode {
         } else {
             None
         }
+    }
+
+    /// Describes a replica of this node that is catching up with a partition below its min ISR. A
+    /// restart would prolong that outage, unless the broker is faulty.
+    fn awaited_replica(&self, view: &View) -> Option<String> {
+        let (id, cluster) = (self.id, &view.cluster);
+        let (name, _, partition) = cluster.partitions().find(|&(_, topic, partition)| {
+            partition.leader.is_some()
+                && partition.replicas.contains(&id)
+                && !partition.isr.contains(&id)
+                && !partition.offline.contains(&id)
+                && partition.isr.len() < cluster.min_isr(topic, partition, partition.leader)
+        })?;
+        let index = partition.index;
+        (view.fault(id).is_none())
+            .then(|| format!("{name}-{index} is below its min ISR until broker {id} catches up"))
     }
 
     /// Says why the node is not in sync after its restart, if it is not.

@@ -170,7 +170,9 @@ async fn roll(
         Ok(Err(LeadershipError::Roll { node, cause })) => {
             let mut nodes = roll.nodes().iter();
             let next = match nodes.any(|it| it.id == node && it.state == RollState::Pending) {
-                true => format!("follow the advice of 'klamm check --stop {node}', then {repeat}"),
+                true => format!(
+                    "follow the advice of 'klamm check' and 'klamm check --stop {node}', then {repeat}"
+                ),
                 false => {
                     format!("run 'klamm check', start node {node} if it is down, then {repeat}")
                 }
@@ -207,8 +209,10 @@ async fn plan<'a>(
     let roll = Roll::plan(admin, options, is_checked, file.and_then(RollFile::plan)).await;
     let roll = roll.map_err(|error| match error {
         LeadershipError::Plan(error @ PlanError::CannotStop { id, .. }) => {
-            let next =
-                format!("leave node {id} out, or run 'klamm check --stop {id}' for the remedy");
+            let next = format!(
+                "run 'klamm check --stop {id}' for the remedy, or accept the outage with \
+                 --exclude-topic"
+            );
             Problem::failure(UNCHANGED)
                 .because(error.to_string())
                 .next(next)

@@ -143,6 +143,24 @@ async fn rolling_restart_restarts_each_node_once_and_restores_partition_leaders(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rolling_restart_restores_the_isr_and_the_leaders_of_an_excluded_topic() {
+    let mut f = Fixture::rollable().await;
+    f.create("pair", &[&[1, 2]]).await;
+    let mut roll = start(&f.line(&format!("{ROLL} 1 --settle 0s --exclude-topic pair")));
+    let request = f.request_of(&mut roll).await.unwrap();
+    f.stop_node(request.node).await;
+    sleep(10 * TICK).await;
+    f.start_node(request.node).await;
+    request.exit(0);
+    let finished = finish(roll).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    let pair = f
+        .run("leaders --partitions --topic pair --output plain")
+        .await;
+    assert!(pair.contains(" leader=1 "), "{pair}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_aborts_if_the_restart_command_fails_hangs_or_has_no_effect() {
     let f = Fixture::rollable().await;
     for (command, cause) in [
@@ -194,7 +212,7 @@ async fn rolling_restart_blocked_by_another_down_broker_advises_running_the_chec
     let mut f = Fixture::rollable().await;
     f.stop_node(BrokerId(3)).await;
     let roll = "roll 1 --restart false --plan @roll.json --wait 1s";
-    f.expect(roll, 1, "follow the advice of 'klamm check --stop 1'")
+    f.expect(roll, 1, "'klamm check' and 'klamm check --stop 1'")
         .await;
 }
 

@@ -11,7 +11,7 @@ use std::fmt;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Controllers, RollNode, RollPlan, RollState, Unverified, View};
+use klamm_plan::{Controllers, Partition, RollNode, RollPlan, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
 
 use self::step::Run;
@@ -93,6 +93,15 @@ pub struct Roll<'a> {
     active_controller: Option<BrokerId>,
     /// The last known address of each node.
     addresses: BTreeMap<BrokerId, ServerAddress>,
+}
+
+/// The topics that a phase of a step considers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Topics {
+    /// Those that must stay available.
+    Checked,
+    /// Also the others that were in sync at first: their outage must not outlast a restart.
+    Awaited,
 }
 
 impl<'a> Roll<'a> {
@@ -181,11 +190,17 @@ impl<'a> Roll<'a> {
         }
     }
 
-    /// Reads the view of the checked topics.
-    async fn read(&self) -> Result<View, LeadershipError> {
+    async fn read(&self, topics: Topics) -> Result<View, LeadershipError> {
         let mut view = read_health(self.admin).await?;
         self.plan.verify_cluster(&view)?;
-        view.retain_topics(&self.is_checked);
+        let is_in_sync = |it: &Partition| it.leader.is_some() && it.isr.len() == it.replicas.len();
+        let was_in_sync = |name: &str| {
+            let topic = self.view.cluster.topics.get(name);
+            topic.is_some_and(|topic| topic.partitions.iter().all(is_in_sync))
+        };
+        view.retain_topics(|name| {
+            (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)
+        });
         Ok(view)
     }
 

@@ -1,6 +1,8 @@
 use std::num::NonZeroUsize;
 
-use klamm_plan::{BrokerId, Controllers, PlanError, Quorum, RollPlan, RollState, View};
+use klamm_plan::{
+    BrokerId, BrokerStatus, Controllers, PlanError, Quorum, RollPlan, RollState, View,
+};
 
 use crate::{cluster, ids};
 
@@ -97,4 +99,28 @@ fn finished_rolling_restart_plan_cannot_be_rerun_with_additional_nodes() {
     assert_eq!(steps(resumed(&[3]).unwrap(), &view, 10, 1), "3");
     assert_eq!(resumed(&[2, 3]), Err(PlanError::FinishedRoll(ids(&[3]))));
     assert!(matches!(resumed(&[]), Err(PlanError::FinishedRoll(_))));
+}
+
+#[test]
+fn rolling_restart_waits_for_a_replica_that_would_end_a_write_outage() {
+    let (initial, mut view) = (view(), view());
+    let plan = plan(&view, &[], false, None);
+    for (isr, step, waits) in [(&[2][..], 1, true), (&[2, 3], 1, false), (&[2], 4, false)] {
+        let partition = view.cluster.partition_mut("t", 0).unwrap();
+        (partition.leader, partition.isr) = (Some(BrokerId(2)), ids(isr));
+        assert_eq!(view.check_stop(&ids(&[step])).problems, []);
+        let obstacle = plan.obstacle(&ids(&[step]), &view, &initial);
+        assert_eq!(obstacle.is_some(), waits, "ISR {isr:?}: {obstacle:?}");
+    }
+}
+
+#[test]
+fn rolling_restart_waits_for_another_broker_that_has_become_unreachable() {
+    let (initial, mut view) = (view(), view());
+    let plan = plan(&view, &[], false, None);
+    view.brokers.get_mut(&BrokerId(2)).unwrap().status = BrokerStatus::Unreachable;
+    let blocker = |step, initial| Some(plan.obstacle(&ids(&[step]), &view, initial)?.0);
+    assert_eq!(blocker(1, &initial), Some(BrokerId(2)));
+    assert_eq!(blocker(2, &initial), None);
+    assert_eq!(blocker(1, &view), None, "a firewall may have hidden it");
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::watch::{Watch, connect};
-use super::{Roll, RollEvent};
+use super::{Roll, RollEvent, Topics};
 use crate::ClientError;
 use crate::leadership::view::{confirm_voters, forwarder, read_broker_view};
 use crate::leadership::{Executor, LeadershipError, Outcome, Poller, RollFile};
@@ -42,7 +42,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .and_then(|it| it.first().copied());
             let first = first.expect("a node is pending or restarting");
             let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
-            let view = self.wait_until(&mut poller, first, Duration::ZERO, check);
+            let view = self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check);
             let view = view.await?;
             match self.watch(first, &view).await {
                 Ok(watches) => return Ok(watches),
@@ -166,7 +166,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             lag.map_or(Ok(()), Err)
         };
         loop {
-            let view = self.wait_until(&mut poller, first, settle, are_in_sync);
+            let view = self.wait_until(&mut poller, first, Topics::Awaited, settle, are_in_sync);
             let view = view.await?;
             match self.return_leadership(view, &nodes).await {
                 Ok(()) => break,
@@ -198,6 +198,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if plan.moves().is_empty() {
             return Ok(());
         }
+        // An election would discard the `acks=1` records that the new leader lacks.
+        let is_lagging = |id: &BrokerId| view.brokers.get(id).is_some_and(|it| it.is_lagging);
+        if let Some(id) = nodes.iter().map(|node| node.id).find(is_lagging) {
+            return Err(format!("broker {id} is over a second behind its leaders"));
+        }
         plan.begin_apply(&view.cluster).map_err(|it| failed(&it))?;
         let read_at = std::time::Instant::now();
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
@@ -219,13 +224,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         poller: &mut Poller,
         node: BrokerId,
+        topics: Topics,
         mut settle: Duration,
         check: impl Fn(&Roll<'_>, &View) -> Result<(), Obstruction>,
     ) -> Result<View, LeadershipError> {
         let mut passing: Option<(Instant, View)> = None;
         loop {
             let earlier = passing.take();
-            let view = self.roll.read().await;
+            let view = self.roll.read(topics).await;
             let checked = view.map_err(|it| (node, it.to_string())).and_then(|view| {
                 check(self.roll, &view)?;
                 let earlier = earlier.as_ref().map(|(_, view)| view);
@@ -284,9 +290,8 @@ impl Roll<'_> {
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
     fn safe_step(&self, view: &View) -> Result<(BTreeSet<BrokerId>, Vec<Unverified>), Obstruction> {
         let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
-        let mut nodes = self.nodes().iter().filter(|node| step.contains(&node.id));
-        if let Some((id, absence)) = nodes.find_map(|node| Some((node.id, node.absence(view)?))) {
-            return Err((id, format!("{absence}; a roll restarts only running nodes")));
+        if let Some(obstruction) = self.plan.obstacle(&step, view, &self.view) {
+            return Err(obstruction);
         }
         let first = *step.first().expect("a node is pending or restarting");
         let assessment = view.check_stop(&step);

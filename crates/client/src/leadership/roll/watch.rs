@@ -5,9 +5,10 @@
 //! refusal is proof.
 //!
 //! A proxy does not refuse, and a host that is reset closes nothing. It therefore also suffices
-//! that the cluster loses the node at about the time when a connection to it breaks or cannot be
-//! made. For a broker, that connection is a client session in use: a proxy may close an idle
-//! connection at any time, or choose a broker only after the TLS handshake.
+//! that the cluster loses the node at about the time when a connection to it breaks or a new
+//! one is refused. A timeout is no proof, because a network partition causes one too. For a broker,
+//! the connection is a client session in use: a proxy may close an idle connection at any time, or
+//! choose a broker only after the TLS handshake.
 
 use std::io;
 use std::pin::pin;
@@ -143,7 +144,7 @@ impl Watch {
                 let _ = stream.peek(&mut [0]).await;
                 has_closed.store(true, Ordering::Relaxed);
                 match connect(&address).await {
-                    Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return,
+                    Err(error) if is_refusal(&error) => return,
                     Err(_) => {}
                     Ok(new) => stream = new,
                 }
@@ -163,7 +164,9 @@ impl Watch {
                     Some(session) => session.has_broken().await,
                     None => has_closed.swap(false, Ordering::Relaxed),
                 };
-                if has_broken || is_recent(lost_at) && connect(&address).await.is_err() {
+                let is_refused =
+                    is_recent(lost_at) && connect(&address).await.is_err_and(|it| is_refusal(&it));
+                if has_broken || is_refused {
                     broken_at = Some(Instant::now());
                 }
                 if is_recent(lost_at) && is_recent(broken_at) {
@@ -233,6 +236,10 @@ impl Session {
         }
         is_closed
     }
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ConnectionRefused
 }
 
 pub(super) async fn connect(address: &ServerAddress) -> io::Result<TcpStream> {
