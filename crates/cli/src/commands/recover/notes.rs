@@ -163,6 +163,11 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
         return vec![Note::new(row, text, advice)];
     };
     let mut notes = Vec::new();
+    if row.topic == "__transaction_state" {
+        let text = "lost coordinator state can leave hanging transactions in any topic";
+        let advice = "run 'kafka-transactions.sh find-hanging --broker-id ID' for every broker";
+        notes.push(Note::new(row, text, advice));
+    }
     if !aftermath.open_transactions.is_empty() {
         let text = "an open transaction blocks read_committed consumers, for good if its marker \
                     was lost";

@@ -285,8 +285,10 @@ impl Replica {
 fn advice(obstacle: &RecoveryObstacle) -> &'static str {
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
-            "start a broker that hosts a replica, or repair its disk. Only if every replica is \
-             lost, start one of them with an empty disk, and recover the partition without records:"
+            "start a broker that hosts a replica, or repair its disk. If every replica is lost, \
+             first bring back all other offline partitions that still have a replica, because Kafka \
+             can elect an empty one for them too. Only then start a broker with an empty disk, \
+             recover this partition without records, and reset its consumer groups to offset 0:"
         }
         RecoveryObstacle::Starting(_) => {
             "repeat this command with --wait, or choose among the other replicas with --to"
@@ -299,7 +301,9 @@ fn advice(obstacle: &RecoveryObstacle) -> &'static str {
             "klamm needs READ on the topic, and must reach a working broker. Fix that and repeat \
              this command with --wait, or choose among the other replicas with --to"
         }
-        RecoveryObstacle::NotALiveReplica(_) => "start that broker, or pass another one to --to",
+        RecoveryObstacle::NotALiveReplica(_) => {
+            "start that broker if it hosts a replica, or pass another one to --to"
+        }
         RecoveryObstacle::Overruled(_) => {
             "to keep the better log, stop that broker and repeat this command; klamm's controller \
              may also be about to elect that log. --to accepts the worse log, and loses the \

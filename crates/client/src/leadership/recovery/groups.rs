@@ -34,6 +34,8 @@ pub struct GroupsBeyondEnd {
     pub(super) read: BTreeSet<SmallString>,
     /// The number of groups that the user may not describe.
     denied: usize,
+    /// Whether a share group exists. OffsetFetch does not report its start offsets.
+    has_share_group: bool,
 }
 
 /// Compares the committed offsets of all groups with the log end offsets in `ends`.
@@ -77,6 +79,11 @@ pub(super) async fn groups_beyond(
             .unverified
             .push(Unverified::new(None, subject, reason));
     }
+    if groups.has_share_group {
+        let subject = "the start offsets of the share groups";
+        let reason = "compare them with the log ends, using kafka-share-groups.sh";
+        (groups.unverified).push(Unverified::new(None, subject, reason));
+    }
     groups
 }
 
@@ -91,6 +98,9 @@ async fn read_coordinator(
     let request = |_version, _timeout_ms| ListGroupsRequest::default();
     let listed = call.once(&admin.client, &mut Vec::new(), request).await?;
     ClientError::check::<ListGroupsRequest>(&listed.server, listed.response.error_code, None)?;
+
+    let mut types = listed.response.groups.iter().map(|group| &group.group_type);
+    beyond.has_share_group |= types.any(|it| it.eq_ignore_ascii_case("share"));
 
     call = call.needing(FIRST_VERSION, "the offsets of several groups");
     call.needed.max = LAST_VERSION;
