@@ -1,6 +1,6 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, FindingKind, Partition, Topic, View};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, Finding, FindingKind, Partition, Topic, View};
 use serde::Serialize;
 
 /// A cause, as the report presents it.
@@ -57,10 +57,11 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             "broker_down",
             Some(id),
             format!("broker {id} is down"),
-            // A broker that is cut off from the controller does not know that it was fenced.
+            // A broker that is frozen or cut off does not know that it was fenced, and acknowledges
+            // writes during a graceful shutdown.
             format!(
-                "start broker {id}; if it is running, stop it before you repair its disks or its \
-                 connection to the controller, because acks=1 writes to it will be lost"
+                "start broker {id}; if it is running, kill it with SIGKILL before you repair its \
+                 disks or its connection to the controller, because acks=1 writes to it will be lost"
             ),
         ),
         Cause::BrokerStarting(id) => (
@@ -191,12 +192,22 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
         );
     }
     // No drain can make `check --stop` pass for the only in-sync replica.
-    let then = match view.cluster.partitions().any(|(_, _, it)| it.isr == [id]) {
-        true => format!(
-            "it is the only in-sync replica of some partitions, so check {suspects}, or restart \
-             it gracefully, which takes them offline until it returns"
-        ),
-        false => if_safe(id, &format!("{stop} it, and check {suspects}")),
+    let is_only_in_sync = |(_, finding): &(Cause, Finding)| {
+        let partition = finding.partition.as_ref();
+        let partition = partition.and_then(|(name, index)| view.cluster.partition(name, *index));
+        partition.is_some_and(|it| it.isr == [id])
+    };
+    let problems = view.check_stop(&[id].into()).problems;
+    let only = "it is the only in-sync replica of some partitions";
+    let then = if !problems.iter().any(is_only_in_sync) {
+        if_safe(id, &format!("{stop} it, and check {suspects}"))
+    } else if problems.iter().all(is_only_in_sync) {
+        format!(
+            "{only}, so check {suspects}, or restart it gracefully, which takes them offline \
+             until it returns"
+        )
+    } else {
+        format!("{only}, and 'klamm check --stop {id}' finds more problems, so check {suspects}")
     };
     format!(
         "{}, which can lose its latest acks=1 writes; {then}",
@@ -221,6 +232,20 @@ mod tests {
             let text = removal(&view, BrokerId(1), "kill", "its disks");
             assert!(text.contains(advice), "{text}");
             assert_eq!(text.contains("klamm drain"), is_drained, "{text}");
+        }
+    }
+
+    #[test]
+    fn check_advises_restarting_the_only_in_sync_replica_only_if_no_other_partition_needs_it() {
+        for (isr, is_restarted) in [(&[2, 1, 3][..], true), (&[2, 1], false)] {
+            let partitions = [
+                ("t", 0, 1, &[1][..], &[1][..]),
+                ("t", 1, 2, &[2, 1, 3], isr),
+            ];
+            let mut view = View::new(cluster(&[1, 2, 3], &partitions));
+            (view.cluster.topics.values_mut()).for_each(|topic| topic.min_isr = 2);
+            let text = removal(&view, BrokerId(1), "stop", "its disks");
+            assert_eq!(text.contains("restart it"), is_restarted, "{text}");
         }
     }
 }
