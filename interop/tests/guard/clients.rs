@@ -108,11 +108,7 @@ impl Library {
             Self::Java => {
                 let class = "klamm.interop.OutageClients";
                 let java = Java::prepared().command(class, 256 + 2 * clients as u32, &[]);
-                // A producer spins while its retry is in flight. Hundreds of them would take the CPU
-                // from the brokers that must respond, which clients on other hosts cannot do.
-                let niceness = if clients > 100 { "19" } else { "0" };
-                let mut command = sandbox::as_client("nice");
-                command.args(["-n", niceness]).arg(java.get_program());
+                let mut command = sandbox::as_client(java.get_program());
                 command.args(java.get_args());
                 command
             }

@@ -58,21 +58,29 @@ pub(crate) fn once(testbed: &mut Testbed, fault: Fault) {
 }
 
 /// The clients reconnect faster than a frozen broker's listener can queue them.
-pub(crate) fn many_clients(testbed: &mut Testbed) {
-    const CROWDED: &str = "crowded";
+pub(crate) fn many_clients(testbed: &mut Testbed, library: Library) {
+    let topic = match library {
+        Library::Java => "crowded-java",
+        _ => "crowded",
+    };
     // Each client also has a connection to a healthy broker. Without one, a Java client that is
     // short of CPU can fail to refresh its metadata, as docs/development/guard-trials.md explains.
     let assignment = [[3, 1, 2], [3, 2, 1], [1, 2, 3]].repeat(2);
-    testbed.cluster.admin().create_topic(CROWDED, &assignment);
-    let client = Client::producer(Library::Java, CROWDED);
+    testbed.cluster.admin().create_topic(topic, &assignment);
+    let client = Client::producer(library, topic);
     testbed.set_load(&[client; 200]);
     testbed.wait_for_clients();
     let before = listen_overflows();
     let outcome = with_guard(testbed, Fault::Sigstop);
     println!("    {} accept queue overflows", listen_overflows() - before);
-    without_guard(testbed, Fault::Sigstop);
+    let unguarded = without_guard(testbed, Fault::Sigstop);
     assert_handled(&outcome, Fault::Sigstop);
-    assert!(outcome.longest[&client] <= LIMIT_MS, "over {LIMIT_MS} ms");
+    let limit = match library {
+        // These producers spin while they retry, so the machine's CPU bounds their recovery.
+        Library::Java => unguarded.longest[&client] / 2,
+        _ => LIMIT_MS,
+    };
+    assert!(outcome.longest[&client] <= limit, "over {limit} ms");
 }
 
 fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {

@@ -25,6 +25,7 @@ mod variant;
 
 use std::process::ExitCode;
 
+use clients::Library;
 use faults::Fault::{FrozenFileSystem, HungDevice, Kill, Safepoint, Sigstop};
 use klamm_harness::{Test, is_full};
 use no_harm::{all_disks_stall, one_disk_never_recovers as one_stays};
@@ -77,7 +78,8 @@ const TESTS: &[Test<Fixture>] = &[
     test!("no_action::rolling_restart", no_action::rolling_restart),
     test!("no_action::saturation", no_action::saturation),
     test!("lost_host", lost_host::client_settings),
-    test!("many_clients", failover::many_clients),
+    test!("many_clients::librdkafka", failover::many_clients, Library::Librdkafka),
+    test!("many_clients::java", failover::many_clients, Library::Java),
     test!("deployment::kafka_3_9", Kafka39: deployments::three_faults),
     test!("deployment::secured", Secured: deployments::three_faults),
     test!("deployment::combined_nodes", Combined: deployments::combined_nodes),
