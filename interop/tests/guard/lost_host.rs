@@ -44,7 +44,12 @@ pub(crate) fn client_settings(testbed: &mut Testbed) {
     for (outcome, _) in &results {
         outcome.assert_records_are_safe();
     }
-    // The first settings are the recommended ones, and the others show why.
+    // The first settings are the recommended ones. The guide names the clients that they may not
+    // help.
     let (_, lagging) = &results[0];
-    assert!(lagging.iter().all(|client| client.is_consumer));
+    let is_documented = |client: &Client| match client.is_consumer {
+        true => client.library == Librdkafka,
+        false => client.library == Franz,
+    };
+    assert!(lagging.iter().all(is_documented), "{lagging:?}");
 }
