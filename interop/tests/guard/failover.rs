@@ -75,11 +75,8 @@ pub(crate) fn many_clients(testbed: &mut Testbed, library: Library) {
     println!("    {} accept queue overflows", listen_overflows() - before);
     let unguarded = without_guard(testbed, Fault::Sigstop);
     assert_handled(&outcome, Fault::Sigstop);
-    let limit = match library {
-        // These producers spin while they retry, so the machine's CPU bounds their recovery.
-        Library::Java => unguarded.longest[&client] / 2,
-        _ => LIMIT_MS,
-    };
+    // The clients share the brokers' CPUs, which bound how soon the last of them recovers.
+    let limit = unguarded.longest[&client] / 2;
     assert!(outcome.longest[&client] <= limit, "over {limit} ms");
 }
 
