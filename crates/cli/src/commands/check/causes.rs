@@ -61,7 +61,8 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             // writes during a graceful shutdown.
             format!(
                 "start broker {id}; if it is running, kill it with SIGKILL before you repair its \
-                 disks or its connection to the controller, because acks=1 writes to it will be lost"
+                 disks or its connection to the controller, because acks=1 writes to it will be \
+                 lost"
             ),
         ),
         Cause::BrokerStarting(id) => (

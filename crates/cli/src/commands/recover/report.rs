@@ -286,9 +286,9 @@ fn advice(obstacle: &RecoveryObstacle) -> &'static str {
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
             "start a broker that hosts a replica, or repair its disk. If every replica is lost, \
-             first bring back all other offline partitions that still have a replica, because Kafka \
-             can elect an empty one for them too. Only then start a broker with an empty disk, \
-             recover this partition without records, and reset its consumer groups to offset 0:"
+             first bring back all other offline partitions that still have a replica, because \
+             Kafka can elect an empty one for them too. Only then start a broker with an empty \
+             disk, recover this partition without records, and reset its groups to offset 0:"
         }
         RecoveryObstacle::Starting(_) => {
             "repeat this command with --wait, or choose among the other replicas with --to"
