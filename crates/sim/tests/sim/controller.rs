@@ -170,11 +170,15 @@ fn simulator_detects_incorrect_fencing_and_unfencing_by_the_hung_broker_detector
 
 #[test]
 fn simulator_detects_unclean_recovery_that_prefers_a_diverged_or_empty_log() {
-    for fault in [RuntimeFault::TrustHigherEpoch, RuntimeFault::TrustEmptyLog] {
-        // In these seeds, elections wait for missing replicas, and retention is on.
-        let plan = |index| with_power_failures(24 * index + 17);
-        assert_caught_in(plan, fault, "overridden without proof");
+    // In these seeds, elections wait for missing replicas, and retention is on.
+    fn plan(index: u64) -> Plan {
+        with_power_failures(24 * index + 17)
     }
+    let message = "overridden without proof";
+    assert_caught_in(plan, RuntimeFault::TrustEmptyLog, message);
+    // Diverged logs are rare, so the search starts at the first plan that is known to have them.
+    let fault = RuntimeFault::TrustHigherEpoch;
+    assert_caught_in(|index| plan(321 + index), fault, message);
 }
 
 #[test]
