@@ -102,7 +102,10 @@ async fn execute(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool)
     // The elections that follow can lose `acks=1` records too, but none that is this old.
     let period = began..Instant::now();
     sleep(PERIOD).await;
-    let outcomes = tokio::join!(klamm.audit(&period), apache.audit(&period));
+    let outcomes = tokio::join!(
+        klamm.audit(&period, is_verbose),
+        apache.audit(&period, is_verbose)
+    );
     let log = &klamm.controller_log()[log_start..];
     Run::new(outcomes.into(), schedule.hangs_disk(), log)
 }

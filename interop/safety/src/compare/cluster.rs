@@ -27,6 +27,8 @@ const POLL: Poll = Poll::within(TIMEOUT).every(PERIOD);
 const CALM: Duration = Duration::from_secs(2);
 
 pub(super) struct Cluster {
+    /// The controller's implementation.
+    name: &'static str,
     producers: Producers,
     pub(super) nodes: Nodes,
 }
@@ -34,6 +36,10 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts the nodes, creates the topic and starts the producers.
     pub(super) fn start(controller: Program, options: &Options, runtime: &Runtime) -> Self {
+        let name = match controller {
+            Program::Klamm(_) => "klamm",
+            _ => "Apache",
+        };
         let mut spec = Spec::separate(1, 3)
             .controllers(controller)
             .linked()
@@ -56,6 +62,7 @@ impl Cluster {
             Ok(ensure_topics(&admin(&nodes).await?, &topics).await?)
         }));
         Self {
+            name,
             producers: Producers::start(&nodes),
             nodes,
         }
@@ -105,7 +112,7 @@ impl Cluster {
     }
 
     /// Restores the preferred leaders, and looks up the records of a period in their logs.
-    pub(super) async fn audit(&self, period: &Range<Instant>) -> [Outcome; 2] {
+    pub(super) async fn audit(&self, period: &Range<Instant>, is_verbose: bool) -> [Outcome; 2] {
         let completed = async || self.producers.completed(period);
         let records = POLL.eventually("completing all sends", completed).await;
         let is_preferred = |it: &Partition| it.leader_id == it.replica_nodes[0];
@@ -118,6 +125,10 @@ impl Cluster {
         let log = POLL
             .eventually("reading the logs", async || self.values())
             .await;
+        for record in records.iter().filter(|it| is_verbose && it.is_lost(&log)) {
+            let sent = (record.sent - period.start).as_secs_f64();
+            println!("{sent:7.3} s: {} lost {record}", self.name);
+        }
         ACKS.map(|acks| Outcome::new(records.iter().filter(|it| it.acks == acks), &log))
     }
 

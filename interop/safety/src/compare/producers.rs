@@ -1,5 +1,7 @@
 //! Two Java producers in one JVM, with default settings apart from `acks`.
 
+use std::collections::HashSet;
+use std::fmt;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
@@ -35,6 +37,20 @@ pub(super) struct Record {
     /// The time of the acknowledgement or the failure.
     pub(super) completed: Option<Instant>,
     pub(super) is_acknowledged: bool,
+}
+
+impl Record {
+    /// Whether the record was acknowledged, and is not among the values in the log.
+    pub(super) fn is_lost(&self, log: &HashSet<usize>) -> bool {
+        self.is_acknowledged && !log.contains(&self.value)
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (acks, partition) = (self.acks, self.value % PARTITIONS);
+        write!(f, "an acks={acks} record of partition {partition}")
+    }
 }
 
 impl Producers {

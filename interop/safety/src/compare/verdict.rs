@@ -50,7 +50,7 @@ impl Outcome {
         let (mut outcome, mut counted_until) = (Self::default(), None);
         for record in records {
             outcome.acknowledged += usize::from(record.is_acknowledged);
-            outcome.lost += usize::from(record.is_acknowledged && !log.contains(&record.value));
+            outcome.lost += usize::from(record.is_lost(log));
             outcome.failed += usize::from(!record.is_acknowledged);
             let overdue = Some(record.sent + PATIENCE).max(counted_until);
             if let Some((overdue, completed)) = overdue.zip(record.completed) {
