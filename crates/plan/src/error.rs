@@ -63,6 +63,8 @@ pub enum PlanError {
         id: BrokerId,
         /// The first problem that its stop would cause.
         reason: String,
+        /// The cause of that problem.
+        cause: crate::Cause,
     },
     /// A stored rolling restart has finished, and lacks these of the selected nodes.
     #[error(

@@ -37,16 +37,18 @@ impl View {
 
     /// Describes a broker's failure since `before`, while the metadata still lists it as live.
     fn new_fault(&self, before: &Self, id: BrokerId) -> Option<Finding> {
+        let fault = self.fault(id).filter(|_| before.is_usable(id));
+        fault.or_else(|| self.newly_unreachable(before, id))
+    }
+
+    /// Describes an unreachable broker that responded in `before`, which rules out a firewall.
+    pub(crate) fn newly_unreachable(&self, before: &Self, id: BrokerId) -> Option<Finding> {
         let now = self.brokers.get(&id)?;
-        match (before.status(id)?, now.status) {
-            // A firewall does not explain this.
-            (BrokerStatus::Responding, BrokerStatus::Unreachable) => Some(Finding {
-                kind: FindingKind::BrokerSilent,
-                partition: None,
-                detail: format!("broker {id} no longer responds: {}", now.reason),
-            }),
-            (old, _) => self.fault(id).filter(|_| old.is_usable()),
-        }
+        let change = (before.status(id)?, now.status);
+        (change == (BrokerStatus::Responding, BrokerStatus::Unreachable)).then(|| {
+            let detail = format!("broker {id} no longer responds: {}", now.reason);
+            Finding::general(FindingKind::BrokerSilent, detail)
+        })
     }
 
     /// Like [`regression`](crate::regression), but also returns a broker that has become faulty or

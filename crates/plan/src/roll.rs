@@ -134,9 +134,9 @@ impl RollPlan {
                 Cause::NoQuorum => node.is_controller && is_quorum_small,
                 cause => matches!(cause, Cause::TooFewReplicas | Cause::Unreadable),
             });
-            if let Some((_, finding)) = permanent {
+            if let Some((cause, finding)) = permanent {
                 let (id, reason) = (node.id, finding.to_string());
-                return Err(PlanError::CannotStop { id, reason });
+                return Err(PlanError::CannotStop { id, reason, cause });
             }
         }
         Ok(())
@@ -194,12 +194,8 @@ impl RollPlan {
             }
         }
         // The step's partitions could fail over to a broker that clients cannot reach.
-        let lost = view.brokers.iter().find(|&(id, broker)| {
-            !step.contains(id)
-                && broker.status == BrokerStatus::Unreachable
-                && initial.status(*id) == Some(BrokerStatus::Responding)
-        });
-        lost.map(|(&id, it)| (id, format!("broker {id} no longer responds: {}", it.reason)))
+        let mut others = view.brokers.keys().filter(|id| !step.contains(id));
+        others.find_map(|&id| Some((id, view.newly_unreachable(initial, id)?.detail)))
     }
 
     /// Serializes the plan.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use klamm_client::leadership::{LeadershipError, Roll, RollFile, RollOptions};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Controllers, PlanError, RollNode, RollState};
+use klamm_plan::{Cause, Controllers, PlanError, RollNode, RollState};
 
 use report::{Progress, Report};
 
@@ -208,11 +208,12 @@ async fn plan<'a>(
     let is_checked = |topic: &str| !args.exclude_topic.iter().any(|it| it.matches(topic));
     let roll = Roll::plan(admin, options, is_checked, file.and_then(RollFile::plan)).await;
     let roll = roll.map_err(|error| match error {
-        LeadershipError::Plan(error @ PlanError::CannotStop { id, .. }) => {
-            let next = format!(
-                "run 'klamm check --stop {id}' for the remedy, or accept the outage with \
-                 --exclude-topic"
-            );
+        LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. }) => {
+            let alternative = match cause {
+                Cause::NoQuorum => "leave that node out",
+                _ => "accept the outage with --exclude-topic",
+            };
+            let next = format!("run 'klamm check --stop {id}' for the remedy, or {alternative}");
             Problem::failure(UNCHANGED)
                 .because(error.to_string())
                 .next(next)

@@ -217,6 +217,14 @@ async fn rolling_restart_blocked_by_another_down_broker_advises_running_the_chec
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rolling_restart_advises_excluding_topics_only_if_a_topic_prevents_it() {
+    let f = Fixture::new(&[&[1]]).await;
+    f.expect("roll 1 --dry-run", 1, "--exclude-topic").await;
+    let only_voter = format!("roll {} --dry-run", EmbeddedCluster::CONTROLLER);
+    f.expect(&only_voter, 1, "or leave that node out").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_during_a_rolling_restart_does_not_kill_the_running_restart_command() {
     let f = Fixture::rollable().await;
     // A terminal signals both klamm and the command.
