@@ -38,6 +38,8 @@ mod observe;
 mod recovery;
 mod reorder;
 mod roll;
+#[cfg(test)]
+mod testing;
 mod view;
 mod waves;
 mod weights;

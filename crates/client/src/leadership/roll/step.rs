@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{Obstacle, RollNode, RollState, Unverified, View};
+use klamm_plan::{Obstacle, Plan, RollNode, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -184,37 +184,25 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// Elects `nodes` where they are the preferred leaders.
     async fn return_leadership(&self, view: View, nodes: &[RollNode]) -> Result<(), String> {
-        let failed =
-            |cause: &dyn ToString| format!("failed to return leadership: {}", cause.to_string());
-        let displaced = view.cluster.partitions().filter(|(_, _, partition)| {
-            let is_restarted = |id| nodes.iter().any(|node| node.id == id);
-            partition.preferred_leader().is_some_and(is_restarted)
-                && partition.leader.is_some()
-                && !partition.is_led_by_preferred()
-                && !partition.reassigning
-        });
-        let displaced = displaced.map(|(name, _, partition)| (name.as_str(), partition.index));
-        let mut plan = klamm_plan::elect(&view.cluster, displaced).map_err(|it| failed(&it))?;
+        let mut plan = plan_elections(&view, nodes)?;
         if plan.moves().is_empty() {
             return Ok(());
         }
-        // An election would discard the `acks=1` records that the new leader lacks.
-        let is_lagging = |id: &BrokerId| view.brokers.get(id).is_some_and(|it| it.is_lagging);
-        if let Some(id) = nodes.iter().map(|node| node.id).find(is_lagging) {
-            return Err(format!("broker {id} is over a second behind its leaders"));
-        }
-        plan.begin_apply(&view.cluster).map_err(|it| failed(&it))?;
+        plan.begin_apply(&view.cluster)
+            .map_err(|it| election_error(&it))?;
         let read_at = std::time::Instant::now();
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
         let result = executor.run(Default::default(), |_| {}).await;
-        result.map_err(|error| failed(&error))?;
+        result.map_err(|error| election_error(&error))?;
         let mut outcomes = executor.finish().outcomes.into_iter();
         outcomes.try_for_each(|outcome| match outcome {
             Outcome::Changed | Outcome::NotNeeded => Ok(()),
             Outcome::Skipped(Obstacle::TopicDeleted) => Ok(()),
-            Outcome::Skipped(obstacle) => Err(failed(&obstacle)),
-            Outcome::Failed(error) => Err(failed(&error)),
-            Outcome::Unknown | Outcome::Pending => Err(failed(&"an election was not observed")),
+            Outcome::Skipped(obstacle) => Err(election_error(&obstacle)),
+            Outcome::Failed(error) => Err(election_error(&error)),
+            Outcome::Unknown | Outcome::Pending => {
+                Err(election_error(&"an election was not observed"))
+            }
         })
     }
 
@@ -302,5 +290,56 @@ impl Roll<'_> {
             Some(item) if self.options.strict => Err((first, format!("not verified: {item}"))),
             _ => Ok((step, assessment.unverified)),
         }
+    }
+}
+
+/// Plans the preferred leader elections of the restarted `nodes`, or says why they must wait.
+fn plan_elections(view: &View, nodes: &[RollNode]) -> Result<Plan, String> {
+    let displaced = view.cluster.partitions().filter(|(_, _, partition)| {
+        let is_restarted = |id| nodes.iter().any(|node| node.id == id);
+        partition.preferred_leader().is_some_and(is_restarted)
+            && partition.leader.is_some()
+            && !partition.is_led_by_preferred()
+            && !partition.reassigning
+    });
+    let displaced = displaced.map(|(name, _, partition)| (name.as_str(), partition.index));
+    let plan = klamm_plan::elect(&view.cluster, displaced).map_err(|it| election_error(&it))?;
+    // An election would discard the `acks=1` records that the new leader lacks.
+    let is_lagging = |id: &BrokerId| view.brokers.get(id).is_some_and(|it| it.is_lagging);
+    let lagging = nodes.iter().map(|node| node.id).find(is_lagging);
+    match lagging.filter(|_| !plan.moves().is_empty()) {
+        Some(id) => Err(format!("broker {id} is over a second behind its leaders")),
+        None => Ok(plan),
+    }
+}
+
+fn election_error(cause: &dyn std::fmt::Display) -> String {
+    format!("failed to return leadership: {cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::{Cluster, Partition, RollPlan, Topic};
+
+    use super::*;
+
+    #[test]
+    fn restarted_broker_is_not_elected_while_it_lags() {
+        let (one, two) = (BrokerId(1), BrokerId(2));
+        let elections = |leader, lagging| {
+            let mut cluster = Cluster::new("test");
+            cluster.brokers.extend([(one, None), (two, None)]);
+            let mut partition = Partition::new(0, vec![one, two]);
+            partition.leader = Some(leader);
+            (cluster.topics).insert("t".into(), Topic::new(None, vec![partition]));
+            let mut view = View::new(cluster);
+            view.brokers.get_mut(&lagging).unwrap().is_lagging = true;
+            let roll = RollPlan::new(&view, &[one].into(), false, None).unwrap();
+            plan_elections(&view, &roll.nodes).map(|plan| plan.moves().len())
+        };
+        let reason = "broker 1 is over a second behind its leaders";
+        assert_eq!(elections(two, one), Err(reason.to_owned()));
+        assert_eq!(elections(two, two), Ok(1), "only another broker lags");
+        assert_eq!(elections(one, one), Ok(0), "no election is needed");
     }
 }

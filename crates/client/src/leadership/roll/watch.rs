@@ -246,3 +246,38 @@ pub(super) async fn connect(address: &ServerAddress) -> io::Result<TcpStream> {
     let connecting = TcpStream::connect((address.host(), address.port()));
     timeout(CONNECT_TIMEOUT, connecting).await?
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use crate::leadership::testing::single_broker;
+
+    #[tokio::test]
+    async fn refused_connection_proves_a_restart_but_a_connect_timeout_does_not() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(1).unwrap();
+        let address = ServerAddress::new("127.0.0.1", listener.local_addr().unwrap().port());
+        let stream = connect(&address).await.unwrap();
+        let _accepted = listener.accept().await.unwrap();
+        // Linux drops SYNs while the accept queue is full, as a network partition would.
+        let _queued = (connect(&address).await, connect(&address).await);
+        tokio::time::pause();
+        let error = connect(&address).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+
+        let (_server, admin) = single_broker().await;
+        let fenced = Watch {
+            node: BrokerId(2),
+            is_broker: true,
+            connection: Some((address, stream)),
+            led: None,
+            session: None,
+            last_fetch: Instant::now(),
+        };
+        let mut ended = pin!(fenced.ended(&admin));
+        assert!(timeout(COINCIDENCE, &mut ended).await.is_err());
+        drop(listener);
+        assert!(timeout(COINCIDENCE, ended).await.is_ok());
+    }
+}
