@@ -194,7 +194,7 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
                         2  online      -           0         0  would recover
                         3  online      -           0         0
 
-        4 partitions: broker 1 would allow a clean election, and the loss relative to its log is unknown
+        4 partitions: broker 1 would allow a clean election, and the loss relative to broker 1 is unknown
           t-0, t-1, t-2, t-3
           next step: if that replica can be brought back intact, do so instead of an unclean election; if it
           has crashed, start it and repeat this command
@@ -404,6 +404,37 @@ async fn recovery_does_not_advise_lowering_min_isr_while_other_partitions_are_st
         let names_both = report.contains("broker 1 and broker 3 is unknown");
         assert!(names_both, "every unread replica must be named: {report}");
     }
+}
+
+#[tokio::test]
+async fn recovery_of_transaction_state_reports_hanging_transactions_as_unverified() {
+    let mut f = Fixture::with(&[&[1, 2, 3]], &[("min.insync.replicas", "1")]).await;
+    f.create("__transaction_state", &[&[1, 2, 3]]).await;
+    f.stop_all_and_restart_broker_2().await;
+    let command = "recover --journal @journal --output plain";
+    f.expect(&format!("{command} --topic t --dry-run"), 0, "usable=true")
+        .await;
+    for (flags, status) in [("", 1), ("--yes", 0)] {
+        let command = format!("{command} --topic __transaction_state {flags}");
+        let report = f.expect(&command, status, "find-hanging").await;
+        assert!(report.contains("usable=-"), "{report}");
+    }
+}
+
+#[tokio::test]
+async fn recovery_advises_an_empty_disk_only_after_other_partitions_are_back() {
+    let mut f = Fixture::new(&[&[3]]).await;
+    f.stop(3).await;
+    let report = f.run(&format!("{RECOVER} --dry-run")).await;
+    let report = Vec::from_iter(report.split_whitespace()).join(" ");
+    let steps = [
+        "all other offline partitions",
+        "empty disk",
+        "groups to offset 0",
+        "--topic t --partition 0",
+    ];
+    let positions = steps.map(|step| report.find(step));
+    assert!(positions[0].is_some() && positions.is_sorted(), "{report}");
 }
 
 #[tokio::test]

@@ -102,25 +102,20 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     let clean = brokers(missing().filter(|it| it.clean_candidate), " or ");
     let all = brokers(missing(), " and broker ");
     let last_leader = missing().find(|it| it.last_known_leader);
-    let unknown = match missing().count() {
-        1 => "and the loss relative to its log is unknown".to_owned(),
-        _ => format!("and the loss relative to broker {all} is unknown"),
-    };
+    let unknown = format!("the loss relative to broker {all} is unknown");
     let wait = "if that replica can be brought back intact, do so instead of an unclean \
                 election; if it has crashed, start it and repeat this command";
     let (text, advice) = if is_offline && !clean.is_empty() {
-        let text = format!("broker {clean} would allow a clean election, {unknown}");
+        let text = format!("broker {clean} would allow a clean election, and {unknown}");
         (text, wait)
     } else if let Some(Replica { broker, .. }) = last_leader.filter(|_| is_offline) {
         (
-            format!("broker {broker} was the last leader, {unknown}"),
+            format!("broker {broker} was the last leader, and {unknown}"),
             wait,
         )
     } else if row.result == RowResult::Recovered && missing().next().is_some() {
-        (
-            format!("the loss relative to broker {all} is unknown"),
-            "copy that log before the broker starts again: it will be truncated",
-        )
+        let advice = "copy that log before the broker starts again: it will be truncated";
+        (unknown, advice)
     } else {
         return None;
     };
@@ -163,11 +158,6 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
         return vec![Note::new(row, text, advice)];
     };
     let mut notes = Vec::new();
-    if row.topic == "__transaction_state" {
-        let text = "lost coordinator state can leave hanging transactions in any topic";
-        let advice = "run 'kafka-transactions.sh find-hanging --broker-id ID' for every broker";
-        notes.push(Note::new(row, text, advice));
-    }
     if !aftermath.open_transactions.is_empty() {
         let text = "an open transaction blocks read_committed consumers, for good if its marker \
                     was lost";

@@ -48,6 +48,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
         return show(&forecast, args, out).map(|()| Exit::Done);
     }
     if forecast.has_changes() && !args.execution.yes {
+        unverified::warn(&expected.unverified, out);
         let confirmed = interrupt.race(confirm(&forecast, args, out)).await;
         confirmed.map_err(interrupted)??;
     }

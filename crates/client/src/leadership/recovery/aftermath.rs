@@ -16,6 +16,8 @@ use crate::leadership::{Poller, observe, read_min_isr};
 use crate::types::by_topic;
 use crate::{ClientError, TopicSelection};
 
+const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
 /// The state in which a [`Recovery`] leaves its partitions.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -149,6 +151,14 @@ impl Recovery<'_> {
             }
             aftermath.partitions.insert(id.clone(), state);
         }
+        if (elected.values().flatten()).any(|id| id.0 == TRANSACTIONS_TOPIC) {
+            let subject = "that no topic has a hanging transaction";
+            let reason = format!(
+                "{TRANSACTIONS_TOPIC} can lose records in the election; afterwards, run \
+                 'kafka-transactions.sh find-hanging --broker-id ID' for every broker"
+            );
+            (aftermath.unverified).push(Unverified::new(None, subject, reason));
+        }
         for (broker, ids) in elected {
             if let Err(error) = self.read_transactions(broker, &ids, &mut aftermath).await {
                 let subject = format!("that the logs on broker {broker} have no open transaction");
@@ -259,8 +269,13 @@ impl Aftermath {
                 partition.has_unread_groups = !groups.unverified.is_empty();
             }
         }
-        if self.partitions.values().any(|it| it.has_unread_groups) {
+        if self.partitions.values().any(|it| it.end_offset.is_some()) {
             self.unverified.extend_from_slice(&groups.unverified);
+            if groups.has_share_group {
+                let subject = "the start offsets of the share groups";
+                let reason = "compare them with the log ends, using kafka-share-groups.sh";
+                self.unverified.push(Unverified::new(None, subject, reason));
+            }
         }
         self.groups = groups;
     }
@@ -271,4 +286,39 @@ fn online_replicas(cluster: &Cluster, (name, index): &PartitionId) -> usize {
         let replicas = partition.replicas.iter();
         (replicas.filter(|&&id| cluster.is_online(partition, id))).count()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_net::testing::Reply;
+    use klamm_plan::View;
+    use klamm_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
+    use klamm_protocol::messages::offset_fetch::OffsetFetchRequest;
+
+    use super::*;
+    use crate::leadership::testing::single_broker;
+
+    #[tokio::test(start_paused = true)]
+    async fn share_group_is_unverified_but_does_not_count_as_an_unread_consumer_group() {
+        let (server, admin) = single_broker().await;
+        server.on(|_, _: OffsetFetchRequest| Reply::Answer(Default::default()));
+        let view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
+        let id: PartitionId = ("t".into(), 0);
+        let ends = [(id.clone(), Offset(5))].into();
+        let share = ["the start offsets of the share groups"];
+        for (group_type, expected) in [("consumer", &[][..]), ("share", &share)] {
+            let mut listed = ListGroupsResponse::default();
+            listed.groups.push(Default::default());
+            listed.groups[0].group_type = group_type.into();
+            server.on(move |_, _: ListGroupsRequest| Reply::Answer(listed.clone()));
+
+            let mut aftermath = Aftermath::default();
+            let partition = aftermath.partitions.entry(id.clone()).or_default();
+            partition.end_offset = Some(Offset(5));
+            aftermath.add_groups(groups_beyond(&admin, &view, &ends).await);
+            let subjects = aftermath.unverified.iter().map(|it| it.subject.as_str());
+            assert_eq!(Vec::from_iter(subjects), expected);
+            assert!(!aftermath.partitions[&id].has_unread_groups);
+        }
+    }
 }

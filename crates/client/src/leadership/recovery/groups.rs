@@ -35,7 +35,7 @@ pub struct GroupsBeyondEnd {
     /// The number of groups that the user may not describe.
     denied: usize,
     /// Whether a share group exists. OffsetFetch does not report its start offsets.
-    has_share_group: bool,
+    pub(super) has_share_group: bool,
 }
 
 /// Compares the committed offsets of all groups with the log end offsets in `ends`.
@@ -78,11 +78,6 @@ pub(super) async fn groups_beyond(
         groups
             .unverified
             .push(Unverified::new(None, subject, reason));
-    }
-    if groups.has_share_group {
-        let subject = "the start offsets of the share groups";
-        let reason = "compare them with the log ends, using kafka-share-groups.sh";
-        (groups.unverified).push(Unverified::new(None, subject, reason));
     }
     groups
 }
