@@ -399,6 +399,10 @@ impl<T> Active<'_, T> {
             if let Some(connection) = connection {
                 detector.contact(connection, id, Some(epoch), now);
             }
+            let is_stopping = request.want_shut_down && !request.want_fence && broker.is_active();
+            if is_stopping && detector.defers_shutdown(&self.state.image, broker, now) {
+                request.to_mut().want_shut_down = false;
+            }
             if self.monitor_heartbeat(&request) {
                 request.to_mut().want_fence = true;
             }

@@ -94,6 +94,8 @@ struct Liveness {
     disconnected_at: Option<Now>,
     /// When the broker's last connection closed. A new incarnation's requests do not reset it.
     last_disconnect: Option<Now>,
+    /// When the broker was last fenced before its session expired.
+    fenced_early_at: Option<Now>,
     suspicion: Suspicion,
 }
 
@@ -297,6 +299,24 @@ impl FailureDetector {
             && partitions.any(|(_, it)| it.isr().iter().any(|id| awaited.contains(id)))
     }
 
+    /// Whether the controlled shutdown of `broker` must wait, because it may just have taken over a
+    /// partition from a crashed broker.
+    ///
+    /// Followers can back off for seconds before they fetch from a new leader. Electing one of them
+    /// would discard every `acks=1` write since the failover, which Kafka would not have accepted
+    /// yet. Kafka completes no controlled shutdown before the crashed broker's session expires, so
+    /// waiting for half of it costs nothing in comparison. A silence timeout opts out.
+    pub(super) fn defers_shutdown(&self, image: &Image, broker: &Broker, now: Now) -> bool {
+        let has_just_crashed = |id: &BrokerId| {
+            let fenced_at = self.monitored.get(id).and_then(|it| it.fenced_early_at);
+            *id != broker.id && fenced_at.is_some_and(|at| now < at.after(self.session_timeout / 2))
+        };
+        let mut partitions = image.topics().led_by(broker.id);
+        self.policy.silence.is_none()
+            && self.monitored.keys().any(has_just_crashed)
+            && partitions.any(|(_, it)| it.replicas().iter().any(has_just_crashed))
+    }
+
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
     /// requests.
     ///
@@ -447,6 +467,9 @@ impl FailureDetector {
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
+        if let Some(liveness) = self.monitored.get_mut(&broker) {
+            liveness.fenced_early_at = Some(now);
+        }
         // After a power loss the connections stay open, and would keep a new incarnation out.
         self.connections.forget(broker);
     }

@@ -158,6 +158,30 @@ async fn controlled_shutdown_waits_until_other_brokers_see_the_new_leaders() {
 }
 
 #[tokio::test]
+async fn leader_that_has_just_replaced_a_crashed_broker_keeps_leading_when_it_requests_shutdown() {
+    let mut cluster = Cluster::controller();
+    cluster.set("broker.session.timeout.ms", "600000");
+    cluster.set("klamm.broker.connection.loss.grace.ms", "1");
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let two = cluster.scripted_broker(2).await;
+    let mut three = cluster.scripted_broker(3).await;
+    let client = cluster.connect(CONTROLLER).await;
+    client.create(&topic("orders", &[&[1, 2, 3]])).await;
+    drop(one);
+    three.follower.fetch_until_leader("orders", 0, 2).await;
+
+    let shut_down = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
+    let response = two.heartbeat_with(shut_down).await;
+    assert!(!response.should_shut_down && !response.is_fenced);
+    // A later record shows that the follower has everything that the heartbeat wrote.
+    client.create(&topic("later", &[&[3]])).await;
+    three.follower.fetch_until_leader("later", 0, 3).await;
+    let orders = three.follower.image().topics().by_name("orders").unwrap();
+    assert_eq!(orders.partition(0.into()).unwrap().leader(), BrokerId(2));
+}
+
+#[tokio::test]
 async fn registering_the_id_of_a_live_broker_fails_with_duplicate_broker_registration() {
     let cluster = Cluster::start_controller().await;
     let first = cluster.scripted_broker(1).await;
