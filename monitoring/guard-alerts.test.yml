@@ -17,6 +17,20 @@ tests:
               summary: "A disk of b1 hangs. The guard resumes the broker when the disk works again."
   - interval: 1m
     input_series:
+      - series: klamm_guard_resetting{job="klamm-guard",instance="b1"}
+        values: 0x1 1x13
+      - series: klamm_guard_broker_paused{job="klamm-guard",instance="b1"}
+        values: 0x1 1x2 0x10
+    alert_rule_test:
+      - { alertname: BrokerConnectionsReset, eval_time: 6m }
+      - alertname: BrokerConnectionsReset
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b1, job: klamm-guard }
+            exp_annotations:
+              summary: "The broker on b1 is frozen or has not applied its fencing, so the guard resets its connections."
+  - interval: 1m
+    input_series:
       - series: klamm_guard_fault{job="klamm-guard",instance="b1",fault="freeze"}
         values: 0x2 1x12
       - series: klamm_guard_refusals_total{job="klamm-guard",instance="b1",fault="freeze"}

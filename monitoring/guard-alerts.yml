@@ -8,6 +8,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A disk of {{ $labels.instance }} hangs. The guard resumes the broker when the disk works again."
+      - alert: BrokerConnectionsReset
+        expr: klamm_guard_resetting == 1 and klamm_guard_broker_paused == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The broker on {{ $labels.instance }} is frozen or has not applied its fencing, so the guard resets its connections."
       - alert: GuardNotActing
         # A refusal is counted once, but a disk can hang for much longer.
         expr: >

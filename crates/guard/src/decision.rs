@@ -109,6 +109,9 @@ pub enum Refusal {
     /// The guard has no recent metadata from an active controller.
     #[error("the metadata is not current")]
     StaleMetadata,
+    /// The broker may never apply its fencing, so the resets could outlast a short freeze by far.
+    #[error("the broker was behind in the metadata log when it last responded")]
+    MetadataLag,
     /// The driver cannot reset connections.
     #[error("the guard cannot reset connections: {0}")]
     CannotReset(String),

@@ -49,6 +49,8 @@ pub struct Guard {
     controller: Option<(i32, Duration)>,
     detector: Detector,
     peers: PeerHealth,
+    /// Whether the broker was behind in the metadata log when it last responded.
+    was_behind: bool,
     exit: Option<Exit>,
     freeze: Option<Incident>,
     hung_disk: Option<HungDisk>,
@@ -85,6 +87,7 @@ pub(crate) struct Context<'a> {
     pub(crate) seen: &'a Observation,
     pub(crate) epoch: BrokerEpoch,
     peers: &'a PeerHealth,
+    was_behind: bool,
 }
 
 impl Guard {
@@ -99,6 +102,7 @@ impl Guard {
             controller: None,
             detector: Detector::new(&settings, now),
             peers: PeerHealth::new(settings.timeout),
+            was_behind: false,
             exit: None,
             freeze: None,
             hung_disk: None,
@@ -125,6 +129,10 @@ impl Guard {
         {
             self.controller = Some((epoch, seen.now));
         }
+        // The response may be older than this step's metadata.
+        if seen.process.responded_at > Some(self.last_step) {
+            self.was_behind = self.peers.is_behind(seen.process.metadata_offset);
+        }
         self.peers.observe(seen);
         self.arm(seen, &mut decision);
         match self.epoch() {
@@ -147,6 +155,7 @@ impl Guard {
             seen,
             epoch: self.epoch().ok_or(Refusal::NotArmed)?,
             peers: &self.peers,
+            was_behind: self.was_behind,
         };
         cx.check_means(fault)?;
         let membership = cx.membership_since(seen.ago(MAX_IDLE_AGE));
@@ -160,6 +169,7 @@ impl Guard {
                 membership.check_hung_disk(&online, Duration::ZERO, |_| true)
             }
             Fault::HungDisk => membership.check_hung_disk(&[], Duration::ZERO, |_| true),
+            Fault::Freeze if self.was_behind => Err(Refusal::MetadataLag),
             Fault::Freeze => membership.check_freeze(|_| true),
         }
     }
@@ -222,6 +232,7 @@ impl Guard {
             seen,
             epoch,
             peers: &self.peers,
+            was_behind: self.was_behind,
         };
         let elected_at = self.controller.map(|(_, at)| at).unwrap_or_default();
         let exit = self.exit.get_or_insert(Exit::new(self.last_step, seen.now));
@@ -234,6 +245,7 @@ impl Guard {
             seen,
             epoch,
             peers: &self.peers,
+            was_behind: self.was_behind,
         };
         let was_stalled = seen.age(self.last_step) > LEASE;
         let was_pausing = self.hung_disk.as_ref();
@@ -346,6 +358,7 @@ impl<'a> Context<'a> {
                 let stalled_for = self.seen.age(pending.min().unwrap_or(self.seen.now));
                 membership.check_hung_disk(&self.working(membership), stalled_for, is_healthy)
             }
+            Fault::Freeze if self.was_behind => Err(Refusal::MetadataLag),
             Fault::Freeze => membership.check_freeze(is_healthy),
             Fault::Exit => membership.check_exit(is_healthy),
         }

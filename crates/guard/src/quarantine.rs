@@ -1,49 +1,85 @@
-//! Keeps resetting a broker that runs again, until it knows that it was fenced.
+//! Keeps resetting a broker that runs again, until it has applied its fencing.
 //!
-//! Before that it takes itself for the leader, and would acknowledge `acks=1` writes that it later
-//! truncates.
+//! Before that it still acts as a leader, and would acknowledge `acks=1` writes that it later
+//! truncates. Apache Kafka reports a metadata offset before it applies the leader changes up to that
+//! offset, which can block on a hung disk. Only the next offset proves that it has applied them.
 
 use std::time::Duration;
 
 use klamm_protocol::Offset;
 
 use crate::guard::Context;
-use crate::{Decision, Responsiveness};
+use crate::{Decision, Observation, Responsiveness};
 
 /// How long a heartbeat that does not show in the metadata may still take effect.
 const MAX_IN_FLIGHT: Duration = Duration::from_secs(3);
+/// How long the resets continue if the proof cannot arrive, because the metadata log has no later
+/// record or the broker rejects the probe. It allows the probe to reconnect.
+const MAX_UNPROVEN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
     /// When the guard sent a heartbeat that has not taken effect yet.
     heartbeat_at: Option<Duration>,
-    /// A metadata offset at which the broker was fenced, and which it has not reached yet.
-    fenced_at: Option<Offset>,
+    fencing: Option<Fencing>,
+}
+
+/// A fencing that the broker is not known to have applied.
+#[derive(Debug)]
+struct Fencing {
+    /// A metadata offset at which the broker was fenced.
+    offset: Offset,
+    /// The first offset from there on that the broker reported, and when.
+    reached: Option<(Offset, Duration)>,
+    /// When the probe was first rejected since its last response.
+    rejected_at: Option<Duration>,
 }
 
 impl Quarantine {
     /// Extends the resets of `decision`.
     pub(crate) fn step(&mut self, cx: &Context<'_>, decision: &mut Decision) {
-        let (seen, process) = (cx.seen, &cx.seen.process);
+        let seen = cx.seen;
         self.heartbeat_at = decision.fence.map(|_| seen.now).or(self.heartbeat_at);
         self.heartbeat_at
             .take_if(|at| seen.age(*at) > MAX_IN_FLIGHT);
         let membership = cx.membership_since(self.heartbeat_at.unwrap_or_default());
-        let is_involved = decision.reset || self.heartbeat_at.is_some();
-        if is_involved && membership.is_some_and(|it| it.broker.fenced) {
-            let offset = seen.metadata.as_ref().and_then(|it| it.offset);
-            (self.heartbeat_at, self.fenced_at) = (None, self.fenced_at.or(offset));
+        let is_new = self.heartbeat_at.is_some() || decision.reset && self.fencing.is_none();
+        if is_new && membership.is_some_and(|it| it.broker.fenced) {
+            self.heartbeat_at = None;
+            self.fencing = latest_offset(seen).map(|offset| Fencing {
+                offset,
+                reached: None,
+                rejected_at: None,
+            });
         }
-
-        // When in doubt about the broker's offset, the guard lets go.
-        let is_behind = process.probe != Responsiveness::Rejected
-            && process
-                .metadata_offset
-                .is_some_and(|it| Some(it) < self.fenced_at);
-        if !is_behind {
-            self.fenced_at = None;
-        }
+        let has_fault = decision.fault.is_some();
+        self.fencing.take_if(|it| !it.is_pending(seen, has_fault));
         decision.read_metadata |= self.heartbeat_at.is_some();
-        decision.reset |= self.heartbeat_at.is_some() || self.fenced_at.is_some();
+        decision.reset |= self.heartbeat_at.is_some() || self.fencing.is_some();
     }
+}
+
+impl Fencing {
+    /// Records the state of the probe, and returns whether the resets must continue.
+    fn is_pending(&mut self, seen: &Observation, has_fault: bool) -> bool {
+        let process = &seen.process;
+        let Some(reported) = process.metadata_offset else {
+            return false;
+        };
+        self.rejected_at
+            .take_if(|at| process.responded_at > Some(*at));
+        if process.probe == Responsiveness::Rejected {
+            return seen.age(*self.rejected_at.get_or_insert(seen.now)) <= MAX_UNPROVEN;
+        }
+        if reported < self.offset {
+            return true;
+        }
+        let (reached, at) = *self.reached.get_or_insert((reported, seen.now));
+        let is_log_idle = latest_offset(seen) <= Some(reached) && seen.age(at) > MAX_UNPROVEN;
+        reported == reached && (has_fault || !is_log_idle)
+    }
+}
+
+fn latest_offset(seen: &Observation) -> Option<Offset> {
+    seen.metadata.as_ref()?.offset
 }

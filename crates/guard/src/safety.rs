@@ -40,6 +40,8 @@ pub(crate) struct PeerHealth {
     max_lag: Duration,
     /// When the guard first saw each recent offset. Only the first entry is older than `max_lag`.
     offsets: VecDeque<(Duration, Offset)>,
+    /// The time of the guard's latest metadata.
+    as_of: Duration,
 }
 
 impl Membership<'_> {
@@ -208,10 +210,16 @@ impl PeerHealth {
         Self {
             max_lag: MAX_METADATA_LAG.min(timeout / 2),
             offsets: VecDeque::new(),
+            as_of: Duration::ZERO,
         }
     }
 
     pub(crate) fn observe(&mut self, seen: &Observation) {
+        let as_of = seen.metadata.as_ref().map_or(self.as_of, |it| it.as_of);
+        // After a gap, records that are new to the guard may be old.
+        if as_of > std::mem::replace(&mut self.as_of, as_of) + self.max_lag {
+            self.offsets.clear();
+        }
         if let Some(offset) = seen.metadata.as_ref().and_then(|it| it.offset)
             && self.offsets.back().is_none_or(|(_, last)| *last != offset)
         {
@@ -226,11 +234,14 @@ impl PeerHealth {
     /// Whether a broker has responded to a probe that was sent at `since` or later, and keeps up
     /// with the metadata log.
     pub(crate) fn is_healthy(&self, seen: &Observation, id: BrokerId, since: Duration) -> bool {
-        let required = self.offsets.front().map(|(_, offset)| *offset);
-        seen.peers.get(&id).is_some_and(|response| {
-            let is_current = |offset| required.is_none_or(|required| offset >= required);
-            response.sent_at >= since && response.metadata_offset.is_none_or(is_current)
-        })
+        let response = seen.peers.get(&id);
+        response.is_some_and(|it| it.sent_at >= since && !self.is_behind(it.metadata_offset))
+    }
+
+    /// Whether a broker that reports this offset now does not keep up with the metadata log.
+    pub(crate) fn is_behind(&self, offset: Option<Offset>) -> bool {
+        let offsets = offset.zip(self.offsets.front());
+        offsets.is_some_and(|(offset, (_, required))| offset < *required)
     }
 }
 

@@ -29,6 +29,10 @@ pub(crate) struct Host {
     pub(crate) overloaded_until: Duration,
     /// The probe write is pending, and this is the only sign of a hung disk that is missing.
     pub(crate) slow_disk: (Duration, Progress),
+    /// The broker applies no further metadata, although its log directories work.
+    pub(crate) metadata_stalled_until: Duration,
+    /// The broker closes the probe's connections.
+    pub(crate) rejects_probe_until: Duration,
     /// The guard does not run.
     pub(crate) guard_stalled_until: Duration,
     pub(crate) paused_until: Duration,
@@ -73,6 +77,8 @@ impl Host {
             hung_until: [now; 2],
             overloaded_until: now,
             slow_disk: (now, Progress::Device),
+            metadata_stalled_until: now,
+            rejects_probe_until: now,
             guard_stalled_until: now,
             paused_until: now,
             sent_at: now,
@@ -106,7 +112,8 @@ impl Host {
     }
 
     fn observe(&mut self, now: Duration) {
-        let responds = self.responds(now);
+        let rejects = self.has_exited || self.epoch.is_none() || now < self.rejects_probe_until;
+        let responds = self.responds(now) && !rejects;
         let is_slow = now < self.slow_disk.0;
         let has = |progress| is_slow && self.slow_disk.1 == progress;
         let is_blocked = self.is_hung(now) || is_slow && !has(Progress::NoBlockedHandler);
@@ -124,7 +131,7 @@ impl Host {
         };
         process.probe = match process.probe {
             _ if responds => Responsiveness::Responding,
-            _ if self.has_exited || self.epoch.is_none() => Responsiveness::Rejected,
+            _ if rejects => Responsiveness::Rejected,
             pending @ Responsiveness::PendingSince(_) => pending,
             _ => Responsiveness::PendingSince(now),
         };

@@ -159,7 +159,9 @@ fn guard_does_not_pause_a_broker_with_a_single_replica_partition_on_a_healthy_di
     assert_eq!(world.actions(0), []);
     let host = &world.hosts[0];
     let coverage = Fault::ALL.map(|fault| host.guard.check_coverage(fault, &host.seen));
-    assert_eq!(coverage, [Ok(()), Ok(()), Err(min_isr("t-3", 0, 1))]);
+    // The hung directory also holds the metadata log.
+    let lag = Err(Refusal::MetadataLag);
+    assert_eq!(coverage, [Ok(()), lag, Err(min_isr("t-3", 0, 1))]);
 }
 
 #[test]
@@ -216,9 +218,69 @@ fn guard_keeps_resetting_the_connections_of_a_resumed_broker_until_its_disk_reco
         world.run(secs(10));
         assert!(world.hosts[0].decision.reset && !world.hosts[0].decision.pause);
         world.hosts[0].hung_until[0] = world.now;
-        world.run(ms(100));
+        // The broker must also report the controller's next record.
+        world.run(ms(600));
         assert!(!world.hosts[0].decision.reset);
     }
+}
+
+#[test]
+fn resets_continue_while_the_broker_has_read_its_fencing_but_has_not_applied_it() {
+    let mut world = paused(|_| {});
+    world.hosts[0].hung_until[0] = world.now;
+    world.hosts[0].appended_at = world.now;
+    world.hosts[0].metadata_stalled_until = world.now + secs(11);
+    world.run(secs(10));
+    assert!(world.hosts[0].decision.reset);
+    world.run(secs(2));
+    assert!(!world.hosts[0].decision.reset);
+}
+
+#[test]
+fn resets_stop_if_the_metadata_log_has_no_record_that_the_broker_could_report() {
+    let mut world = paused(|_| {});
+    world.controller.fail(world.now, secs(60));
+    world.hosts[0].hung_until[0] = world.now;
+    world.hosts[0].appended_at = world.now;
+    world.hosts[0].metadata_stalled_until = NEVER;
+    world.run(secs(4));
+    assert!(!world.hosts[0].decision.reset);
+}
+
+#[test]
+fn resets_outlast_a_reconnection_of_the_probe_but_not_a_lasting_rejection() {
+    for (seconds, is_resetting) in [(1, true), (4, false)] {
+        let mut world = paused(|_| {});
+        world.hosts[0].hung_until[0] = world.now;
+        world.hosts[0].metadata_stalled_until = NEVER;
+        for _ in 0..2 {
+            world.hosts[0].rejects_probe_until = world.now + secs(seconds);
+            world.run(secs(5));
+        }
+        assert_eq!(world.hosts[0].decision.reset, is_resetting);
+    }
+}
+
+#[test]
+fn guard_does_not_fence_a_frozen_broker_that_had_stopped_applying_metadata() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].metadata_stalled_until = NEVER;
+    world.run(secs(5));
+    world.hosts[0].frozen_until = world.now + secs(6);
+    world.run(secs(10));
+    assert_eq!(world.refusals(0), [Refusal::MetadataLag]);
+    assert_eq!(world.actions(0), []);
+}
+
+#[test]
+fn peer_that_stalled_while_the_guard_had_no_metadata_does_not_count_as_healthy() {
+    let mut world = cluster(|_| {});
+    world.controller.fail(world.now, secs(10));
+    world.hosts[1].metadata_stalled_until = NEVER;
+    world.hosts[0].frozen_until = NEVER;
+    world.run(secs(14));
+    assert_eq!(world.actions(0), []);
+    assert!(world.refusals(0).contains(&min_isr("t-0", 1, 2)));
 }
 
 #[test]

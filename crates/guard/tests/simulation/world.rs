@@ -155,7 +155,8 @@ impl World {
             return;
         }
         host.sent_at = now;
-        if !self.shares_metadata_disk || now >= host.hung_until[0] {
+        let is_hung = self.shares_metadata_disk && now < host.hung_until[0];
+        if !is_hung && now >= host.metadata_stalled_until {
             host.appended_at = now;
         }
         let registration = &mut self.controller.brokers[id];

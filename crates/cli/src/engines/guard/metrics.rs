@@ -24,6 +24,7 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(super) struct Metrics {
     pub(super) is_armed: bool,
     pub(super) is_paused: bool,
+    is_resetting: bool,
     pub(super) has_metadata: bool,
     pub(super) connections_reset: u64,
     dry_run: bool,
@@ -66,6 +67,7 @@ impl Metrics {
 
     pub(super) fn record(&mut self, decision: &Decision, disks: &[Disk]) {
         self.is_paused = decision.pause;
+        self.is_resetting = decision.reset;
         self.fault = decision.fault;
         let latency = |it: &Disk| Some((it.path.display().to_string(), it.latency()?));
         self.latencies = disks.iter().filter_map(latency).collect();
@@ -137,6 +139,12 @@ impl Metrics {
             "",
             "Whether the guard keeps the broker paused.",
             flag(self.is_paused),
+        );
+        add(
+            "klamm_guard_resetting",
+            "",
+            "Whether the guard keeps resetting the broker's connections.",
+            flag(self.is_resetting),
         );
         add(
             "klamm_guard_metadata_current",
