@@ -23,8 +23,10 @@ const DISTURBANCE: Duration = Duration::from_secs(15);
 /// `KLAMM_BUSY_THREADS` lowers the number of spinning threads on a machine that is already busy.
 pub(crate) fn saturation(testbed: &mut Testbed) {
     const DURATION: Duration = Duration::from_secs(10 * 60);
-    const WRITER: &str = "while dd if=/dev/zero of=\"$0\" bs=32M count=2 oflag=direct,dsync \
+    const WRITER: &str = "while dd if=/dev/zero of=\"$0\" bs=4M count=8 oflag=direct,dsync \
                           conv=notrunc status=none; do :; done";
+    /// The disk is idle whenever all writers wait for a CPU.
+    const WRITERS: usize = 12;
     let threads = match std::env::var("KLAMM_BUSY_THREADS") {
         Ok(count) => count.parse().expect("KLAMM_BUSY_THREADS is a number"),
         Err(_) => 2 * thread::available_parallelism().unwrap().get(),
@@ -32,10 +34,9 @@ pub(crate) fn saturation(testbed: &mut Testbed) {
     let (mut cpu, mut disk) = (0.0, 0.0);
     assert_no_action(testbed, |testbed| {
         let victim = testbed.cluster.disk(3);
-        // The disk would be idle while a single writer waits for a CPU.
-        let files = ["ballast-1", "ballast-2"].map(|name| victim.path().join(name));
+        let files = (0..WRITERS).map(|index| victim.path().join(format!("ballast-{index}")));
         let write = |file| Process::spawn(Command::new("sh").args(["-c", WRITER]).arg(file));
-        let _writers = files.map(write);
+        let _writers = Vec::from_iter(files.map(write));
         let (start, ticks, busy_time) = (Instant::now(), cpu_ticks(), victim.busy_time());
         thread::scope(|scope| {
             for _ in 0..threads {
