@@ -372,6 +372,7 @@ impl<T> Active<'_, T> {
         detector.sessions.registered(id, epoch, offset, now);
         if let Some(until) = pending.response.awaited_until {
             detector.early_fenced.add(id, until);
+            detector.shutdowns.record_failover(id, now);
         }
         if let Some(connection) = connection {
             detector.contact(connection, id, Some(epoch), now);
@@ -400,7 +401,7 @@ impl<T> Active<'_, T> {
                 detector.contact(connection, id, Some(epoch), now);
             }
             let is_stopping = request.want_shut_down && !request.want_fence && broker.is_active();
-            if is_stopping && detector.defers_shutdown(&self.state.image, broker, now) {
+            if is_stopping && detector.shutdowns.defer(&self.state.image, broker, now) {
                 request.to_mut().want_shut_down = false;
             }
             if self.monitor_heartbeat(&request) {

@@ -11,6 +11,7 @@
 //! - Brokers that share an ISR are fenced in the order of their last heartbeats, as in Kafka.
 //! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
 
+mod shutdowns;
 mod suspicion;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use super::output::Outbox;
 use super::probes::Probes;
 use super::{Config, ConnectionId, Output, Probe, ProbeOutcome};
 use crate::{EarlierRun, Lost, Now, Sessions};
+use shutdowns::DeferredShutdowns;
 pub use suspicion::Evidence;
 use suspicion::{CONFIRMATION_DELAY, Suspicion};
 
@@ -54,6 +56,7 @@ pub(super) struct FailureDetector {
     pub(super) sessions: Sessions,
     /// Brokers that were fenced before their sessions expired.
     pub(super) early_fenced: Lost,
+    pub(super) shutdowns: DeferredShutdowns,
     connections: Connections,
     /// The liveness state of each registered broker that may be fenced before its session expires.
     /// Empty if such early fencing is disabled.
@@ -94,8 +97,6 @@ struct Liveness {
     disconnected_at: Option<Now>,
     /// When the broker's last connection closed. A new incarnation's requests do not reset it.
     last_disconnect: Option<Now>,
-    /// When the broker was last fenced before its session expired.
-    fenced_early_at: Option<Now>,
     suspicion: Suspicion,
 }
 
@@ -177,6 +178,11 @@ impl FailureDetector {
                 true => Lost::new(cluster, now.after(session_timeout)),
                 false => Lost::default(),
             },
+            // A silence timeout opts out of Kafka's timing.
+            shutdowns: DeferredShutdowns::new(match policy.silence {
+                Some(_) => Duration::ZERO,
+                None => session_timeout / 2,
+            }),
             connections: Connections::default(),
             monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
             last_requests: BTreeMap::new(),
@@ -297,24 +303,6 @@ impl FailureDetector {
         let mut partitions = image.topics().with_in_isr(broker.id);
         !awaited.is_empty()
             && partitions.any(|(_, it)| it.isr().iter().any(|id| awaited.contains(id)))
-    }
-
-    /// Whether the controlled shutdown of `broker` must wait, because it may just have taken over a
-    /// partition from a crashed broker.
-    ///
-    /// Followers can back off for seconds before they fetch from a new leader. Electing one of them
-    /// would discard every `acks=1` write since the failover, which Kafka would not have accepted
-    /// yet. Kafka completes no controlled shutdown before the crashed broker's session expires, so
-    /// waiting for half of it costs nothing in comparison. A silence timeout opts out.
-    pub(super) fn defers_shutdown(&self, image: &Image, broker: &Broker, now: Now) -> bool {
-        let has_just_crashed = |id: &BrokerId| {
-            let fenced_at = self.monitored.get(id).and_then(|it| it.fenced_early_at);
-            *id != broker.id && fenced_at.is_some_and(|at| now < at.after(self.session_timeout / 2))
-        };
-        let mut partitions = image.topics().led_by(broker.id);
-        self.policy.silence.is_none()
-            && self.monitored.keys().any(has_just_crashed)
-            && partitions.any(|(_, it)| it.replicas().iter().any(has_just_crashed))
     }
 
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
@@ -467,9 +455,7 @@ impl FailureDetector {
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
-        if let Some(liveness) = self.monitored.get_mut(&broker) {
-            liveness.fenced_early_at = Some(now);
-        }
+        self.shutdowns.record_failover(broker, now);
         // After a power loss the connections stay open, and would keep a new incarnation out.
         self.connections.forget(broker);
     }

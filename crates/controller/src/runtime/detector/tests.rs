@@ -548,21 +548,3 @@ fn broker_reregistration_is_deferred_while_another_isr_member_is_unresponsive() 
         );
     }
 }
-
-#[test]
-fn after_a_crash_the_leaders_of_its_partitions_defer_their_shutdown_for_half_a_session() {
-    let half = SESSION_MS / 2;
-    for (silence, millis, expected) in [
-        (None, half - 1, vec![2]),
-        (None, half, vec![]),
-        (Some(Duration::from_secs(2)), 0, vec![]),
-    ] {
-        let mut harness = Harness::with(4, |it| it.config.silence_timeout = silence);
-        harness.fixture.topic("others", &[&[2, 1, 3], &[3, 4]]);
-        harness.detector.fenced_early(BrokerId(1), at(0));
-        let image = &harness.fixture.image;
-        let brokers = image.cluster().brokers();
-        let deferred = brokers.filter(|it| harness.detector.defers_shutdown(image, it, at(millis)));
-        assert_eq!(Vec::from_iter(deferred.map(|it| it.id.0)), expected);
-    }
-}

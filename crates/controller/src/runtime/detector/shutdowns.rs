@@ -1,0 +1,129 @@
+//! Defers the controlled shutdown of a broker that may just have replaced a crashed leader.
+//!
+//! Followers can back off for seconds before they fetch from a new leader. Electing one of them
+//! would discard every `acks=1` write since the failover, which Kafka would not have accepted yet.
+//! Under Kafka, a leader does not exit before the crashed broker's session expires. Waiting for half
+//! a session, and then for two heartbeats, takes about as long.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_metadata::{Broker, BrokerEpoch, Image};
+use klamm_protocol::BrokerId;
+
+use crate::Now;
+
+#[derive(Debug)]
+pub(in crate::runtime) struct DeferredShutdowns {
+    /// How long a failover defers a shutdown.
+    delay: Duration,
+    /// When each broker last lost its leaderships before its session expired.
+    failovers: BTreeMap<BrokerId, Now>,
+    /// The deferred requests, oldest first.
+    waiting: Vec<Request>,
+}
+
+#[derive(Debug)]
+struct Request {
+    broker: BrokerId,
+    epoch: BrokerEpoch,
+    since: Now,
+}
+
+impl DeferredShutdowns {
+    pub(super) fn new(delay: Duration) -> Self {
+        Self {
+            delay,
+            failovers: BTreeMap::new(),
+            waiting: Vec::new(),
+        }
+    }
+
+    /// Records that a broker has lost its leaderships before its session expired.
+    pub(in crate::runtime) fn record_failover(&mut self, broker: BrokerId, now: Now) {
+        self.failovers.insert(broker, now);
+    }
+
+    /// Records an active broker's request to shut down, and returns whether it must wait.
+    pub(in crate::runtime) fn defer(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
+        self.failovers.retain(|_, at| now < at.after(self.delay));
+        self.waiting.retain(|request| {
+            let broker = image.cluster().broker(request.broker);
+            broker.is_some_and(|it| it.is_active() && it.epoch == request.epoch)
+        });
+        let known = self.waiting.iter().find(|it| it.broker == broker.id);
+        let since = known.map_or(now, |it| it.since);
+        let limit = match self.waiting.first() {
+            // The order of the shutdowns decides which broker stays the last eligible leader.
+            Some(first) if first.broker != broker.id => 2 * self.delay,
+            _ if self.leads_after_failover(image, broker.id) => self.delay,
+            _ => return false,
+        };
+        if known.is_none() {
+            self.waiting.push(Request {
+                broker: broker.id,
+                epoch: broker.epoch,
+                since,
+            });
+        }
+        // A crash loop must not defer the shutdown for ever.
+        now < since.after(limit)
+    }
+
+    fn leads_after_failover(&self, image: &Image, leader: BrokerId) -> bool {
+        let has_failed = |id: &BrokerId| *id != leader && self.failovers.contains_key(id);
+        let mut partitions = image.topics().led_by(leader);
+        !self.failovers.is_empty() && partitions.any(|(_, it)| it.replicas().iter().any(has_failed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Fixture;
+
+    fn at(seconds: u64) -> Now {
+        Now(Duration::from_secs(seconds))
+    }
+
+    /// Broker 2 has just taken over a partition from broker 1. Broker 3 leads an unrelated one.
+    fn after_failover(delay: u64) -> (Fixture, DeferredShutdowns) {
+        let mut fixture = Fixture::new(3);
+        fixture.topic("orders", &[&[2, 1, 3], &[3, 2]]);
+        let mut shutdowns = DeferredShutdowns::new(Duration::from_secs(delay));
+        shutdowns.record_failover(BrokerId(1), at(0));
+        (fixture, shutdowns)
+    }
+
+    fn waits((fixture, shutdowns): &mut (Fixture, DeferredShutdowns), id: i32, now: u64) -> bool {
+        let broker = fixture.image.cluster().broker(BrokerId(id)).unwrap();
+        shutdowns.defer(&fixture.image, broker, at(now))
+    }
+
+    #[test]
+    fn only_a_leader_of_the_crashed_brokers_partitions_waits_for_the_delay() {
+        assert!(waits(&mut after_failover(4), 2, 3));
+        assert!(!waits(&mut after_failover(4), 2, 4));
+        assert!(!waits(&mut after_failover(4), 3, 0));
+        assert!(!waits(&mut after_failover(0), 2, 0));
+    }
+
+    #[test]
+    fn shutdowns_begin_in_the_order_of_their_requests() {
+        let cluster = &mut after_failover(4);
+        assert!(waits(cluster, 2, 0) && waits(cluster, 3, 1) && waits(cluster, 3, 5));
+        assert!(!waits(cluster, 2, 6));
+        cluster.0.fence(2, true);
+        assert!(!waits(cluster, 3, 7));
+    }
+
+    #[test]
+    fn neither_a_crash_loop_nor_a_stuck_shutdown_defers_a_shutdown_indefinitely() {
+        let cluster = &mut after_failover(4);
+        for now in 0..10 {
+            cluster.1.record_failover(BrokerId(1), at(now));
+            assert_eq!(waits(cluster, 2, now), now < 4);
+            assert_eq!(waits(cluster, 3, now), now < 8);
+        }
+    }
+}
