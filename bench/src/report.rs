@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_without_an_end_is_no_number_and_misses_its_target() {
+    fn outage_without_recovery_is_shown_as_no_recovery_and_misses_its_target() {
         for target in [Target::most(1e9), Target::ratio(1.0)] {
             let samples = Samples {
                 klamm: vec![f64::INFINITY],

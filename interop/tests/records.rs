@@ -111,7 +111,7 @@ fn expected() -> BTreeMap<i32, Vec<String>> {
     (0..PARTITIONS).map(partition).collect()
 }
 
-fn each_compression(context: &mut Context) {
+fn every_codec_round_trips(context: &mut Context) {
     for compression in Compression::ALL {
         let topic = format!("records-{compression}");
         context.create(&topic);
@@ -149,7 +149,7 @@ fn each_compression(context: &mut Context) {
     }
 }
 
-fn a_broker_is_killed(context: &mut Context) {
+fn broker_kill_loses_no_records(context: &mut Context) {
     context.create("killed");
     let config = context.config();
     let cluster = &context.cluster;
@@ -174,8 +174,11 @@ fn a_broker_is_killed(context: &mut Context) {
 
 fn main() -> ExitCode {
     let tests = [
-        Test("each_compression", each_compression as fn(&mut Context)),
-        Test("a_broker_is_killed", a_broker_is_killed),
+        Test(
+            "every_codec_round_trips",
+            every_codec_round_trips as fn(&mut Context),
+        ),
+        Test("broker_kill_loses_no_records", broker_kill_loses_no_records),
     ];
     klamm_harness::run("records", &tests, || Context {
         cluster: Spec::combined(3)

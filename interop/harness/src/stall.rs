@@ -101,14 +101,14 @@ mod tests {
             .current_dir(cluster_dir.join("node-1"))
             .envs(environment(cluster_dir, 1))
             .spawn()
-            .expect("perl runs")
+            .expect("perl should start")
     }
 
     #[test]
     fn slow_disk_delays_a_write() {
-        let dir = tempfile::tempdir().expect("the temporary directory is writable");
+        let dir = tempfile::tempdir().expect("a temporary directory should be created");
         let data = dir.path().join("node-1/data");
-        std::fs::create_dir_all(&data).expect("the directory is writable");
+        std::fs::create_dir_all(&data).expect("the log directory should be created");
         let delay = Duration::from_millis(1_200);
         compile(dir.path());
         set_delay(dir.path(), 1, delay);
@@ -117,25 +117,25 @@ mod tests {
         assert!(writer.wait().is_ok_and(|status| status.success()));
         assert!(start.elapsed() >= delay);
         let segment = std::fs::read(data.join("segment"));
-        assert_eq!(segment.expect("the segment exists"), b"x");
+        assert_eq!(segment.expect("the segment should be readable"), b"x");
     }
 
     #[test]
-    fn only_writes_to_log_directories_wait_for_the_flag() {
+    fn stall_blocks_only_writes_to_log_directories() {
         assert_stalled_only_in_log_directory(WRITE);
     }
 
     #[test]
-    fn raw_system_call_waits_for_the_flag() {
+    fn stall_blocks_a_raw_pwritev_system_call() {
         assert_stalled_only_in_log_directory(RAW_PWRITEV);
     }
 
     fn assert_stalled_only_in_log_directory(write: &str) {
-        let dir = tempfile::tempdir().expect("the temporary directory is writable");
+        let dir = tempfile::tempdir().expect("a temporary directory should be created");
         let node = dir.path().join("node-1");
-        std::fs::create_dir_all(node.join("data")).expect("the directory is writable");
+        std::fs::create_dir_all(node.join("data")).expect("the log directory should be created");
         compile(dir.path());
-        std::fs::write(flag(dir.path(), 1), "").expect("the directory is writable");
+        std::fs::write(flag(dir.path(), 1), "").expect("the stall flag file should be created");
         let mut writer = start_writer(dir.path(), write);
         let size = |name| node.join(name).metadata().ok().map(|file| file.len());
         eventually_blocking("the segment", || size("data/segment"));
@@ -144,7 +144,7 @@ mod tests {
             [Some(1), Some(0)]
         );
 
-        std::fs::remove_file(flag(dir.path(), 1)).expect("the flag exists");
+        std::fs::remove_file(flag(dir.path(), 1)).expect("the stall flag file should be removed");
         assert!(writer.wait().is_ok_and(|status| status.success()));
         assert_eq!(size("data/segment"), Some(1));
     }

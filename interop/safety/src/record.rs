@@ -84,11 +84,15 @@ mod tests {
         for at in 0..value.len() {
             let mut other = value.clone();
             other[at] ^= 1;
-            assert_eq!(Id::of(&other), None, "byte {at}");
+            assert_eq!(
+                Id::of(&other),
+                None,
+                "a value with byte {at} corrupted should have no ID"
+            );
             assert_eq!(
                 Id::of(&value[..at]).filter(|_| at != HEAD_BYTES),
                 None,
-                "{at} bytes"
+                "a value truncated to {at} bytes should have no ID"
             );
         }
     }

@@ -70,10 +70,18 @@ struct Pair {
 
 fn main() -> ExitCode {
     let tests: &[Test<Pair>] = &[
-        Test("unauthenticated", |pair| compare(pair, None)),
-        Test("without_acls", |pair| compare(pair, Some("nobody"))),
-        Test("describe_only", |pair| compare(pair, Some("observer"))),
-        Test("one_topic", |pair| compare(pair, Some("app"))),
+        Test("unauthenticated_requests_match_apache_kafka", |pair| {
+            compare(pair, None)
+        }),
+        Test("responses_without_acls_match_apache_kafka", |pair| {
+            compare(pair, Some("nobody"))
+        }),
+        Test("describe_only_acl_responses_match_apache_kafka", |pair| {
+            compare(pair, Some("observer"))
+        }),
+        Test("one_topic_acl_responses_match_apache_kafka", |pair| {
+            compare(pair, Some("app"))
+        }),
         Test(
             "election_is_denied_and_logged",
             election_is_denied_and_logged,

@@ -120,7 +120,10 @@ impl Node {
         for (name, id) in &self.topic_ids {
             text = text.replace(&id.to_string(), &format!("id of {name}"));
         }
-        let body = text.parse::<Value>().expect("valid JSON")["body"].take();
+        let body = text
+            .parse::<Value>()
+            .expect("the decoded response should be valid JSON")["body"]
+            .take();
         assert!(body.is_object(), "{api}: {text}");
         body
     }

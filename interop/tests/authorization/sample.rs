@@ -155,6 +155,12 @@ fn batch(transactional: bool) -> Vec<u8> {
         };
     }
     let mut batch = BatchBuilder::new(options);
-    batch.append(&NewRecord::default()).expect("a valid record");
-    batch.finish().expect("a valid batch").bytes().to_vec()
+    batch
+        .append(&NewRecord::default())
+        .expect("the record should be appended");
+    batch
+        .finish()
+        .expect("the batch should encode")
+        .bytes()
+        .to_vec()
 }

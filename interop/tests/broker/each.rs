@@ -43,7 +43,11 @@ fn one(context: &mut Context, client: &Client) {
         // Clients may send a small batch uncompressed.
         stored.remove("none");
         let expected = BTreeSet::from_iter((*codec != "none").then_some(*codec));
-        assert_eq!(stored, expected, "{} with {codec}", client.name);
+        assert_eq!(
+            stored, expected,
+            "{} produced with {codec}, but the stored codecs differ",
+            client.name
+        );
         sent += count;
     }
     let read = read_by_klamm(&context.up.bootstrap, &topic, sent);
@@ -135,7 +139,10 @@ fn wait_for(
         last = topics(context, wanted);
         last.as_ref().is_ok_and(|rows| ready(rows))
     });
-    assert!(held.is_ok(), "{wanted} are not {what}: {last:?}");
+    assert!(
+        held.is_ok(),
+        "timed out waiting for {wanted} {what}: {last:?}"
+    );
     last.unwrap()
 }
 

@@ -37,27 +37,51 @@ impl Context {
 
 fn main() -> ExitCode {
     let mut tests = vec![
-        Test("clients::each", each::client as fn(&mut Context)),
-        Test("clients::page", page::lists_the_tested_clients),
-        Test("groups::quickstart", groups::quickstart),
-        Test("groups::tool", groups::consumer_groups_tool),
-        Test("groups::failover", failover::every_client_survives),
-        Test("tools::topics", tools::topics),
-        Test("tools::configs", tools::configs),
-        Test("tools::clients", tools::clients),
-        Test("tools::moves", tools::moves),
-        Test("tools::records", tools::records),
-        Test("tools::performance", tools::performance),
-        Test("tools::the_cluster", tools::cluster),
-        Test("tools::files", tools::files),
+        Test(
+            "clients::each_client_works_with_klamm",
+            each::client as fn(&mut Context),
+        ),
+        Test(
+            "clients::docs_list_the_tested_clients",
+            page::lists_the_tested_clients,
+        ),
+        Test(
+            "groups::quickstart_consumer_reads_all_records",
+            groups::quickstart,
+        ),
+        Test(
+            "groups::tool_lists_describes_resets_and_deletes_groups",
+            groups::consumer_groups_tool,
+        ),
+        Test(
+            "groups::consumers_survive_a_killed_broker",
+            failover::every_client_survives,
+        ),
+        Test("tools::create_expand_and_delete_topics", tools::topics),
+        Test("tools::alter_and_describe_configs", tools::configs),
+        Test("tools::alter_and_describe_client_settings", tools::clients),
+        Test("tools::reassign_a_partition", tools::moves),
+        Test(
+            "tools::delete_records_and_describe_log_dirs",
+            tools::records,
+        ),
+        Test(
+            "tools::performance_tool_works_with_all_acks_settings",
+            tools::performance,
+        ),
+        Test("tools::describe_the_cluster", tools::cluster),
+        Test("tools::read_segments_and_verify_replicas", tools::files),
         Test("streams::word_count", streams::word_count),
         Test(
-            "streams::killed_broker",
+            "streams::word_count_survives_a_killed_broker",
             streams::word_count_with_killed_broker,
         ),
     ];
     if is_full() {
-        tests.push(Test("timing::default_producers", timing::default_producers));
+        tests.push(Test(
+            "timing::default_producers_handle_faults_as_on_apache_kafka",
+            timing::default_producers,
+        ));
     }
     klamm_harness::run("broker", &tests, Context::start)
 }

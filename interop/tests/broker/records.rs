@@ -63,19 +63,28 @@ impl ConsumedRecords {
         for (partition, rows) in &self.0 {
             let mut last = None;
             for (at, (offset, its_key, its_value)) in rows.iter().enumerate() {
-                assert_eq!(*offset, at as u64, "{whose}: partition {partition}");
+                assert_eq!(
+                    *offset, at as u64,
+                    "{whose}: offset gap in partition {partition}"
+                );
                 let number: usize = its_key.parse().unwrap();
                 assert_eq!(*its_value, value(number), "{whose}: {partition}-{offset}");
-                assert!(last < Some(number), "{whose}: {number} after {last:?}");
+                assert!(
+                    last < Some(number),
+                    "{whose}: record {number} is out of order after {last:?}"
+                );
                 last = Some(number);
                 let found = found.get_mut(number);
                 let found = found.unwrap_or_else(|| panic!("{whose}: {number} was not sent"));
-                assert!(!*found, "{whose}: {number} is duplicated");
+                assert!(!*found, "{whose}: record {number} is duplicated");
                 *found = true;
             }
         }
         let missing = found.iter().filter(|found| !**found).count();
-        assert_eq!(missing, 0, "{whose}: records of {count} are missing");
+        assert_eq!(
+            missing, 0,
+            "{whose}: some of the {count} records are missing"
+        );
     }
 }
 

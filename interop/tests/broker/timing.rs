@@ -27,7 +27,7 @@ pub(crate) fn default_producers(_: &mut Context) {
         });
         assert_eq!(
             on_klamm, on_apache,
-            "success of {CLIENTS:?} after a {fault}"
+            "{CLIENTS:?} should have the same outcome on klamm and Apache Kafka after a {fault}"
         );
     }
 }
@@ -90,7 +90,11 @@ fn produce(cluster: &str, bootstrap: &str, topic: &str, inject: impl FnOnce()) -
         producer
     });
     for producer in &mut producers {
-        assert_eq!(producer.read_error(), None, "before the fault");
+        assert_eq!(
+            producer.read_error(),
+            None,
+            "the send before the fault should succeed"
+        );
     }
     scope(|threads| {
         let began = Instant::now();

@@ -35,7 +35,10 @@ impl Context {
             printed = output;
             status == 0 && done(&printed)
         });
-        assert!(held.is_ok(), "last output of {name} {args:?}: {printed}");
+        assert!(
+            held.is_ok(),
+            "timed out waiting for the expected output of {name} {args:?}: {printed}"
+        );
         printed
     }
 
@@ -352,6 +355,6 @@ fn verify_replicas(bootstrap: &str) {
     });
     child.kill().unwrap();
     child.wait().unwrap();
-    let line = verified.expect("the verifier reaches the log end");
+    let line = verified.expect("the replica verifier should reach the log end");
     assert!(line.contains(end), "{line}");
 }

@@ -77,7 +77,7 @@ pub(crate) fn packets_missing(context: &mut Context) {
             assert_eq!(
                 explained.sum("missing_bytes"),
                 bytes as u64,
-                "{name}, seed {seed}"
+                "{name}, seed {seed}: missing_bytes should equal the dropped bytes"
             );
             let lost: u64 = explained
                 .findings
@@ -85,11 +85,14 @@ pub(crate) fn packets_missing(context: &mut Context) {
                 .filter(|finding| finding["finding"] == "lost")
                 .map(|finding| finding["bytes"].as_u64().unwrap())
                 .sum();
-            assert_eq!(lost, bytes as u64, "{name}, seed {seed}");
+            assert_eq!(
+                lost, bytes as u64,
+                "{name}, seed {seed}: the `lost` findings should add up to the dropped bytes"
+            );
             assert_eq!(
                 explained.status,
                 i32::from(bytes > 0),
-                "{name}, seed {seed}"
+                "{name}, seed {seed}: the exit status should be 1 if bytes are missing, else 0"
             );
         }
     }

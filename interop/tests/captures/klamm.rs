@@ -48,7 +48,7 @@ pub(crate) fn run(file: &Path, args: &[&str]) -> (i32, String) {
     let status = output
         .status
         .code()
-        .expect("klamm is not killed by a signal");
+        .expect("klamm should not be killed by a signal");
     (status, String::from_utf8(output.stdout).unwrap())
 }
 

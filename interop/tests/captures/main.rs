@@ -94,13 +94,25 @@ fn main() -> ExitCode {
     klamm_harness::run(
         "captures",
         &[
-            Test("sessions::java", sessions::java),
-            Test("sessions::librdkafka", sessions::librdkafka),
+            Test("sessions::java_traffic_is_decoded", sessions::java),
+            Test(
+                "sessions::librdkafka_traffic_is_decoded",
+                sessions::librdkafka,
+            ),
             Test("sessions::a_line_for_each_message", sessions::lines),
-            Test("broken::packets_are_missing", broken::packets_missing),
-            Test("broken::packets_are_out_of_order", broken::out_of_order),
-            Test("broken::packets_are_duplicated", broken::twice),
-            Test("broken::packets_are_truncated", broken::snap_length),
+            Test(
+                "broken::dropped_packets_are_reported_as_missing_bytes",
+                broken::packets_missing,
+            ),
+            Test(
+                "broken::reordered_packets_decode_to_the_same_messages",
+                broken::out_of_order,
+            ),
+            Test("broken::duplicate_packets_are_ignored", broken::twice),
+            Test(
+                "broken::messages_in_truncated_packets_are_reported",
+                broken::snap_length,
+            ),
         ],
         prepare,
     )

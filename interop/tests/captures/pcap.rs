@@ -22,7 +22,7 @@ impl Pcap {
         assert_eq!(
             header[..4],
             0xa1b2_c3d4u32.to_le_bytes(),
-            "little-endian pcap"
+            "the file should start with the little-endian pcap magic number"
         );
         let mut packets = Vec::new();
         while let Some(captured) = rest.get(8..12) {

@@ -159,7 +159,7 @@ impl Counts {
         assert!(self.instances > 0, "no instance was tested");
         assert_eq!(
             self.of_apis, 618,
-            "requests and responses of every API in every version"
+            "the test should cover the request and response of every API version"
         );
         println!(
             "  {} messages, {} versions ({} of them requests and responses), {} instances",

@@ -54,14 +54,22 @@ pub(crate) fn elect_leaders(context: &mut Context) {
         let frame = frame::encode_request(0, Some(&empty), version, &request).unwrap();
         let header = ApiKey::ELECT_LEADERS.request_header_version(version);
         let java = java_frame(context, "Request", header, version);
-        assert_eq!(without_api(frame.into_bytes()), java, "request {version}");
-        assert_eq!(java.len(), request_len, "request {version}");
+        assert_eq!(
+            without_api(frame.into_bytes()),
+            java,
+            "the v{version} request differs from Java's"
+        );
+        assert_eq!(java.len(), request_len, "wrong v{version} request size");
 
         let frame = frame::encode_response::<ElectLeadersRequest>(0, version, &response).unwrap();
         let header = ApiKey::ELECT_LEADERS.response_header_version(version);
         let java = java_frame(context, "Response", header, version);
-        assert_eq!(frame.into_bytes(), java, "response {version}");
-        assert_eq!(java.len(), response_len, "response {version}");
+        assert_eq!(
+            frame.into_bytes(),
+            java,
+            "the v{version} response differs from Java's"
+        );
+        assert_eq!(java.len(), response_len, "wrong v{version} response size");
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn apis(context: &mut Context) {
             assert_eq!(
                 ours,
                 java.contains(&name.into()),
-                "{key} on the {name} listener"
+                "klamm and Java disagree on whether the {name} listener serves {key}"
             );
         }
     }

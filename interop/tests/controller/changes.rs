@@ -74,7 +74,7 @@ pub(crate) fn decisions_match(context: &mut Context) {
                 let theirs = of_apache(case, response);
                 assert!(
                     theirs.is_none(),
-                    "{case:?}: Apache Kafka decides {theirs:?}"
+                    "{case:?}: klamm makes no partition change, but Apache Kafka makes {theirs:?}"
                 );
                 continue;
             };

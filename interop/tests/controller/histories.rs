@@ -62,7 +62,11 @@ pub(crate) fn decisions_match(context: &mut Context) {
         let responses = responses.as_array().unwrap();
         for ((step, ours), theirs) in history.steps.iter().zip(&history.decided).zip(responses) {
             let theirs = of_apache(theirs);
-            assert_eq!(*ours, theirs, "{step} on {}", history.cluster);
+            assert_eq!(
+                *ours, theirs,
+                "klamm and Apache Kafka differ at step {step} on cluster {}",
+                history.cluster
+            );
             for result in &ours.results {
                 *codes.entry(code(result)).or_default() += 1;
             }

@@ -119,7 +119,11 @@ pub(crate) fn lookalikes(cluster: &mut Cluster) {
     let logs = Logs::from_now(cluster);
     cluster.restart(VICTIM);
     balance(cluster);
-    assert_eq!(logs.count("broker-hung"), 0, "catch-up after a restart");
+    assert_eq!(
+        logs.count("broker-hung"),
+        0,
+        "a broker that catches up after a restart should not be reported as hung"
+    );
     stop_producer(cluster, "backlog");
 
     stop_producer(cluster, TOPIC);

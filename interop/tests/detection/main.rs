@@ -122,32 +122,71 @@ impl<'a> Logs<'a> {
 
 fn main() -> ExitCode {
     let mut tests = vec![
-        Test("healthy::proxy_restarts", healthy::proxy_restarts),
-        Test("healthy::controller_pause", healthy::controller_pause),
-        Test("healthy::rolling_restart", healthy::rolling_restart),
-        Test("starved::saturated_cpu", starved::saturated_cpu),
-        Test("hung::one_producer", hung::one_producer),
+        Test(
+            "healthy::proxy_restarts_fence_no_broker",
+            healthy::proxy_restarts,
+        ),
+        Test(
+            "healthy::controller_pause_fences_no_broker",
+            healthy::controller_pause,
+        ),
+        Test(
+            "healthy::rolling_restart_of_controllers_fences_no_broker",
+            healthy::rolling_restart,
+        ),
+        Test(
+            "starved::saturated_cpu_fences_no_broker",
+            starved::saturated_cpu,
+        ),
+        Test(
+            "hung::broker_is_fenced_with_one_producer",
+            hung::one_producer,
+        ),
     ];
     if is_full() {
-        tests.push(Test("hung::twelve_producers", hung::twelve_producers));
-        tests.push(Test("hung::lookalikes", hung::lookalikes));
         tests.push(Test(
-            "failures::frozen_broker",
+            "hung::broker_is_fenced_with_twelve_producers",
+            hung::twelve_producers,
+        ));
+        tests.push(Test(
+            "hung::inconclusive_stalls_fence_no_broker",
+            hung::lookalikes,
+        ));
+        tests.push(Test(
+            "failures::frozen_broker_is_fenced_after_the_silence_timeout",
             failures::frozen_broker_with_silence_timeout,
         ));
-        tests.push(Test("throttled::reassignment", throttled::reassignment));
-        tests.push(Test("credentials::rejected", credentials::rejected));
         tests.push(Test(
-            "large_topic::slow_follower",
+            "throttled::reassignment_fences_no_broker",
+            throttled::reassignment,
+        ));
+        tests.push(Test(
+            "credentials::rejected_probe_credentials_are_reported",
+            credentials::rejected,
+        ));
+        tests.push(Test(
+            "large_topic::slow_follower_is_not_fenced",
             large_topic::slow_follower,
         ));
     }
     tests.extend([
-        Test("failures::paused_broker", failures::paused_broker),
-        Test("failures::killed_broker", failures::killed_broker),
+        Test(
+            "failures::paused_broker_is_not_fenced_early_by_default",
+            failures::paused_broker,
+        ),
+        Test(
+            "failures::killed_broker_is_fenced_early",
+            failures::killed_broker,
+        ),
         // These leave the cluster unfit for the tests above.
-        Test("healthy::firewall", healthy::firewall),
-        Test("secured::probes_are_quiet", secured::probes_are_quiet),
+        Test(
+            "healthy::firewall_that_rejects_probes_fences_no_broker",
+            healthy::firewall,
+        ),
+        Test(
+            "secured::probes_cause_no_errors_in_the_broker_log",
+            secured::probes_are_quiet,
+        ),
     ]);
     klamm_harness::run("detection", &tests, start)
 }

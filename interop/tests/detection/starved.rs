@@ -103,7 +103,13 @@ impl Activity {
         );
         assert!(records > 0, "the producer must make progress");
         // Without sampled partitions, the controller would check its access once a minute.
-        assert!(probes.iter().all(|it| *it > 10.0), "probes must be active");
-        assert!(waiting > running, "raise KLAMM_BUSY_THREADS");
+        assert!(
+            probes.iter().all(|it| *it > 10.0),
+            "every broker should receive over 10 ListOffsets probes"
+        );
+        assert!(
+            waiting > running,
+            "the nodes were not starved of CPU; raise KLAMM_BUSY_THREADS"
+        );
     }
 }

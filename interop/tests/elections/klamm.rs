@@ -24,7 +24,7 @@ pub(crate) fn klamm(args: &str) -> Invocation {
         status: output
             .status
             .code()
-            .expect("klamm is not killed by a signal"),
+            .expect("klamm should not be killed by a signal"),
         stdout: text(output.stdout),
         stderr: text(output.stderr),
     }

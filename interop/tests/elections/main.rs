@@ -141,12 +141,15 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     ),
     (
         All,
-        Test("responses::already_preferred", responses::already_preferred),
+        Test(
+            "responses::already_preferred_leader_needs_no_election",
+            responses::already_preferred,
+        ),
     ),
     (
         All,
         Test(
-            "responses::leader_is_not_preferred",
+            "responses::preferred_replica_is_elected",
             responses::leader_is_not_preferred,
         ),
     ),
@@ -167,14 +170,14 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         All,
         Test(
-            "responses::a_topic_without_partitions",
+            "responses::empty_partition_list_gets_an_empty_result",
             responses::no_partitions,
         ),
     ),
     (
         All,
         Test(
-            "responses::unknown_topics_and_partitions",
+            "responses::unknown_topics_and_partitions_get_errors",
             responses::unknown,
         ),
     ),
@@ -188,18 +191,18 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         All,
         Test(
-            "responses::an_unknown_election_type",
+            "responses::an_unknown_election_type_is_an_invalid_request",
             responses::unknown_type,
         ),
     ),
     (
         All,
-        Test("responses::zero_timeout", responses::zero_timeout),
+        Test("responses::zero_timeout_times_out", responses::zero_timeout),
     ),
     (
         All,
         Test(
-            "responses::unclean_where_there_is_a_leader",
+            "responses::unclean_election_is_not_needed_with_a_leader",
             responses::unclean_with_leader,
         ),
     ),
@@ -227,25 +230,28 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         Apache,
         Test(
-            "failover::preferred_leaders_after_a_restart",
+            "failover::preferred_leaders_are_elected_after_a_restart",
             failover::preferred_after_a_restart,
         ),
     ),
     (
         Apache,
-        Test("failover::unknown_topics_and_partitions", failover::unknown),
+        Test(
+            "failover::unknown_topics_and_partitions_are_reported",
+            failover::unknown,
+        ),
     ),
     (
         Apache,
         Test(
-            "controllers::elect_and_serve_no_metadata",
+            "controllers::serve_elections_but_not_metadata",
             controllers::at_the_controller,
         ),
     ),
     (
         All,
         Test(
-            "failover::the_preferred_replica_is_down",
+            "failover::election_fails_if_the_preferred_replica_is_down",
             failover::preferred_replica_down,
         ),
     ),
@@ -259,7 +265,7 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         All,
         Test(
-            "leaderless::no_replica_is_alive",
+            "leaderless::election_fails_if_no_replica_is_alive",
             leaderless::no_live_replica,
         ),
     ),
@@ -272,7 +278,10 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     ),
     (
         All,
-        Test("leaderless::an_unclean_election", leaderless::unclean),
+        Test(
+            "leaderless::an_unclean_election_elects_an_out_of_sync_replica",
+            leaderless::unclean,
+        ),
     ),
     (
         Apache,
@@ -283,15 +292,21 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     ),
     (
         Apache,
-        Test("connections::no_listener", connections::no_listener),
+        Test(
+            "connections::refused_connection_is_reported",
+            connections::no_listener,
+        ),
     ),
     (
         Apache,
-        Test("connections::a_server_that_closes", connections::closes),
+        Test("connections::disconnect_is_reported", connections::closes),
     ),
     (
         Apache,
-        Test("connections::malformed_response", connections::garbage),
+        Test(
+            "connections::malformed_response_is_reported",
+            connections::garbage,
+        ),
     ),
     (
         Apache,
@@ -310,7 +325,10 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     ),
     (
         All,
-        Test("history::matches_the_script", history::matches_the_script),
+        Test(
+            "history::lists_every_leader_change_with_its_cause",
+            history::matches_the_script,
+        ),
     ),
     (
         All,
@@ -336,14 +354,14 @@ const TESTS: &[(AppliesTo, Test<Context>)] = &[
     (
         Apache,
         Test(
-            "authorization::a_standby_controller",
+            "authorization::a_standby_controller_returns_not_controller",
             authorization::standby,
         ),
     ),
     (
         All,
         Test(
-            "authorization::no_alter_on_the_cluster",
+            "authorization::election_requires_alter_on_the_cluster",
             authorization::refused,
         ),
     ),

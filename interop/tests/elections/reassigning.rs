@@ -97,7 +97,9 @@ pub(crate) fn too_late(context: &mut Context) {
             ..elect(PREFERRED, Some(&[("late", &all)]))
         };
         let response = show(2, &phantoms.wire.call(2, &request));
-        other.read().expect("a response");
+        other
+            .read()
+            .expect("the reassignment should get a response");
         let (whole, partitions) = response.split_once('\n').unwrap();
         if whole == ErrorCode::REQUEST_TIMED_OUT.to_string() {
             break partitions.to_owned();

@@ -47,7 +47,11 @@ pub(crate) fn closed(context: &mut Context) {
         for (what, frame) in &frames {
             let mut wire = Wire::connect(&address);
             wire.send(frame);
-            assert_eq!(wire.read(), None, "{what} to the {node}");
+            assert_eq!(
+                wire.read(),
+                None,
+                "the {node} should close the connection after a request with {what}"
+            );
         }
         // A valid request leaves the same connection open.
         let mut wire = Wire::connect(&address);
@@ -57,7 +61,11 @@ pub(crate) fn closed(context: &mut Context) {
     // Only brokers serve Metadata.
     let mut wire = Wire::connect(&cluster.controller(101));
     wire.send(&Wire::frame(12, &MetadataRequest::default()));
-    assert_eq!(wire.read(), None, "Metadata to the controller");
+    assert_eq!(
+        wire.read(),
+        None,
+        "the controller should close the connection after a Metadata request"
+    );
 }
 
 pub(crate) fn api_versions(context: &mut Context) {
@@ -69,7 +77,9 @@ pub(crate) fn api_versions(context: &mut Context) {
         let mut frame = Wire::frame(3, &ApiVersionsRequest::default());
         frame[VERSION].copy_from_slice(&99i16.to_be_bytes());
         wire.send(&frame);
-        let response = wire.read().expect("a version 0 response");
+        let response = wire
+            .read()
+            .expect("an unsupported ApiVersions version should get a response");
         let Decoded { value, left } =
             decode::<ApiVersionsResponse>(&response.slice(4..), 0).unwrap();
         assert_eq!(left, 0);
@@ -79,6 +89,10 @@ pub(crate) fn api_versions(context: &mut Context) {
             .iter()
             .map(|api| (api.api_key, api.min_version, api.max_version))
             .collect();
-        assert_eq!(ranges, [(18, 0, 5)], "the versions of ApiVersions itself");
+        assert_eq!(
+            ranges,
+            [(18, 0, 5)],
+            "the response should list only the version range of ApiVersions"
+        );
     }
 }

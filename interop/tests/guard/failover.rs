@@ -48,7 +48,7 @@ pub(crate) fn check(testbed: &mut Testbed, fault: Fault) {
         };
         assert!(
             median(&guarded, client) <= limit,
-            "{client}: over {limit} ms"
+            "{client}: the median outage with guards exceeded {limit} ms"
         );
     }
 }
@@ -77,7 +77,10 @@ pub(crate) fn many_clients(testbed: &mut Testbed, library: Library) {
     assert_handled(&outcome, Fault::Sigstop);
     // The clients share the brokers' CPUs, which bound how soon the last of them recovers.
     let limit = unguarded.longest[&client] / 2;
-    assert!(outcome.longest[&client] <= limit, "over {limit} ms");
+    assert!(
+        outcome.longest[&client] <= limit,
+        "the longest outage with guards exceeded {limit} ms"
+    );
 }
 
 fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
@@ -92,7 +95,10 @@ fn with_guard(testbed: &mut Testbed, fault: Fault) -> Outcome {
         let is_open = is_open.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         assert!(!is_open, "an idle connection is still open");
         if is_hang(fault) {
-            assert!(testbed.cluster.is_stopped(testbed.victim), "not paused");
+            assert!(
+                testbed.cluster.is_stopped(testbed.victim),
+                "the hung broker should be paused"
+            );
         }
     })
 }

@@ -28,7 +28,7 @@ pub(crate) fn saturation(testbed: &mut Testbed) {
     /// The disk is idle whenever all writers wait for a CPU.
     const WRITERS: usize = 12;
     let threads = match std::env::var("KLAMM_BUSY_THREADS") {
-        Ok(count) => count.parse().expect("KLAMM_BUSY_THREADS is a number"),
+        Ok(count) => count.parse().expect("KLAMM_BUSY_THREADS must be a number"),
         Err(_) => 2 * thread::available_parallelism().unwrap().get(),
     };
     let (mut cpu, mut disk) = (0.0, 0.0);
@@ -80,7 +80,10 @@ pub(crate) fn full_request_queue(testbed: &mut Testbed) {
         });
         println!("    an ApiVersions request took {delay:.1?}");
     });
-    assert!(delay > 2 * TIMEOUT, "the queue drained too quickly");
+    assert!(
+        delay > 2 * TIMEOUT,
+        "the request queue drained too quickly to test the guard's timeout"
+    );
 }
 
 pub(crate) fn slow_disk(testbed: &mut Testbed) {
@@ -98,7 +101,10 @@ pub(crate) fn short_pauses(testbed: &mut Testbed) {
             testbed.inject(fault, &[3]);
             sleep((TIMEOUT * 3 / 4).saturating_sub(start.elapsed()));
             testbed.repair(3);
-            assert!(start.elapsed() < TIMEOUT, "the pause was not short");
+            assert!(
+                start.elapsed() < TIMEOUT,
+                "the injected pause should be shorter than the guard's timeout"
+            );
             sleep(Duration::from_millis(500));
         }
     });
@@ -131,7 +137,7 @@ pub(crate) fn long_log_recovery(testbed: &mut Testbed) {
         testbed.inject(Fault::HungDevice, &[3]);
         sleep(2 * TIMEOUT);
         let is_recovering = !testbed.cluster.metadata.refresh().is_active(3);
-        assert!(is_recovering, "the recovery ended too early");
+        assert!(is_recovering, "broker 3 should still be in log recovery");
     });
     assert_eq!(outcome.actions(), [FENCE]);
     outcome.assert_records_are_safe();

@@ -101,5 +101,8 @@ fn compare(testbed: &mut Testbed, script: impl Fn(&mut Testbed)) {
     assert!(with.unclean_elections <= without.unclean_elections);
     assert!(with.lost <= without.lost);
     assert_eq!(with.duplicated, 0);
-    assert!(delay <= TOLERANCE_MS, "writes resumed {delay} ms later");
+    assert!(
+        delay <= TOLERANCE_MS,
+        "writes resumed {delay} ms later with guards than without"
+    );
 }

@@ -34,7 +34,7 @@ fn migrate_and_roll_back(kind: QuorumKind) {
         assert_eq!(
             deployment.leader(tool),
             leader,
-            "a follower disturbed the leader"
+            "the quorum leader should not change while followers are replaced"
         );
 
         deployment.replace(leader, &program);
@@ -44,11 +44,11 @@ fn migrate_and_roll_back(kind: QuorumKind) {
 }
 
 fn main() -> ExitCode {
-    let mut tests = vec![Test("dynamic_quorum", |()| {
+    let mut tests = vec![Test("dynamic_quorum_migrates_and_rolls_back", |()| {
         migrate_and_roll_back(QuorumKind::Dynamic)
     })];
     if klamm_harness::is_full() {
-        tests.push(Test("static_quorum", |()| {
+        tests.push(Test("static_quorum_migrates_and_rolls_back", |()| {
             migrate_and_roll_back(QuorumKind::Static)
         }));
     }

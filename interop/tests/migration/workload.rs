@@ -86,7 +86,7 @@ impl<'a> Workload<'a> {
             assert_eq!(
                 epochs,
                 [0; REPLICAS.len()],
-                "leader epochs on broker {broker}"
+                "broker {broker} should report leader epoch 0 for every partition"
             );
         }
         println!(

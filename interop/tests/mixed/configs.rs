@@ -246,7 +246,7 @@ pub(crate) fn assert_same_size_limits(cluster: &Cluster) {
             });
             assert_eq!(
                 code, expected,
-                "broker {broker}: {count} x {size} bytes, {compression:?}"
+                "broker {broker}: wrong error code for {count} x {size} bytes, {compression:?}"
             );
         }
     }

@@ -44,7 +44,7 @@ pub(crate) fn match_apache_kafka() {
     let different = Vec::from_iter(expected.iter().zip(&actual).filter(|(a, b)| a != b));
     assert!(
         different.is_empty(),
-        "(Apache Kafka, klamm): {different:#?}"
+        "the responses differ (Apache Kafka, klamm): {different:#?}"
     );
 
     // Over the two runs, each broker loads every state from the other's records.
@@ -54,7 +54,11 @@ pub(crate) fn match_apache_kafka() {
             let before = client.describe();
             broker = APACHE + KLAMM - broker;
             client.wire = move_coordinator(&cluster, broker);
-            assert_eq!(client.describe(), before, "loaded by broker {broker}");
+            assert_eq!(
+                client.describe(),
+                before,
+                "the group should be unchanged after its coordinator moves to broker {broker}"
+            );
         });
     }
 }

@@ -205,7 +205,9 @@ fn main() -> ExitCode {
             "with_apaches_controller",
             (|()| mixed(Program::Apache)) as fn(&mut ()),
         ),
-        Test("groups", |()| groups::match_apache_kafka()),
+        Test("groups_match_apache_kafka", |()| {
+            groups::match_apache_kafka()
+        }),
         Test("combined_node_formatted_by_apache", |()| {
             combined::alternate_programs(Program::Apache, klamm());
         }),

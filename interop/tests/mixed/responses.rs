@@ -91,7 +91,7 @@ pub(crate) fn assert_same_response<R: Request, T: PartialEq + Debug>(
     });
     assert!(
         equal.is_ok(),
-        "{} version {version}, Apache Kafka's and klamm's: {responses:#?}",
+        "{} v{version} responses differ (Apache Kafka, klamm): {responses:#?}",
         R::KEY
     );
 }

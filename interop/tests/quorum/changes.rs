@@ -24,7 +24,11 @@ pub(crate) fn topics(context: &mut Context) {
     let partitions = cluster.partitions(&name);
     let mut preferred: Vec<i32> = partitions.iter().map(|p| p.replicas[0]).collect();
     preferred.sort_unstable();
-    assert_eq!(preferred, [1, 2, 3], "leaders are spread");
+    assert_eq!(
+        preferred,
+        [1, 2, 3],
+        "each broker should be the preferred leader of one partition"
+    );
 
     topics(&["--alter", "--topic", &name, "--partitions", "5"]);
     cluster.wait_for_topic(&name, "five partitions", |partitions| {

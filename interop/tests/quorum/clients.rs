@@ -36,7 +36,7 @@ pub(crate) fn transactions(context: &mut Context) {
         let led_by = |id| partitions.iter().any(|p| p.replicas[0] == id);
         assert!(
             [1, 2, 3].into_iter().all(led_by),
-            "not spread: {partitions:?}"
+            "every broker should be a preferred leader: {partitions:?}"
         );
     }
     cluster.kill(2);

@@ -20,7 +20,7 @@ pub(crate) fn one_fails(context: &mut Context) {
     let name = context.topic("directories");
     let cluster = context.healthy_cluster();
     let [first, second] = &cluster.data_dirs(JBOD)[..] else {
-        panic!("broker {JBOD} has two directories");
+        panic!("broker {JBOD} should have two log directories");
     };
     let cordon = |change: &str, config: &str| {
         let id = JBOD.to_string();

@@ -136,7 +136,10 @@ pub(crate) fn unclean_election_waits_for_session_expiry(context: &mut Context) {
     let elected = records.iter().find(elected).unwrap();
     let waited = elected.time_ms - fenced.time_ms;
     // Record timestamps and timers use different clocks, which may differ by a millisecond.
-    assert!(waited + 1 >= SESSION_MS.parse().unwrap(), "{waited} ms");
+    assert!(
+        waited + 1 >= SESSION_MS.parse().unwrap(),
+        "the unclean election came {waited} ms after fencing, within the session timeout"
+    );
     cluster.restart(1);
     // The unclean election discarded the records that only broker 1 had, so acknowledged records
     // are not checked.

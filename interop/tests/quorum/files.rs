@@ -67,6 +67,9 @@ pub(crate) fn snapshots(context: &mut Context) {
 
 fn assert_valid_dump(dumped: &str) {
     for wrong in ["Found", "isvalid: false", "Failed", "Error"] {
-        assert!(!dumped.contains(wrong), "{wrong} in the dump: {dumped}");
+        assert!(
+            !dumped.contains(wrong),
+            "the dump should not contain '{wrong}': {dumped}"
+        );
     }
 }

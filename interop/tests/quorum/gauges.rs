@@ -87,7 +87,10 @@ pub(crate) fn assert_compatible(klamm: &Metrics, apache: &Metrics) {
     let claimed = all.filter(|it| it.name.starts_with("kafka_") && !it.name.ends_with("_sum"));
     let claimed = claimed.filter(|it| it.name != BROKER_STATE);
     let unknown: Vec<_> = claimed.filter(|it| !is_in_apache(it)).collect();
-    assert!(unknown.is_empty(), "Apache Kafka lacks {unknown:#?}");
+    assert!(
+        unknown.is_empty(),
+        "klamm exports kafka_ metrics that Apache Kafka lacks: {unknown:#?}"
+    );
 
     for name in [
         "kafka_controller_kafkacontroller_ignoredstaticvoters",

@@ -14,7 +14,7 @@ pub(crate) fn klamm(args: &[&str]) -> String {
     let (stdout, stderr) = (text(output.stdout), text(output.stderr));
     assert!(
         output.status.success(),
-        "klamm {args:?}: {}\n{stdout}{stderr}",
+        "klamm {args:?} failed: {}\n{stdout}{stderr}",
         output.status
     );
     stdout

@@ -189,27 +189,66 @@ fn main() -> ExitCode {
             format::read_by_tools,
         ),
         Test("brokers::are_registered_and_unfenced", brokers::in_service),
-        Test("brokers::follow_the_quorum", brokers::quorum),
-        Test("changes::of_topics", changes::topics),
-        Test("changes::of_configs", changes::configs),
-        Test("changes::of_features", changes::features),
-        Test("acls::through_brokers", acls::through_brokers),
-        Test("reassignments::executed", reassignments::executed),
-        Test("reassignments::cancelled", reassignments::cancelled),
-        Test("directly::by_tools", directly::by_tools),
-        Test("elections::by_every_tool", elections::by_every_tool),
-        Test("elections::while_a_client_produces", elections::producing),
-        Test("clients::of_transactions", clients::transactions),
+        Test("brokers::are_quorum_observers_without_lag", brokers::quorum),
+        Test(
+            "changes::topic_is_created_expanded_and_deleted",
+            changes::topics,
+        ),
+        Test("changes::configs_are_set_and_deleted", changes::configs),
+        Test(
+            "changes::feature_is_disabled_and_enabled",
+            changes::features,
+        ),
+        Test(
+            "acls::controller_authorizes_forwarded_requests",
+            acls::through_brokers,
+        ),
+        Test(
+            "reassignments::generated_plan_completes",
+            reassignments::executed,
+        ),
+        Test(
+            "reassignments::cancellation_restores_the_replicas",
+            reassignments::cancelled,
+        ),
+        Test(
+            "directly::tools_work_with_bootstrap_controller",
+            directly::by_tools,
+        ),
+        Test(
+            "elections::every_tool_elects_the_preferred_leader",
+            elections::by_every_tool,
+        ),
+        Test(
+            "elections::lose_no_records_while_a_client_produces",
+            elections::producing,
+        ),
+        Test(
+            "clients::transactions_survive_a_killed_broker",
+            clients::transactions,
+        ),
         Test("files::are_read_by_tools", files::read_by_tools),
         Test("files::snapshots_are_read_by_tools", files::snapshots),
         Test(
             "gauges::match_the_cluster_state",
             gauges::match_the_cluster_state,
         ),
-        Test("durability::of_changes", durability::killed),
-        Test("durability::of_topics", durability::killed_after_topics),
-        Test("moves::controlled_shutdown", moves::controlled_shutdown),
-        Test("directories::one_fails", directories::one_fails),
+        Test(
+            "durability::acknowledged_changes_survive_a_controller_kill",
+            durability::killed,
+        ),
+        Test(
+            "durability::topics_survive_a_controller_kill",
+            durability::killed_after_topics,
+        ),
+        Test(
+            "moves::controlled_shutdown_moves_leadership_before_fencing",
+            moves::controlled_shutdown,
+        ),
+        Test(
+            "directories::failure_moves_only_the_leaders_in_that_directory",
+            directories::one_fails,
+        ),
     ];
     if program() != Program::Apache {
         // Apache Kafka's controller always waits for session expiry, so these apply only to klamm.
@@ -218,7 +257,10 @@ fn main() -> ExitCode {
                 "failover::dropped_connections_do_not_fence",
                 failover::dropped_connections,
             ),
-            Test("failover::controller_restart", failover::controller_restart),
+            Test(
+                "failover::controller_restart_fences_no_broker",
+                failover::controller_restart,
+            ),
             Test(
                 "failover::killed_broker_is_fenced_early_and_rejoins",
                 failover::killed_and_back,
@@ -232,18 +274,24 @@ fn main() -> ExitCode {
                 failover::unclean_election_waits_for_session_expiry,
             ),
             // Apache Kafka's controller rejects changes with this many records.
-            Test("transactions::large_topic", transactions::large_topic),
+            Test(
+                "transactions::large_topic_is_created_atomically",
+                transactions::large_topic,
+            ),
         ]);
     }
     // The `migration` suite has a takeover in its short form.
     if klamm_harness::is_full() {
         tests.push(Test(
-            "takeover::in_both_directions",
+            "takeover::preserves_metadata_in_both_directions",
             takeover::in_both_directions,
         ));
     }
     tests.extend([
-        Test("moves::fourth_broker", moves::fourth_broker),
+        Test(
+            "moves::fourth_broker_is_added_drained_and_unregistered",
+            moves::fourth_broker,
+        ),
         Test(
             "clients::background_producer_loses_no_records",
             clients::background_producer,
@@ -255,7 +303,10 @@ fn main() -> ExitCode {
             "tokens::require_an_authenticated_principal",
             tokens::allowed,
         ),
-        Test("oldest::smoke", oldest::smoke),
+        Test(
+            "oldest::failover_works_at_metadata_version_4_0",
+            oldest::smoke,
+        ),
     ]);
     klamm_harness::run("quorum", &tests, Context::start)
 }

@@ -124,7 +124,7 @@ fn assert_spread(partitions: &[Partition]) {
         let led = partitions.iter().filter(|p| p.replicas[0] == id).count();
         assert!(
             (333..=334).contains(&led),
-            "broker {id} is preferred for {led}"
+            "broker {id} should be the preferred leader of a third of the partitions, not {led}"
         );
         assert!(partitions.iter().all(|p| p.replicas.contains(&id)));
     }

@@ -53,7 +53,7 @@ pub(crate) fn allowed(context: &mut Context) {
     let (issued, hmac) = (created.issue_timestamp_ms, created.hmac);
     assert_eq!(created.expiry_timestamp_ms, issued + DAY_MS);
     assert_eq!(created.max_timestamp_ms, issued + 7 * DAY_MS);
-    assert_eq!(hmac.len(), 64, "SHA-512");
+    assert_eq!(hmac.len(), 64, "the HMAC should have SHA-512's length");
 
     let mut renew = |user, hmac: &Bytes| {
         let response = forwarded(&mut wire, user, false, 2, &renewal(hmac));

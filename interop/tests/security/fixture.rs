@@ -85,7 +85,8 @@ impl Fixture {
             ports: free_ports(LISTENERS.len() + 1),
             klamm_ports: Vec::new(),
             targets_klamm: false,
-            dir: TempDir::with_prefix("klamm-security-").expect("a temporary directory"),
+            dir: TempDir::with_prefix("klamm-security-")
+                .expect("a temporary directory should be created"),
         };
         run(this
             .command(format!("{SUITE_DIR}/make-credentials"))
@@ -149,18 +150,18 @@ impl Fixture {
             .command("setpriv")
             .args(["--pdeathsig", "KILL", "krb5kdc", "-n"])
             .spawn();
-        self.kdc = Some(Process(kdc.expect("krb5kdc starts")));
+        self.kdc = Some(Process(kdc.expect("krb5kdc should start")));
         let mut kinit = self.command("kinit");
         kinit.args(["-k", "-t", "alice.keytab", "alice"]);
         let logged_in = poll(START_TIMEOUT).until_blocking("the KDC", || {
-            kinit.output().expect("kinit starts").status.success()
+            kinit.output().expect("kinit should start").status.success()
         });
         assert!(logged_in.is_ok(), "{:?}", kinit.output());
     }
 
     fn node_config(&self) -> String {
-        let mut config =
-            fs::read_to_string(format!("{SUITE_DIR}/server.properties")).expect("readable");
+        let mut config = fs::read_to_string(format!("{SUITE_DIR}/server.properties"))
+            .expect("server.properties should be readable");
         for (name, _, certificate) in LISTENERS.iter().filter(|listener| !listener.2.is_empty()) {
             config += &format!(
                 "listener.name.{}.ssl.keystore.location=DIR/{certificate}.pem\n",
@@ -252,8 +253,9 @@ impl Fixture {
     }
 
     pub(crate) fn klamm(&self, subcommand: &str) -> Command {
-        let mut command =
-            self.command(fs::canonicalize(klamm_harness::binary()).expect("klamm exists"));
+        let mut command = self.command(
+            fs::canonicalize(klamm_harness::binary()).expect("the klamm binary should exist"),
+        );
         command
             .env("KAFKA_OPTS", &self.kafka_opts)
             .args([subcommand, "--timeout", "2m"]);
@@ -305,7 +307,7 @@ impl Fixture {
         );
         assert!(
             self.apache_elect(listener, lines).is_err(),
-            "Apache's tool accepts {lines:?}"
+            "Apache Kafka's tool should also reject {lines:?}"
         );
     }
 
@@ -317,7 +319,7 @@ impl Fixture {
             .args(ELECTION)
             .arg("--verbose")
             .output()
-            .expect("klamm starts");
+            .expect("klamm should start");
         let printed =
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         // Every JWT starts with "eyJ".
@@ -336,7 +338,7 @@ impl Fixture {
         let (_, output) = self
             .peer
             .tool("LeaderElectionCommand", &arguments)
-            .expect("the tool runs");
+            .expect("LeaderElectionCommand should run");
         output
             .contains("Valid replica already elected")
             .then_some(())
@@ -351,7 +353,7 @@ pub(crate) fn klamm_program() -> Program {
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
 pub(crate) fn run(command: &mut Command) -> String {
-    let output = command.output().expect("the command starts");
+    let output = command.output().expect("the command should start");
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

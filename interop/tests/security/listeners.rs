@@ -13,11 +13,11 @@ use crate::tls::{self, SSL, TRUST, pem};
 
 pub(crate) fn tls_files_have_the_same_outcome_on_klamm(f: &mut Fixture) {
     f.on_klamm(|f| {
-        tls::server_certificates(f);
-        tls::client_certificate_failures(f);
-        tls::versions_and_cipher_suites(f);
+        tls::server_certificates_are_verified(f);
+        tls::client_certificate_failures_are_reported(f);
+        tls::versions_and_cipher_suites_are_negotiated(f);
         tls::controller_is_reached_over_mutual_tls(f);
-        tls::protocol_mismatches(f);
+        tls::protocol_mismatches_are_reported(f);
     });
 }
 
@@ -105,8 +105,12 @@ fn compare_unauthenticated(f: &mut Fixture, apache: &str, klamm: &str) {
             request_api_version: version,
             ..Default::default()
         };
-        let header = encode(&header, key.request_header_version(version)).expect("valid");
-        let message = format!("{}Request", key.name().expect("a known API"));
+        let header = encode(&header, key.request_header_version(version))
+            .expect("the request header should encode");
+        let message = format!(
+            "{}Request",
+            key.name().expect("the API key should be known")
+        );
         let body = unhex(&f.java(
             "smallest",
             json!({ "message": message, "version": version }),

@@ -19,14 +19,14 @@ macro_rules! tests {
 
 fn main() -> ExitCode {
     let tests = tests![
-        tls::trust_stores,
+        tls::trust_stores_load_as_in_java,
         tls::default_roots_apply_only_without_a_trust_store,
-        tls::server_certificates,
-        tls::key_stores,
-        tls::client_certificate_failures,
-        tls::versions_and_cipher_suites,
+        tls::server_certificates_are_verified,
+        tls::key_stores_load_as_in_java,
+        tls::client_certificate_failures_are_reported,
+        tls::versions_and_cipher_suites_are_negotiated,
         tls::controller_is_reached_over_mutual_tls,
-        tls::protocol_mismatches,
+        tls::protocol_mismatches_are_reported,
         sasl::passwords,
         sasl::jaas,
         sasl::delegation_tokens,

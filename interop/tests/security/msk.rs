@@ -30,7 +30,7 @@ pub(crate) fn signatures_equal_those_of_amazons_library(_: &mut Fixture) {
             "-XX:TieredStopAtLevel=1",
             "-XX:+UseSerialGC",
             "-cp",
-            &classpath.expect("prepared"),
+            &classpath.expect("classpath-msk.txt should exist; run interop/tests/security/prepare"),
         ])
         .args([&format!("{SUITE_DIR}/MskSigner.java"), HOST])
         .envs([
@@ -47,17 +47,17 @@ pub(crate) fn signatures_equal_those_of_amazons_library(_: &mut Fixture) {
         let (time, signed) = lines
             .next()
             .and_then(|line| line.split_once(' '))
-            .expect("three lines");
+            .expect("MskSigner should print three lines, each with a time and a signed value");
         (
             Signer {
                 credentials,
                 region: REGION,
-                unix_time: time.parse().expect("a time"),
+                unix_time: time.parse().expect("the signing time should be an integer"),
             },
             signed,
         )
     };
-    let json = |text: &str| text.parse::<Value>().expect("JSON");
+    let json = |text: &str| text.parse::<Value>().expect("the payload should be JSON");
     for credentials in [&basic, &session] {
         let (signer, expected) = next(credentials);
         assert_eq!(json(&signer.msk_payload(HOST)), json(expected));
@@ -68,7 +68,9 @@ pub(crate) fn signatures_equal_those_of_amazons_library(_: &mut Fixture) {
 
 /// The origin and the signed parameters of a bearer token.
 fn url_parts(token: &str) -> BTreeSet<String> {
-    let url = BASE64_URL_SAFE_NO_PAD.decode(token).expect("base64");
+    let url = BASE64_URL_SAFE_NO_PAD
+        .decode(token)
+        .expect("the token should be URL-safe base64");
     String::from_utf8_lossy(&url)
         .split(['?', '&'])
         .filter(|part| !part.starts_with("User-Agent="))

@@ -98,7 +98,9 @@ pub(crate) fn jaas(f: &mut Fixture) {
         &["cannot be resolved"],
     );
 
-    let (without_jaas, module) = plain.split_once("sasl.jaas.config=").expect("a JAAS line");
+    let (without_jaas, module) = plain
+        .split_once("sasl.jaas.config=")
+        .expect("the properties should contain sasl.jaas.config");
     f.rejects(
         "SASL",
         &[TRUST, without_jaas],
@@ -263,8 +265,8 @@ pub(crate) fn expiring_session_is_renewed_on_its_connection(f: &mut Fixture) {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn();
-    let mut watch = Process(watch.expect("klamm starts"));
-    let trace = BufReader::new(watch.0.stderr.take().expect("piped"));
+    let mut watch = Process(watch.expect("klamm should start"));
+    let trace = BufReader::new(watch.0.stderr.take().expect("stderr should be piped"));
     let mut logins = 0;
     for line in trace.lines().map_while(Result::ok).take(100) {
         logins = if line.contains(" connected ") {
@@ -292,7 +294,7 @@ pub(crate) fn variables_supply_the_connection_flags(f: &mut Fixture) {
         .envs(variables)
         .args(["--command-config", &file, "--duration", "1s"])
         .output();
-    assert_eq!(drill.expect("klamm starts").status.code(), Some(2));
+    assert_eq!(drill.expect("klamm should start").status.code(), Some(2));
 }
 
 /// A drill needs two brokers, which it can count only after authenticating.
@@ -303,7 +305,7 @@ pub(crate) fn drill_authenticates(f: &mut Fixture) {
         .args(flags)
         .args(["--duration", "1s", "--verbose"])
         .output()
-        .expect("klamm starts");
+        .expect("klamm should start");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         stderr.contains(" authenticated ") && stderr.contains("1 broker"),
@@ -330,10 +332,15 @@ pub(crate) fn library_produces_and_consumes(f: &mut Fixture) {
         consumer.assign([partition.clone()]);
         consumer.seek(&partition, SeekTo::Beginning)?;
         let fetched = consumer.poll(Duration::from_secs(120)).await?;
-        let record = fetched[0].records().next().expect("a record")?;
+        let record = fetched[0]
+            .records()
+            .next()
+            .expect("the fetch should return a record")?;
         assert_eq!(record.value(), Some(&b"hello"[..]));
         Ok::<_, Box<dyn std::error::Error>>(())
     };
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(round_trip).expect("a round trip");
+    let runtime = tokio::runtime::Runtime::new().expect("the Tokio runtime should start");
+    runtime
+        .block_on(round_trip)
+        .expect("producing and consuming should succeed");
 }

@@ -18,7 +18,7 @@ fn inline(f: &Fixture, key: &str, file: &str) -> String {
     format!("{key}={}", f.read(file).trim().replace('\n', " \\\n"))
 }
 
-pub(crate) fn trust_stores(f: &mut Fixture) {
+pub(crate) fn trust_stores_load_as_in_java(f: &mut Fixture) {
     f.accepts("TLS", &[SSL, TRUST]);
     f.accepts("TLS", &[SSL, &store("truststore", "trust.jks", "s3cret")]);
     f.accepts("TLS", &[SSL, &store("truststore", "trust.p12", "s3cret")]);
@@ -72,7 +72,7 @@ pub(crate) fn default_roots_apply_only_without_a_trust_store(f: &mut Fixture) {
                 .args(f.flags("TLS", &[SSL, trust]))
                 .env(variable, value)
                 .output()
-                .expect("klamm starts");
+                .expect("klamm should start");
             assert_eq!(
                 output.status.success(),
                 is_trusted,
@@ -82,7 +82,7 @@ pub(crate) fn default_roots_apply_only_without_a_trust_store(f: &mut Fixture) {
     }
 }
 
-pub(crate) fn server_certificates(f: &mut Fixture) {
+pub(crate) fn server_certificates_are_verified(f: &mut Fixture) {
     f.accepts("V1", &[SSL, TRUST]);
     f.accepts("SELFSIGNED", &[SSL, &pem("truststore", "selfsigned.crt")]);
     f.accepts("MISNAMED", &[SSL, TRUST, NO_HOST_CHECK]);
@@ -102,7 +102,7 @@ pub(crate) fn server_certificates(f: &mut Fixture) {
     f.rejects("EXPIRED", &[SSL, TRUST], &["has expired"]);
 }
 
-pub(crate) fn key_stores(f: &mut Fixture) {
+pub(crate) fn key_stores_load_as_in_java(f: &mut Fixture) {
     let jks = store("keystore", "client.jks", "s3cret");
     let key_password = "ssl.key.password=s3cret";
     f.accepts(
@@ -167,7 +167,7 @@ pub(crate) fn key_stores(f: &mut Fixture) {
     );
 }
 
-pub(crate) fn client_certificate_failures(f: &mut Fixture) {
+pub(crate) fn client_certificate_failures_are_reported(f: &mut Fixture) {
     for version in [
         "ssl.enabled.protocols=TLSv1.3",
         "ssl.enabled.protocols=TLSv1.2",
@@ -192,7 +192,7 @@ pub(crate) fn client_certificate_failures(f: &mut Fixture) {
     }
 }
 
-pub(crate) fn versions_and_cipher_suites(f: &mut Fixture) {
+pub(crate) fn versions_and_cipher_suites_are_negotiated(f: &mut Fixture) {
     for (setting, negotiated) in [
         ("ssl.enabled.protocols=TLSv1.2,TLSv1.1,TLSv1", "TLSv1.2"),
         ("ssl.cipher.suites=TLS_CHACHA20_POLY1305_SHA256", "CHACHA20"),
@@ -217,7 +217,7 @@ pub(crate) fn controller_is_reached_over_mutual_tls(f: &mut Fixture) {
     run(f.klamm("elect").args(flags).args(ELECTION));
 }
 
-pub(crate) fn protocol_mismatches(f: &mut Fixture) {
+pub(crate) fn protocol_mismatches_are_reported(f: &mut Fixture) {
     f.accepts("PLAINTEXT", &[]);
     f.rejects(
         "PLAINTEXT",

@@ -110,7 +110,11 @@ impl Deployment {
             let log = self.read_log(id);
             // Apache Kafka's fault handlers log "Encountered ... fault: ...".
             let is_crash = |line: &&str| line.contains("panicked") || line.contains(" fault: ");
-            assert_eq!(log.lines().find(is_crash), None, "controller {id}");
+            assert_eq!(
+                log.lines().find(is_crash),
+                None,
+                "controller {id} logged a panic or a fault"
+            );
         }
     }
 

@@ -100,9 +100,15 @@ impl Network {
         };
         // A round trip crosses two links twice. Each can round its delay down to a millisecond.
         let min_ms = f64::from(4 * (DELAY_MS - JITTER_MS - 1));
-        assert!(number_after("mdev = ") >= min_ms, "no delay: {output}");
+        assert!(
+            number_after("mdev = ") >= min_ms,
+            "the ping round trip is shorter than the injected delay: {output}"
+        );
         let received = number_after("transmitted, ");
-        assert!(received < f64::from(PINGS), "no loss: {output}");
+        assert!(
+            received < f64::from(PINGS),
+            "ping should show the injected packet loss: {output}"
+        );
         let summary = output.lines().skip_while(|line| !line.starts_with("---"));
         Vec::from_iter(summary.skip(1)).join("; ")
     }

@@ -69,12 +69,18 @@ impl Samples {
             let resource = &RESOURCES[resource];
             let what = format!("{} of controller {id}", resource.name);
             let peak = *series.iter().max().unwrap();
-            assert!(peak <= resource.limit, "{what} reached {peak}");
+            assert!(
+                peak <= resource.limit,
+                "{what} reached {peak}, over the limit"
+            );
             if id == LONG_LIVED && duration >= MIN_TREND_DURATION {
                 // A leak raises the minimum, whereas the peaks depend on the role and the faults.
                 let [_, before, after] = thirds(series).map(|sorted| sorted[0]);
                 let is_flat = after <= before + resource.growth_limit;
-                assert!(is_flat, "{what} grew from {before} to {after}");
+                assert!(
+                    is_flat,
+                    "possible leak: {what} grew from {before} to {after}"
+                );
             }
         }
     }

@@ -47,7 +47,7 @@ pub(crate) fn segments(context: &mut Context) {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("written-0");
     let (segments, end) = write(&dir);
-    assert!(segments > 3, "{segments} segments");
+    assert!(segments > 3, "expected over 3 segments, found {segments}");
     let files = |extension: &str| {
         let entries = std::fs::read_dir(&dir).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());

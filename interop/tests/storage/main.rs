@@ -98,32 +98,50 @@ fn main() -> ExitCode {
     klamm_harness::run(
         "storage",
         &[
-            Test("reads::logs_that_were_closed", reads::closed),
+            Test("reads::logs_after_a_clean_shutdown", reads::closed),
             Test("reads::logs_of_a_killed_node", reads::killed),
             Test("reads::snapshots", reads::snapshots),
             Test("files::round_trip_unchanged", files::round_trip_unchanged),
-            Test("copies::are_the_same_files", copies::are_the_same),
+            Test("copies::have_identical_segments", copies::are_the_same),
             Test(
-                "transactions::rebuilt_state_matches",
+                "transactions::rebuilt_state_matches_apache_kafka",
                 transactions::rebuilt_state_matches,
             ),
             Test(
                 "compaction::apache_reads_compacted_logs",
                 compaction::apache_reads_compacted_logs,
             ),
-            Test("dumps::segments_and_indexes", dumps::segments),
-            Test("dumps::snapshots", dumps::snapshots),
+            Test(
+                "dumps::apache_reads_klamms_segments_and_indexes",
+                dumps::segments,
+            ),
+            Test("dumps::apache_reads_klamms_snapshots", dumps::snapshots),
             Test("explain::every_record_is_decoded", whole::records),
             Test("explain::every_byte_is_decoded", whole::bytes),
             Test("explain::every_kind_of_record_is_there", whole::kinds),
-            Test("explain::metadata", compare::metadata),
-            Test("explain::metadata_snapshots", compare::snapshots),
-            Test("explain::groups", compare::groups),
-            Test("explain::transactions", compare::transactions),
-            Test("explain::share_states", compare::share_states),
-            Test("explain::user_topics", compare::topics),
+            Test(
+                "explain::metadata_log_matches_kafka_dump_log",
+                compare::metadata,
+            ),
+            Test(
+                "explain::metadata_snapshots_match_kafka_dump_log",
+                compare::snapshots,
+            ),
+            Test("explain::groups_match_kafka_dump_log", compare::groups),
+            Test(
+                "explain::transactions_match_kafka_dump_log",
+                compare::transactions,
+            ),
+            Test(
+                "explain::share_states_match_kafka_dump_log",
+                compare::share_states,
+            ),
+            Test("explain::user_topics_match_kafka_dump_log", compare::topics),
             Test("takeover::apache_starts_on_copies", takeover::of_copies),
-            Test("takeover::of_a_killed_node", takeover::of_a_killed_node),
+            Test(
+                "takeover::apache_starts_on_recovered_logs_of_a_killed_node",
+                takeover::of_a_killed_node,
+            ),
         ],
         Context::start,
     )

@@ -46,6 +46,6 @@ pub(crate) fn rebuilt_state_matches(context: &mut Context) {
     }
     assert!(
         indexes > 0 && snapshots > 0,
-        "{indexes} indexes, {snapshots} snapshots"
+        "expected transaction indexes and producer snapshots, found {indexes} and {snapshots}"
     );
 }

@@ -190,7 +190,8 @@ mod tests {
     fn documentation_lists_the_known_differences() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../docs/development/differential-tests.md");
-        let text = std::fs::read_to_string(path).expect("docs/development/differential-tests.md");
+        let text = std::fs::read_to_string(path)
+            .expect("docs/development/differential-tests.md should be readable");
         let table = text.lines().skip_while(|line| *line != "| --- | --- |");
         let rows = table.skip(1).take_while(|line| line.starts_with('|'));
         let rows: Vec<&str> = rows.filter_map(|line| line.split(" | ").next()).collect();

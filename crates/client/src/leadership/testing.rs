@@ -25,5 +25,8 @@ pub(super) async fn single_broker() -> (FakeServer, Admin) {
     network.add(&address, &server);
     let config = ClientConfig::new(Bootstrap::Brokers(vec![address]));
     let admin = Admin::connect_with(config, Arc::new(network)).await;
-    (server, admin.expect("the scripted broker responds"))
+    (
+        server,
+        admin.expect("the client should connect to the scripted broker"),
+    )
 }

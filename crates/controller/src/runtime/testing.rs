@@ -43,5 +43,5 @@ pub fn encode(records: &[Record], base: Offset, epoch: LeaderEpoch) -> Bytes {
         batch_bytes: usize::MAX,
         atomic_batch_bytes: usize::MAX,
     };
-    batches(records, false, target).expect("valid records")
+    batches(records, false, target).expect("the records should encode into batches")
 }

@@ -225,7 +225,7 @@ fn guard_keeps_resetting_the_connections_of_a_resumed_broker_until_its_disk_reco
 }
 
 #[test]
-fn resets_continue_while_the_broker_has_read_its_fencing_but_has_not_applied_it() {
+fn connection_resets_continue_until_the_broker_applies_its_fencing_record() {
     let mut world = paused(|_| {});
     world.hosts[0].hung_until[0] = world.now;
     world.hosts[0].appended_at = world.now;
@@ -237,7 +237,7 @@ fn resets_continue_while_the_broker_has_read_its_fencing_but_has_not_applied_it(
 }
 
 #[test]
-fn resets_stop_if_the_metadata_log_has_no_record_that_the_broker_could_report() {
+fn connection_resets_stop_after_disk_recovery_if_the_controller_appends_no_new_record() {
     let mut world = paused(|_| {});
     world.controller.fail(world.now, secs(60));
     world.hosts[0].hung_until[0] = world.now;
@@ -248,7 +248,7 @@ fn resets_stop_if_the_metadata_log_has_no_record_that_the_broker_could_report() 
 }
 
 #[test]
-fn resets_outlast_a_reconnection_of_the_probe_but_not_a_lasting_rejection() {
+fn connection_resets_continue_if_the_probe_is_rejected_briefly_and_stop_if_that_persists() {
     for (seconds, is_resetting) in [(1, true), (4, false)] {
         let mut world = paused(|_| {});
         world.hosts[0].hung_until[0] = world.now;

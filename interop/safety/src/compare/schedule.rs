@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thirty_schedules_begin_each_shape_with_each_kind() {
+    fn thirty_schedules_cover_every_pair_of_shape_and_first_fault_kind() {
         let schedules = (1..=3).flat_map(|seed| Schedule::of_seed(seed, 10));
         let pairs = BTreeSet::from_iter(schedules.map(|it| (it.shape, it.faults[0].kind)));
         assert_eq!(pairs.len(), SHAPES.len() * KINDS.len());

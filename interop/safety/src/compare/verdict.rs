@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn trade_excuses_only_its_own_cost() {
+    fn documented_trade_off_permits_only_its_own_kind_of_regression() {
         let outcome = |lost, failed, seconds| Outcome {
             acknowledged: 10,
             lost,

@@ -246,7 +246,10 @@ mod tests {
                     Step::ElectUnclean => running.len() == 1,
                     Step::Verify => hung.is_empty() && running.len() == BROKERS.len(),
                 };
-                assert!(is_possible, "{step:?} in {plan}");
+                assert!(
+                    is_possible,
+                    "{step:?} is invalid for the brokers' state in {plan}"
+                );
             }
         }
     }

@@ -21,16 +21,24 @@ impl Model {
                 self.paused.remove(&node);
                 assert!(self.killed.insert(node), "{action}: node is already killed");
             }
-            Action::Start(node) => assert!(self.killed.remove(&node), "{action}: node is running"),
+            Action::Start(node) => assert!(
+                self.killed.remove(&node),
+                "{action}: node is already running"
+            ),
             Action::Pause(node) => {
-                assert!(!self.killed.contains(&node), "{action}: node is killed");
+                assert!(
+                    !self.killed.contains(&node),
+                    "{action}: cannot pause a killed node"
+                );
                 assert!(self.paused.insert(node), "{action}: node is already paused");
             }
-            Action::Resume(node) => assert!(self.paused.remove(&node), "{action}: not paused"),
+            Action::Resume(node) => {
+                assert!(self.paused.remove(&node), "{action}: node is not paused")
+            }
             Action::Cut(link_set) | Action::Stall(link_set) => {
                 assert!(
                     !self.active_faults.contains(&link_set),
-                    "{action}: already broken"
+                    "{action}: these links already have a fault"
                 );
                 self.active_faults.push(link_set);
             }

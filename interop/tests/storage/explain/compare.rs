@@ -44,18 +44,18 @@ pub(crate) fn metadata(context: &mut Context) {
         "log",
         "--cluster-metadata-decoder",
     );
-    assert!(count > 50, "{count} records");
+    assert!(count > 50, "too few records were compared: {count}");
 }
 
 pub(crate) fn snapshots(context: &mut Context) {
     let flag = "--cluster-metadata-decoder";
     let count = compare(context, "__cluster_metadata", "checkpoint", flag);
-    assert!(count > 10, "{count} records");
+    assert!(count > 10, "too few records were compared: {count}");
 }
 
 pub(crate) fn groups(context: &mut Context) {
     let count = compare(context, "__consumer_offsets", "log", "--offsets-decoder");
-    assert!(count > 20, "{count} records");
+    assert!(count > 20, "too few records were compared: {count}");
 }
 
 pub(crate) fn transactions(context: &mut Context) {
@@ -65,13 +65,13 @@ pub(crate) fn transactions(context: &mut Context) {
         "log",
         "--transaction-log-decoder",
     );
-    assert!(count > 10, "{count} records");
+    assert!(count > 10, "too few records were compared: {count}");
 }
 
 pub(crate) fn share_states(context: &mut Context) {
     let flag = "--share-group-state-decoder";
     let count = compare(context, "__share_group_state", "log", flag);
-    assert!(count > 2, "{count} records");
+    assert!(count > 2, "too few records were compared: {count}");
 }
 
 pub(crate) fn topics(context: &mut Context) {
@@ -109,7 +109,7 @@ fn files(context: &Context, topic: &str, extension: &str) -> Vec<PathBuf> {
         }
     }
     files.sort();
-    assert!(!files.is_empty(), "{topic} has no .{extension}");
+    assert!(!files.is_empty(), "{topic} has no .{extension} file");
     files
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn records(context: &mut Context) {
             assert_eq!(end["shown"], end["records"], "{place}: {end}");
         }
     }
-    assert!(count > 200, "{count} records");
+    assert!(count > 200, "too few records were decoded: {count}");
 }
 
 /// Every byte is accounted for.

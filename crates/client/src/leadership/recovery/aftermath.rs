@@ -299,7 +299,7 @@ mod tests {
     use crate::leadership::testing::single_broker;
 
     #[tokio::test(start_paused = true)]
-    async fn share_group_is_unverified_but_does_not_count_as_an_unread_consumer_group() {
+    async fn share_group_offsets_are_reported_as_unverified_without_setting_has_unread_groups() {
         let (server, admin) = single_broker().await;
         server.on(|_, _: OffsetFetchRequest| Reply::Answer(Default::default()));
         let view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());

@@ -339,7 +339,15 @@ mod tests {
         };
         let reason = "broker 1 is over a second behind its leaders";
         assert_eq!(elections(two, one), Err(reason.to_owned()));
-        assert_eq!(elections(two, two), Ok(1), "only another broker lags");
-        assert_eq!(elections(one, one), Ok(0), "no election is needed");
+        assert_eq!(
+            elections(two, two),
+            Ok(1),
+            "the restarted broker should be elected if only another broker lags"
+        );
+        assert_eq!(
+            elections(one, one),
+            Ok(0),
+            "a lagging broker that is already the leader should need no election"
+        );
     }
 }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_of_the_crashed_brokers_partitions_waits_for_the_delay() {
+    fn shutdown_is_deferred_only_for_a_leader_of_a_recently_crashed_brokers_partitions() {
         assert!(waits(&mut after_failover(4), 2, 3));
         assert!(!waits(&mut after_failover(4), 2, 4));
         assert!(!waits(&mut after_failover(4), 3, 0));

@@ -37,7 +37,7 @@ fn check(history: &History, start_offset: i64, numbers: &[usize]) -> Vec<Violati
 }
 
 #[test]
-fn missing_and_misplaced_records_are_lost() {
+fn missing_and_misplaced_records_are_reported_as_lost() {
     for client in Client::ALL {
         let history = history(client, None);
         assert_eq!(check(&history, 0, &[0, 1, 2]), []);
@@ -58,7 +58,7 @@ fn only_the_idempotent_producer_must_not_duplicate_or_reorder() {
 }
 
 #[test]
-fn delete_records_excuses_only_lower_offsets() {
+fn delete_records_permits_loss_only_below_its_offset() {
     let history = history(
         Client::Java,
         Some((170, EventKind::RecordsDeleted { below: 1 })),
@@ -67,7 +67,7 @@ fn delete_records_excuses_only_lower_offsets() {
 }
 
 #[test]
-fn unclean_election_excuses_only_earlier_acknowledgements() {
+fn unclean_election_permits_loss_only_of_records_acknowledged_before_it() {
     let history = history(Client::Java, Some((70, EventKind::UncleanElection)));
     assert_eq!(check(&history, 2, &[2]), [Lost(1)]);
 }
@@ -81,7 +81,7 @@ fn recreated_topic_has_no_old_records_and_all_new_ones() {
 }
 
 #[test]
-fn retention_excuses_only_old_records() {
+fn retention_permits_loss_only_of_expired_records() {
     let mut history = history(Client::Java, None);
     for sent in &mut history.sent {
         sent.partition.topic = Topic::Expiring;
@@ -101,7 +101,7 @@ fn failed_java_send_is_a_violation() {
 }
 
 #[test]
-fn first_batch_of_a_log_may_fail() {
+fn failed_first_send_to_a_recreated_topic_is_not_a_violation() {
     let began = Instant::now();
     let mut history = history(Client::Java, Some((100, EventKind::Recreated { began })));
     history.complete(2, Err("TimeoutException".into()));

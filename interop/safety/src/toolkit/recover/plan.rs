@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_phase_has_one_broker_that_hosts_every_history() {
+    fn last_phase_runs_one_broker_that_is_in_every_replica_list() {
         for seed in 0..1_000 {
             let plan = Plan::new(seed, 5, true);
             assert_eq!(plan.phases.last(), Some(&[plan.lost].into()));
