@@ -538,13 +538,15 @@ fn broker_reregistration_is_deferred_while_another_isr_member_is_unresponsive() 
         harness.run_until(1_000);
         assert!(
             defers(&harness),
-            "registration must wait (disconnected: {is_closed}, health checks: {fences_early})"
+            "broker 1 must not register while broker 2 is silent (closed: {is_closed}, probes: \
+             {fences_early})"
         );
         harness.in_contact.insert(2);
         harness.run_until(1_100);
         assert!(
             !defers(&harness),
-            "registration must proceed (disconnected: {is_closed}, health checks: {fences_early})"
+            "broker 1 must register once broker 2 responds (closed: {is_closed}, probes: \
+             {fences_early})"
         );
     }
 }

@@ -198,7 +198,7 @@ fn history_lists_topic_deletion_but_not_a_leader_epoch_bump() {
 }
 
 #[test]
-fn history_attributes_a_failover_in_a_hung_broker_metadata_transaction_to_the_hang() {
+fn history_reports_broker_hung_as_the_cause_when_a_hung_broker_is_fenced() {
     let name = Some(klamm_controller::runtime::HUNG_BROKER_TRANSACTION.into());
     let records = [
         record!(BeginTransactionRecord { name }),

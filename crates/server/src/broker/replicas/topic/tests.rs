@@ -150,7 +150,7 @@ fn ignoring_a_dynamic_retention_config_never_shortens_retention() {
             assert_eq!(
                 suspended_by.is_some(),
                 is_suspended,
-                "{stored:?} must suspend retention only if the fallback retention is shorter"
+                "the ignored {stored:?} must pause deletion only if the static retention is shorter"
             );
             for higher in [
                 (NODE, "", "log.retention.ms", "5"),
