@@ -401,8 +401,12 @@ impl<T> Active<'_, T> {
                 detector.contact(connection, id, Some(epoch), now);
             }
             let is_stopping = request.want_shut_down && !request.want_fence && broker.is_active();
-            if is_stopping && detector.shutdowns.defer(&self.state.image, broker, now) {
+            let was_deferred = detector.shutdowns.contains(broker);
+            if is_stopping && detector.defer_shutdown(&self.state.image, broker, now) {
                 request.to_mut().want_shut_down = false;
+                if !was_deferred {
+                    self.outbox.push(Output::ShutdownDeferred(id));
+                }
             }
             if self.monitor_heartbeat(&request) {
                 request.to_mut().want_fence = true;

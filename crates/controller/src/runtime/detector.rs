@@ -290,19 +290,21 @@ impl FailureDetector {
         if broker.fenced || self.policy.is_enabled && self.policy.silence.is_some() {
             return false;
         }
-        let is_silent = |other: &Broker| {
-            let last_request = self.last_requests.get(&other.id);
-            self.policy.local_broker != Some(other.id)
-                && last_request.is_none_or(|at| at.after(RECENT_REQUEST) <= now)
-        };
-        let awaited: BTreeSet<_> = unfenced(image.cluster())
-            .filter(|it| it.id != broker.id)
-            .filter(|it| is_silent(it) || self.failed_before(it, broker, now))
-            .map(|it| it.id)
-            .collect();
-        let mut partitions = image.topics().with_in_isr(broker.id);
-        !awaited.is_empty()
-            && partitions.any(|(_, it)| it.isr().iter().any(|id| awaited.contains(id)))
+        shares_isr(image, broker, |other| {
+            self.is_silent(other, now) || self.failed_before(other, broker, now)
+        })
+    }
+
+    /// Records an active broker's request to shut down, and returns whether it must wait.
+    pub(super) fn defer_shutdown(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
+        let has_silent_peer = shares_isr(image, broker, |other| self.is_silent(other, now));
+        self.shutdowns.defer(image, broker, has_silent_peer, now)
+    }
+
+    fn is_silent(&self, broker: &Broker, now: Now) -> bool {
+        let last_request = self.last_requests.get(&broker.id);
+        self.policy.local_broker != Some(broker.id)
+            && last_request.is_none_or(|at| at.after(RECENT_REQUEST) <= now)
     }
 
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
@@ -488,4 +490,12 @@ impl FailureDetector {
 
 fn unfenced(cluster: &Cluster) -> impl Iterator<Item = &Broker> {
     cluster.brokers().filter(|broker| !broker.fenced)
+}
+
+/// Whether `broker` is in an ISR with another unfenced broker that meets a condition.
+fn shares_isr(image: &Image, broker: &Broker, condition: impl Fn(&Broker) -> bool) -> bool {
+    let others = unfenced(image.cluster()).filter(|it| it.id != broker.id && condition(it));
+    let others: BTreeSet<_> = others.map(|it| it.id).collect();
+    let mut partitions = image.topics().with_in_isr(broker.id);
+    !others.is_empty() && partitions.any(|(_, it)| it.isr().iter().any(|id| others.contains(id)))
 }

@@ -61,6 +61,8 @@ pub enum Output<T> {
     ReplicaProbe(Box<ReplicaProbe>),
     /// A finding of replica probes.
     Replicas(ReplicaEvent),
+    /// This broker's controlled shutdown waits for followers to catch up after an early failover.
+    ShutdownDeferred(BrokerId),
 }
 
 /// The partition leader changes caused by one request or controller task.

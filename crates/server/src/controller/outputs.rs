@@ -97,6 +97,10 @@ impl Controller {
             Output::EarlyFencingSuspended => tracing::warn!(
                 "more than half of the brokers are disconnected or silent; early fencing is suspended"
             ),
+            Output::ShutdownDeferred(broker) => tracing::info!(
+                broker = broker.0,
+                "delaying controlled shutdown, so that followers can catch up after a failover"
+            ),
             Output::Stalled(duration) => {
                 tracing::warn!(?duration, "controller stalled; broker sessions extended");
             }

@@ -28,6 +28,14 @@ struct Request {
     broker: BrokerId,
     epoch: BrokerEpoch,
     since: Now,
+    /// A follower that was silent gets until then to fetch the writes that the wait has allowed.
+    catch_up_until: Now,
+}
+
+impl Request {
+    fn is_from(&self, broker: &Broker) -> bool {
+        (self.broker, self.epoch) == (broker.id, broker.epoch)
+    }
 }
 
 impl DeferredShutdowns {
@@ -44,30 +52,49 @@ impl DeferredShutdowns {
         self.failovers.insert(broker, now);
     }
 
+    /// Whether a request of this broker has been deferred.
+    pub(in crate::runtime) fn contains(&self, broker: &Broker) -> bool {
+        self.waiting.iter().any(|it| it.is_from(broker))
+    }
+
     /// Records an active broker's request to shut down, and returns whether it must wait.
-    pub(in crate::runtime) fn defer(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
+    pub(super) fn defer(
+        &mut self,
+        image: &Image,
+        broker: &Broker,
+        has_silent_peer: bool,
+        now: Now,
+    ) -> bool {
         self.failovers.retain(|_, at| now < at.after(self.delay));
         self.waiting.retain(|request| {
             let broker = image.cluster().broker(request.broker);
-            broker.is_some_and(|it| it.is_active() && it.epoch == request.epoch)
+            broker.is_some_and(|it| it.is_active() && request.is_from(it))
         });
-        let known = self.waiting.iter().find(|it| it.broker == broker.id);
-        let since = known.map_or(now, |it| it.since);
-        let limit = match self.waiting.first() {
-            // The order of the shutdowns decides which broker stays the last eligible leader.
-            Some(first) if first.broker != broker.id => 2 * self.delay,
-            _ if self.leads_after_failover(image, broker.id) => self.delay,
-            _ => return false,
-        };
-        if known.is_none() {
+        let is_new_leader = self.leads_after_failover(image, broker.id);
+        if (is_new_leader || !self.waiting.is_empty()) && !self.contains(broker) {
             self.waiting.push(Request {
                 broker: broker.id,
                 epoch: broker.epoch,
-                since,
+                since: now,
+                catch_up_until: now,
             });
         }
-        // A crash loop must not defer the shutdown for ever.
-        now < since.after(limit)
+        let Some(position) = self.waiting.iter().position(|it| it.is_from(broker)) else {
+            return false;
+        };
+        let request = &mut self.waiting[position];
+        if has_silent_peer {
+            request.catch_up_until = now.after(self.delay / 2);
+        }
+        // Every wait has a limit, because a crash loop or a pause may not end.
+        let limit = match position {
+            // The order of the shutdowns decides which broker stays the last eligible leader.
+            1.. => 3 * self.delay,
+            0 if now < request.catch_up_until => 2 * self.delay,
+            0 if is_new_leader => self.delay,
+            0 => Duration::ZERO,
+        };
+        now < request.since.after(limit)
     }
 
     fn leads_after_failover(&self, image: &Image, leader: BrokerId) -> bool {
@@ -97,7 +124,7 @@ mod tests {
 
     fn waits((fixture, shutdowns): &mut (Fixture, DeferredShutdowns), id: i32, now: u64) -> bool {
         let broker = fixture.image.cluster().broker(BrokerId(id)).unwrap();
-        shutdowns.defer(&fixture.image, broker, at(now))
+        shutdowns.defer(&fixture.image, broker, false, at(now))
     }
 
     #[test]
@@ -106,6 +133,16 @@ mod tests {
         assert!(!waits(&mut after_failover(4), 2, 4));
         assert!(!waits(&mut after_failover(4), 3, 0));
         assert!(!waits(&mut after_failover(0), 2, 0));
+    }
+
+    #[test]
+    fn silent_follower_extends_a_deferred_shutdown_but_defers_no_other() {
+        for (id, silent_until, expected) in [(2, 0, 4), (2, 5, 6), (2, 99, 8), (3, 99, 0)] {
+            let (Fixture { image, .. }, mut shutdowns) = after_failover(4);
+            let broker = image.cluster().broker(BrokerId(id)).unwrap();
+            let begins = |&now: &u64| !shutdowns.defer(&image, broker, now < silent_until, at(now));
+            assert_eq!((0..99).find(begins), Some(expected));
+        }
     }
 
     #[test]
@@ -120,10 +157,10 @@ mod tests {
     #[test]
     fn neither_a_crash_loop_nor_a_stuck_shutdown_defers_a_shutdown_indefinitely() {
         let cluster = &mut after_failover(4);
-        for now in 0..10 {
+        for now in 0..14 {
             cluster.1.record_failover(BrokerId(1), at(now));
             assert_eq!(waits(cluster, 2, now), now < 4);
-            assert_eq!(waits(cluster, 3, now), now < 8);
+            assert_eq!(waits(cluster, 3, now), now < 12);
         }
     }
 }
