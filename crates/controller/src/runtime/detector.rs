@@ -180,8 +180,8 @@ impl FailureDetector {
             },
             // A silence timeout opts out of Kafka's timing.
             shutdowns: DeferredShutdowns::new(match policy.silence {
-                Some(_) => Duration::ZERO,
-                None => session_timeout / 2,
+                None if policy.is_enabled => session_timeout / 2,
+                _ => Duration::ZERO,
             }),
             connections: Connections::default(),
             monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
