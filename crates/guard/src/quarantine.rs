@@ -1,8 +1,8 @@
 //! Keeps resetting a broker that runs again, until it has applied its fencing.
 //!
 //! Before that it still acts as a leader, and would acknowledge `acks=1` writes that it later
-//! truncates. Apache Kafka reports a metadata offset before it applies the leader changes up to that
-//! offset, which can block on a hung disk. Only the next offset proves that it has applied them.
+//! truncates. Apache Kafka reports a metadata offset before it applies the leader changes up to
+//! it, which can block on a hung disk. Only the next offset proves that it has applied them.
 
 use std::time::Duration;
 
