@@ -141,6 +141,11 @@ impl Observation {
         self.metadata.as_ref().filter(|it| it.as_of >= time)
     }
 
+    /// The offset of the last metadata record that the guard has read.
+    pub(crate) fn latest_offset(&self) -> Option<Offset> {
+        self.metadata.as_ref()?.offset
+    }
+
     /// The time that has passed since `time`.
     pub(crate) fn age(&self, time: Duration) -> Duration {
         self.now.saturating_sub(time)

@@ -46,7 +46,7 @@ impl Quarantine {
         let is_new = self.heartbeat_at.is_some() || decision.reset && self.fencing.is_none();
         if is_new && membership.is_some_and(|it| it.broker.fenced) {
             self.heartbeat_at = None;
-            self.fencing = latest_offset(seen).map(|offset| Fencing {
+            self.fencing = seen.latest_offset().map(|offset| Fencing {
                 offset,
                 reached: None,
                 rejected_at: None,
@@ -75,11 +75,7 @@ impl Fencing {
             return true;
         }
         let (reached, at) = *self.reached.get_or_insert((reported, seen.now));
-        let is_log_idle = latest_offset(seen) <= Some(reached) && seen.age(at) > MAX_UNPROVEN;
+        let is_log_idle = seen.latest_offset() <= Some(reached) && seen.age(at) > MAX_UNPROVEN;
         reported == reached && (has_fault || !is_log_idle)
     }
-}
-
-fn latest_offset(seen: &Observation) -> Option<Offset> {
-    seen.metadata.as_ref()?.offset
 }

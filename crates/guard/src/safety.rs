@@ -220,7 +220,7 @@ impl PeerHealth {
         if as_of > std::mem::replace(&mut self.as_of, as_of) + self.max_lag {
             self.offsets.clear();
         }
-        if let Some(offset) = seen.metadata.as_ref().and_then(|it| it.offset)
+        if let Some(offset) = seen.latest_offset()
             && self.offsets.back().is_none_or(|(_, last)| *last != offset)
         {
             self.offsets.push_back((seen.now, offset));
