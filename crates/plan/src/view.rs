@@ -59,6 +59,9 @@ pub struct BrokerState {
     pub suspect: Option<BrokerId>,
     /// Whether the broker's advertised address leads, or may lead, to another server.
     pub is_misdirected: bool,
+    /// Whether the only evidence against the broker is a failed request of this client. A proxy or
+    /// a firewall between the two can cause that too.
+    pub is_unconfirmed: bool,
 }
 
 /// Whether a broker that the metadata lists as live really works.

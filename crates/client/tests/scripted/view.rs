@@ -333,6 +333,8 @@ async fn health_check_uses_metadata_log_fetches_to_tell_a_stopped_broker_from_an
         let view = health_view(&admin).await;
         assert_eq!(statuses(&view), [Responding, status, Responding]);
         assert_eq!(stop(&view, 1), verdict);
+        let is_unconfirmed = view.brokers[&BrokerId(2)].is_unconfirmed;
+        assert_eq!(is_unconfirmed, stopped.is_empty());
         let brokers = [BrokerId(2)].into();
         #[allow(deprecated, reason = "the released function must keep working")]
         let probed = klamm_client::leadership::probe_brokers(&admin, &view.cluster, &brokers).await;
@@ -453,6 +455,7 @@ async fn health_check_reports_a_follower_as_hung_or_slow_if_it_does_not_catch_up
     let hung = view(&cluster).await;
     assert_eq!(statuses(&hung), [Responding, Hung, Responding]);
     assert_eq!(hung.brokers[&BrokerId(2)].lag, Some(990));
+    assert!(!hung.brokers[&BrokerId(2)].is_unconfirmed);
 
     for (rate, status, is_lagging) in [
         (1, Slow, true),

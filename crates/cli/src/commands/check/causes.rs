@@ -210,8 +210,15 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
     } else {
         format!("{only}, and 'klamm check --stop {id}' finds more problems, so check {suspects}")
     };
+    let condition = match view.brokers.get(&id).is_some_and(|it| it.is_unconfirmed) {
+        true => {
+            "check any proxy or firewall between klamm and the broker; only if it does not \
+                 respond on its own host either, "
+        }
+        false => "",
+    };
     format!(
-        "{}, which can lose its latest acks=1 writes; {then}",
+        "{condition}{}, which can lose its latest acks=1 writes; {then}",
         drain(id)
     )
 }
@@ -233,6 +240,16 @@ mod tests {
             let text = removal(&view, BrokerId(1), "kill", "its disks");
             assert!(text.contains(advice), "{text}");
             assert_eq!(text.contains("klamm drain"), is_drained, "{text}");
+        }
+    }
+
+    #[test]
+    fn check_advises_ruling_out_the_network_if_only_its_own_request_has_failed() {
+        let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 1, &[1, 2, 3], &[1, 2, 3])]));
+        for (is_unconfirmed, start) in [(true, "check any proxy"), (false, "run 'klamm drain")] {
+            view.brokers.get_mut(&BrokerId(1)).unwrap().is_unconfirmed = is_unconfirmed;
+            let text = removal(&view, BrokerId(1), "kill", "its disks");
+            assert!(text.starts_with(start), "{text}");
         }
     }
 

@@ -88,6 +88,7 @@ impl Failure {
         };
         let mut state = BrokerState::new(status, self.reason);
         state.is_misdirected = self.symptom == Symptom::Misdirected;
+        state.is_unconfirmed = is_alive != Some(false);
         state
     }
 }
