@@ -401,10 +401,10 @@ impl<T> Active<'_, T> {
                 detector.contact(connection, id, Some(epoch), now);
             }
             let is_stopping = request.want_shut_down && !request.want_fence && broker.is_active();
-            let was_waiting = detector.shutdowns.contains(broker);
+            let was_deferred = detector.shutdowns.contains(broker);
             if is_stopping && detector.defer_shutdown(&self.state.image, broker, now) {
                 request.to_mut().want_shut_down = false;
-                if !was_waiting && detector.shutdowns.contains(broker) {
+                if !was_deferred {
                     self.outbox.push(Output::ShutdownDeferred(id));
                 }
             }

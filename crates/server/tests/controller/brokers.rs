@@ -142,8 +142,6 @@ async fn controlled_shutdown_waits_until_other_brokers_see_the_new_leaders() {
     let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("orders", &[&[1, 2]])).await;
     let shut_down = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
-    // The shutdown begins at the second request.
-    one.heartbeat_with(shut_down).await;
     let response = one.heartbeat_with(shut_down).await;
     assert!(
         !response.should_shut_down,
@@ -174,7 +172,6 @@ async fn leader_that_has_just_replaced_a_crashed_broker_keeps_leading_when_it_re
     three.follower.fetch_until_leader("orders", 0, 2).await;
 
     let shut_down = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
-    two.heartbeat_with(shut_down).await;
     let response = two.heartbeat_with(shut_down).await;
     assert!(!response.should_shut_down && !response.is_fenced);
     // A later record shows that the follower has everything that the heartbeat wrote.

@@ -189,9 +189,8 @@ async fn controller_metrics_count_brokers_and_partitions() {
     assert!(all[&format!("{handled}_sum")] > 0.0);
     assert!(all[&format!("{handled}{{quantile=\"0.99\"}}")] >= 0.0);
 
-    // Broker 1 starts a controlled shutdown, which takes two requests.
+    // Broker 1 starts a controlled shutdown.
     let shut_down = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
-    one.heartbeat_with(shut_down).await;
     one.heartbeat_with(shut_down).await;
     assert_eq!(
         controller_metric(&cluster, "controlledshutdownbrokercount").await,

@@ -1,13 +1,9 @@
-//! Defers a controlled shutdown while it would lose more `acks=1` writes than under Kafka.
+//! Defers the controlled shutdown of a broker that may just have replaced a crashed leader.
 //!
-//! A leader acknowledges writes until it has applied the election of its successor. Its JVM is slow
-//! to do so just after SIGTERM, so a controller that responds faster than Kafka's loses more.
-//! The shutdown therefore begins at the second request, which a broker sends after 50 ms.
-//!
-//! A broker that may just have replaced a crashed leader waits longer. Followers can back off for
-//! seconds before they fetch from a new leader, and electing one of them would discard every write
-//! since the failover. Under Kafka, a leader does not exit before the crashed broker's session
-//! expires. Waiting for half a session, and then for two heartbeats, takes about as long.
+//! Followers can back off for seconds before they fetch from a new leader. Electing one of them
+//! would discard every `acks=1` write since the failover, which Kafka would not have accepted yet.
+//! Under Kafka, a leader does not exit before the crashed broker's session expires. Waiting for half
+//! a session, and then for two heartbeats, takes about as long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,13 +15,11 @@ use crate::Now;
 
 #[derive(Debug)]
 pub(in crate::runtime) struct DeferredShutdowns {
-    /// How long a failover defers a shutdown. If it is zero, no request is deferred.
+    /// How long a failover defers a shutdown.
     delay: Duration,
-    /// The last incarnation of each broker that has requested a shutdown.
-    requested: BTreeMap<BrokerId, BrokerEpoch>,
     /// When each broker last lost its leaderships before its session expired.
     failovers: BTreeMap<BrokerId, Now>,
-    /// The requests that wait because of a failover, oldest first.
+    /// The deferred requests, oldest first.
     waiting: Vec<Request>,
 }
 
@@ -48,7 +42,6 @@ impl DeferredShutdowns {
     pub(super) fn new(delay: Duration) -> Self {
         Self {
             delay,
-            requested: BTreeMap::new(),
             failovers: BTreeMap::new(),
             waiting: Vec::new(),
         }
@@ -59,7 +52,7 @@ impl DeferredShutdowns {
         self.failovers.insert(broker, now);
     }
 
-    /// Whether this broker's shutdown waits because of a failover.
+    /// Whether a request of this broker has been deferred.
     pub(in crate::runtime) fn contains(&self, broker: &Broker) -> bool {
         self.waiting.iter().any(|it| it.is_from(broker))
     }
@@ -77,7 +70,6 @@ impl DeferredShutdowns {
             let broker = image.cluster().broker(request.broker);
             broker.is_some_and(|it| it.is_active() && request.is_from(it))
         });
-        let is_first = self.requested.insert(broker.id, broker.epoch) != Some(broker.epoch);
         let is_new_leader = self.leads_after_failover(image, broker.id);
         if (is_new_leader || !self.waiting.is_empty()) && !self.contains(broker) {
             self.waiting.push(Request {
@@ -88,8 +80,7 @@ impl DeferredShutdowns {
             });
         }
         let Some(position) = self.waiting.iter().position(|it| it.is_from(broker)) else {
-            let mut led = image.topics().led_by(broker.id);
-            return is_first && !self.delay.is_zero() && led.any(|(_, it)| it.isr().len() > 1);
+            return false;
         };
         let request = &mut self.waiting[position];
         if has_silent_peer {
@@ -137,22 +128,16 @@ mod tests {
     }
 
     #[test]
-    fn leader_begins_shutdown_at_its_second_request_unless_it_has_just_replaced_a_crashed_broker() {
-        for (delay, id, now, expected) in [
-            (4, 2, 3, [true, true]),
-            (4, 2, 4, [true, false]),
-            (4, 3, 0, [true, false]),
-            (4, 1, 0, [false, false]),
-            (0, 2, 0, [false, false]),
-        ] {
-            let cluster = &mut after_failover(delay);
-            assert_eq!([(); 2].map(|()| waits(cluster, id, now)), expected);
-        }
+    fn shutdown_is_deferred_only_for_a_leader_of_a_recently_crashed_brokers_partitions() {
+        assert!(waits(&mut after_failover(4), 2, 3));
+        assert!(!waits(&mut after_failover(4), 2, 4));
+        assert!(!waits(&mut after_failover(4), 3, 0));
+        assert!(!waits(&mut after_failover(0), 2, 0));
     }
 
     #[test]
-    fn silent_follower_delays_a_shutdown_only_after_a_failover() {
-        for (id, silent_until, expected) in [(2, 0, 4), (2, 5, 6), (2, 99, 8), (3, 99, 1)] {
+    fn silent_follower_extends_a_deferred_shutdown_but_defers_no_other() {
+        for (id, silent_until, expected) in [(2, 0, 4), (2, 5, 6), (2, 99, 8), (3, 99, 0)] {
             let (Fixture { image, .. }, mut shutdowns) = after_failover(4);
             let broker = image.cluster().broker(BrokerId(id)).unwrap();
             let begins = |&now: &u64| !shutdowns.defer(&image, broker, now < silent_until, at(now));
