@@ -183,7 +183,10 @@ impl ActiveState {
     fn rebalance(&mut self, config: &Config, now: Now) -> Result<Decision<bool>, WriteError> {
         let mut rebalancer = std::mem::take(&mut self.rebalancer);
         let health = |id| Some(self.replicas.as_ref()?.health(id));
-        let is_suspect = |id| health(id).is_some_and(|it| it.is_slow || it.is_hung);
+        let broker = |id| self.image.cluster().broker(id);
+        let is_stopping = |id| broker(id).is_some_and(|it| self.detector.shutdowns.contains(it));
+        let is_suspect =
+            |id| is_stopping(id) || health(id).is_some_and(|it| it.is_slow || it.is_hung);
         let decision = rebalancer.wave(&self.view(config)?, is_suspect, now);
         self.rebalancer = rebalancer;
         Ok(decision)

@@ -237,7 +237,10 @@ impl FailureDetector {
 
     /// Records that some incarnation of a broker is running.
     pub(super) fn record_request(&mut self, broker: BrokerId, now: Now) {
-        self.last_requests.insert(broker, now);
+        let previous = self.last_requests.insert(broker, now);
+        if previous.is_some_and(|at| at.after(RECENT_REQUEST) <= now) {
+            self.shutdowns.record_silence(broker, now);
+        }
     }
 
     /// Returns the broker that is now a suspect, if this was its last connection.
@@ -297,8 +300,12 @@ impl FailureDetector {
 
     /// Records an active broker's request to shut down, and returns whether it must wait.
     pub(super) fn defer_shutdown(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
-        let has_silent_peer = shares_isr(image, broker, |other| self.is_silent(other, now));
-        self.shutdowns.defer(image, broker, has_silent_peer, now)
+        for other in unfenced(image.cluster()) {
+            if self.is_silent(other, now) {
+                self.shutdowns.record_silence(other.id, now);
+            }
+        }
+        self.shutdowns.defer(image, broker, now)
     }
 
     fn is_silent(&self, broker: &Broker, now: Now) -> bool {

@@ -7,6 +7,7 @@ use klamm_metadata::{Loader, Record};
 use klamm_protocol::data::metadata::{
     FeatureLevelRecord, PartitionChangeRecord, ProducerIdsRecord, RemoveTopicRecord,
 };
+use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::vote::VoteRequest;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
 use klamm_protocol::{BrokerId, Uuid, VersionRange};
@@ -438,6 +439,46 @@ fn leader_rebalance_pauses_after_each_batch_of_elections() {
         assert_eq!(
             node.runtime.image().topics().off_preferred_count(),
             remaining
+        );
+    }
+}
+
+#[test]
+fn deferred_shutdown_is_logged_once_and_excludes_the_broker_from_leader_rebalancing() {
+    for want_shut_down in [false, true] {
+        let mut fixture = Fixture::new(3);
+        fixture.topic("orders", &[&[1, 2], &[1, 2, 3]]);
+        let change = PartitionChangeRecord {
+            leader: 2,
+            ..Default::default()
+        };
+        fixture.change("orders", 0, change);
+        let mut node = Node::new(1, &fixture);
+        node.runtime.config.probes = true;
+        node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
+        node.bootstrap();
+
+        let mut active = node.runtime.active(&mut node.raft, node.now).unwrap();
+        let shutdowns = &mut active.state.detector.shutdowns;
+        shutdowns.record_failover(BrokerId(3), crate::Now(Duration::ZERO));
+        let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
+        let request = BrokerHeartbeatRequest {
+            broker_id: 1,
+            broker_epoch: broker.epoch.0,
+            want_shut_down,
+            ..Default::default()
+        };
+        for _ in 0..3 {
+            let pending = active.heartbeat(&request, None, None).unwrap();
+            assert!(!pending.response.should_shut_down);
+        }
+
+        let mut outputs = node.tick(10, None);
+        outputs.retain(|it| matches!(it, Output::ShutdownDeferred(_)));
+        let not_rebalanced = node.runtime.image().topics().off_preferred_count();
+        assert_eq!(
+            [outputs.len(), not_rebalanced],
+            [usize::from(want_shut_down); 2]
         );
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_metadata::{Broker, BrokerEpoch, Image};
+use klamm_metadata::{Broker, BrokerEpoch, Image, Partition, Replicas};
 use klamm_protocol::BrokerId;
 
 use crate::Now;
@@ -19,6 +19,8 @@ pub(in crate::runtime) struct DeferredShutdowns {
     delay: Duration,
     /// When each broker last lost its leaderships before its session expired.
     failovers: BTreeMap<BrokerId, Now>,
+    /// When each broker was last silent. It needs time to fetch the writes that it has missed.
+    silences: BTreeMap<BrokerId, Now>,
     /// The deferred requests, oldest first.
     waiting: Vec<Request>,
 }
@@ -28,8 +30,6 @@ struct Request {
     broker: BrokerId,
     epoch: BrokerEpoch,
     since: Now,
-    /// A follower that was silent gets until then to fetch the writes that the wait has allowed.
-    catch_up_until: Now,
 }
 
 impl Request {
@@ -43,6 +43,7 @@ impl DeferredShutdowns {
         Self {
             delay,
             failovers: BTreeMap::new(),
+            silences: BTreeMap::new(),
             waiting: Vec::new(),
         }
     }
@@ -52,56 +53,62 @@ impl DeferredShutdowns {
         self.failovers.insert(broker, now);
     }
 
+    /// Records that a broker has been silent until now.
+    pub(super) fn record_silence(&mut self, broker: BrokerId, now: Now) {
+        self.expire(now);
+        self.silences.insert(broker, now);
+    }
+
     /// Whether a request of this broker has been deferred.
     pub(in crate::runtime) fn contains(&self, broker: &Broker) -> bool {
         self.waiting.iter().any(|it| it.is_from(broker))
     }
 
     /// Records an active broker's request to shut down, and returns whether it must wait.
-    pub(super) fn defer(
-        &mut self,
-        image: &Image,
-        broker: &Broker,
-        has_silent_peer: bool,
-        now: Now,
-    ) -> bool {
-        self.failovers.retain(|_, at| now < at.after(self.delay));
+    pub(super) fn defer(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
+        self.expire(now);
         self.waiting.retain(|request| {
             let broker = image.cluster().broker(request.broker);
             broker.is_some_and(|it| it.is_active() && request.is_from(it))
         });
-        let is_new_leader = self.leads_after_failover(image, broker.id);
+        let is_new_leader = leads_any(image, broker.id, Partition::replicas, &self.failovers);
         if (is_new_leader || !self.waiting.is_empty()) && !self.contains(broker) {
             self.waiting.push(Request {
                 broker: broker.id,
                 epoch: broker.epoch,
                 since: now,
-                catch_up_until: now,
             });
         }
         let Some(position) = self.waiting.iter().position(|it| it.is_from(broker)) else {
             return false;
         };
-        let request = &mut self.waiting[position];
-        if has_silent_peer {
-            request.catch_up_until = now.after(self.delay / 2);
-        }
         // Every wait has a limit, because a crash loop or a pause may not end.
         let limit = match position {
             // The order of the shutdowns decides which broker stays the last eligible leader.
             1.. => 3 * self.delay,
-            0 if now < request.catch_up_until => 2 * self.delay,
+            0 if leads_any(image, broker.id, Partition::isr, &self.silences) => 2 * self.delay,
             0 if is_new_leader => self.delay,
             0 => Duration::ZERO,
         };
-        now < request.since.after(limit)
+        now < self.waiting[position].since.after(limit)
     }
 
-    fn leads_after_failover(&self, image: &Image, leader: BrokerId) -> bool {
-        let has_failed = |id: &BrokerId| *id != leader && self.failovers.contains_key(id);
-        let mut partitions = image.topics().led_by(leader);
-        !self.failovers.is_empty() && partitions.any(|(_, it)| it.replicas().iter().any(has_failed))
+    fn expire(&mut self, now: Now) {
+        self.failovers.retain(|_, at| now < at.after(self.delay));
+        self.silences.retain(|_, at| now < at.after(self.delay / 2));
     }
+}
+
+/// Whether `leader` leads a partition whose `members` include another broker from `brokers`.
+fn leads_any(
+    image: &Image,
+    leader: BrokerId,
+    members: fn(&Partition) -> &Replicas,
+    brokers: &BTreeMap<BrokerId, Now>,
+) -> bool {
+    let is_listed = |id: &BrokerId| *id != leader && brokers.contains_key(id);
+    let mut partitions = image.topics().led_by(leader);
+    !brokers.is_empty() && partitions.any(|(_, it)| members(it).iter().any(is_listed))
 }
 
 #[cfg(test)]
@@ -124,7 +131,7 @@ mod tests {
 
     fn waits((fixture, shutdowns): &mut (Fixture, DeferredShutdowns), id: i32, now: u64) -> bool {
         let broker = fixture.image.cluster().broker(BrokerId(id)).unwrap();
-        shutdowns.defer(&fixture.image, broker, false, at(now))
+        shutdowns.defer(&fixture.image, broker, at(now))
     }
 
     #[test]
@@ -136,13 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn silent_follower_extends_a_deferred_shutdown_but_defers_no_other() {
-        for (id, silent_until, expected) in [(2, 0, 4), (2, 5, 6), (2, 99, 8), (3, 99, 0)] {
-            let (Fixture { image, .. }, mut shutdowns) = after_failover(4);
-            let broker = image.cluster().broker(BrokerId(id)).unwrap();
-            let begins = |&now: &u64| !shutdowns.defer(&image, broker, now < silent_until, at(now));
-            assert_eq!((0..99).find(begins), Some(expected));
-        }
+    fn silent_follower_does_not_defer_a_shutdown_without_a_failover() {
+        let cluster = &mut after_failover(4);
+        cluster.1.record_silence(BrokerId(2), at(0));
+        assert!(!waits(cluster, 3, 0));
     }
 
     #[test]
