@@ -30,6 +30,9 @@ struct Request {
     broker: BrokerId,
     epoch: BrokerEpoch,
     since: Now,
+    /// Whether an earlier request was waiting. This one then waits at least as long, so that the
+    /// followers get the time between the two requests to fetch from the intermediate leader.
+    is_queued: bool,
 }
 
 impl Request {
@@ -67,48 +70,61 @@ impl DeferredShutdowns {
     /// Records an active broker's request to shut down, and returns whether it must wait.
     pub(super) fn defer(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
         self.expire(now);
+        if self.failovers.is_empty() && self.waiting.is_empty() {
+            return false;
+        }
         self.waiting.retain(|request| {
             let broker = image.cluster().broker(request.broker);
             broker.is_some_and(|it| it.is_active() && request.is_from(it))
         });
-        let is_new_leader = leads_any(image, broker.id, Partition::replicas, &self.failovers);
-        if (is_new_leader || !self.waiting.is_empty()) && !self.contains(broker) {
+        let is_silent = |id| self.silences.contains_key(&id);
+        let has_silent_follower = leads_any(image, broker.id, Partition::isr, is_silent);
+        let delay = match has_silent_follower {
+            true => 2 * self.delay,
+            false => self.delay,
+        };
+        let has_failed = |id| (self.failovers.get(&id)).is_some_and(|at| now < at.after(delay));
+        let is_new_leader = leads_any(image, broker.id, Partition::replicas, has_failed);
+        let is_queued = !self.waiting.is_empty();
+        if (is_new_leader || is_queued) && !self.contains(broker) {
             self.waiting.push(Request {
                 broker: broker.id,
                 epoch: broker.epoch,
                 since: now,
+                is_queued,
             });
         }
         let Some(position) = self.waiting.iter().position(|it| it.is_from(broker)) else {
             return false;
         };
+        let request = &self.waiting[position];
         // Every wait has a limit, because a crash loop or a pause may not end.
         let limit = match position {
             // The order of the shutdowns decides which broker stays the last eligible leader.
             1.. => 3 * self.delay,
-            0 if leads_any(image, broker.id, Partition::isr, &self.silences) => 2 * self.delay,
-            0 if is_new_leader => self.delay,
+            0 if is_new_leader || has_silent_follower || request.is_queued => delay,
             0 => Duration::ZERO,
         };
-        now < self.waiting[position].since.after(limit)
+        now < request.since.after(limit)
     }
 
     fn expire(&mut self, now: Now) {
-        self.failovers.retain(|_, at| now < at.after(self.delay));
+        self.failovers
+            .retain(|_, at| now < at.after(2 * self.delay));
         self.silences.retain(|_, at| now < at.after(self.delay / 2));
     }
 }
 
-/// Whether `leader` leads a partition whose `members` include another broker from `brokers`.
+/// Whether `leader` leads a partition whose `members` include another broker that meets a condition.
 fn leads_any(
     image: &Image,
     leader: BrokerId,
     members: fn(&Partition) -> &Replicas,
-    brokers: &BTreeMap<BrokerId, Now>,
+    condition: impl Fn(BrokerId) -> bool,
 ) -> bool {
-    let is_listed = |id: &BrokerId| *id != leader && brokers.contains_key(id);
+    let is_match = |id: &BrokerId| *id != leader && condition(*id);
     let mut partitions = image.topics().led_by(leader);
-    !brokers.is_empty() && partitions.any(|(_, it)| members(it).iter().any(is_listed))
+    partitions.any(|(_, it)| members(it).iter().any(is_match))
 }
 
 #[cfg(test)]
@@ -147,6 +163,25 @@ mod tests {
         let cluster = &mut after_failover(4);
         cluster.1.record_silence(BrokerId(2), at(0));
         assert!(!waits(cluster, 3, 0));
+    }
+
+    #[test]
+    fn silent_follower_defers_a_shutdown_for_a_whole_session_after_a_failover() {
+        for now in 0..10 {
+            let cluster = &mut after_failover(4);
+            cluster.1.record_silence(BrokerId(3), at(now));
+            assert_eq!(waits(cluster, 2, now), now < 8, "at {now} s");
+        }
+    }
+
+    #[test]
+    fn deferral_does_not_shorten_the_time_between_two_shutdowns() {
+        for gap in 1..4 {
+            let cluster = &mut after_failover(4);
+            assert!(waits(cluster, 2, 0) && waits(cluster, 3, gap) && !waits(cluster, 2, 4));
+            cluster.0.fence(2, true);
+            assert!(waits(cluster, 3, 3 + gap) && !waits(cluster, 3, 4 + gap));
+        }
     }
 
     #[test]

@@ -108,6 +108,28 @@ fn broker_that_heartbeats_but_stops_replicating_is_fenced_within_the_session_tim
 }
 
 #[test]
+fn successor_of_a_hung_leader_defers_its_controlled_shutdown() {
+    let mut model = loaded();
+    // As in the server. Without early fencing, no shutdown is deferred.
+    model.node.runtime.config.probes = true;
+    model.fail_over();
+    model.run(2_000);
+    hang(&mut model, 3, &[Stalled]);
+    let request = BrokerHeartbeatRequest {
+        broker_id: 1,
+        broker_epoch: model.broker(1).epoch.0,
+        current_metadata_offset: model.applied[&1],
+        want_shut_down: true,
+        ..Default::default()
+    };
+    for leader in [1, 2] {
+        let _ = model.active().heartbeat(&request, None, None).unwrap();
+        assert_eq!(model.partition(2).leader(), BrokerId(leader));
+        model.run(SESSION_MS);
+    }
+}
+
+#[test]
 fn broker_paused_for_less_than_the_session_timeout_is_not_fenced() {
     for pause in (1_000..SESSION_MS).step_by(500) {
         let mut model = loaded();
