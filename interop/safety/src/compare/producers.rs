@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
 use std::process::{ChildStdin, ChildStdout, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -111,8 +111,15 @@ fn send(mut input: ChildStdin, records: &Mutex<Vec<Record>>) {
         if input.write_all(lines.concat().as_bytes()).is_err() {
             return;
         }
-        thread::sleep(PERIOD);
+        thread::sleep(until_next_send());
     }
+}
+
+/// All producers send at the same instants, so that a fault covers as many sends on each side.
+fn until_next_send() -> Duration {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let phase = START.elapsed().as_micros() % PERIOD.as_micros();
+    PERIOD - Duration::from_micros(phase as u64)
 }
 
 fn receive(output: ChildStdout, records: &Mutex<Vec<Record>>) {
