@@ -19,7 +19,9 @@ impl Cluster {
         };
         let until = self.now + self.up_to(self.broker_plan().session * 3 / 2);
         self.log(Some(id), &format!("pauses until {until:?}"));
-        self.node(id).stalled_until = until;
+        // A flush may already be deferred until the end of a longer stall.
+        let node = self.node(id);
+        node.stalled_until = node.stalled_until.max(until);
         if let Some(broker) = self.brokers.get_mut(&id) {
             broker.run.paused_until = until;
         }

@@ -443,6 +443,12 @@ fn simulator_accepts_repeated_broker_registrations_and_rejected_isr_expansions()
     }
 }
 
+/// In this seed a broker pauses, crashes, and pauses again for a shorter time.
+#[test]
+fn simulator_accepts_a_disk_stall_report_during_overlapping_pauses() {
+    run(Plan::controller(384_921_641)).unwrap();
+}
+
 /// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
 #[test]
 fn cluster_recovers_although_removed_voters_keep_bumping_the_quorum_epoch() {
