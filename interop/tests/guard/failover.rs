@@ -75,8 +75,11 @@ pub(crate) fn many_clients(testbed: &mut Testbed, library: Library) {
     println!("    {} accept queue overflows", listen_overflows() - before);
     let unguarded = without_guard(testbed, Fault::Sigstop);
     assert_handled(&outcome, Fault::Sigstop);
-    // The clients share the brokers' CPUs, which bound how soon the last of them recovers.
-    let limit = unguarded.longest[&client] / 2;
+    let limit = match library {
+        // These producers spin while they retry, so the machine's CPU bounds their recovery.
+        Library::Java => unguarded.longest[&client] / 2,
+        _ => LIMIT_MS,
+    };
     assert!(
         outcome.longest[&client] <= limit,
         "the longest outage with guards exceeded {limit} ms"
