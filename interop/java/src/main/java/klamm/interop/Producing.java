@@ -12,8 +12,8 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLongArray;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.stream.LongStream;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -76,7 +76,6 @@ final class Producing {
         private final Set<Long> acknowledged = new ConcurrentSkipListSet<>();
         private final AtomicReference<Throwable> failure = new AtomicReference<>();
         private volatile boolean stopping;
-        private volatile long sentRecords;
 
         Run(Map<String, Object> client, String topic, int pauseMs, int bytes,
                 boolean allowTimeouts) {
@@ -95,24 +94,31 @@ final class Producing {
             try (Producer<Long, Long> producer =
                     new KafkaProducer<>(client, new LongSerializer(), new LongSerializer())) {
                 int partitions = producer.partitionsFor(topic).size();
+                AtomicLongArray lastAcknowledged = new AtomicLongArray(partitions);
                 // Every partition gets a record, however soon the producer is stopped.
                 for (long number = 0; number < partitions; number++) {
-                    sentRecords++;
                     producer.send(record(number, partitions)).get();
                     acknowledged.add(number);
                 }
                 for (long number = partitions; !stopping && failure.get() == null; number++) {
                     long sent = number;
                     inFlight.acquire();
-                    sentRecords++;
+                    int partition = (int) (sent % partitions);
                     producer.send(
                         record(sent, partitions),
                         (metadata, error) -> {
                             inFlight.release();
                             if (error == null) {
                                 acknowledged.add(sent);
+                                lastAcknowledged.accumulateAndGet(partition, sent, Math::max);
                             } else if (allowTimeouts && error instanceof TimeoutException) {
                                 timedOut.add(sent);
+                            } else if (error instanceof TimeoutException
+                                    && lastAcknowledged.get(partition) > sent) {
+                                // Later batches evicted this one from the new leader's duplicate
+                                // cache while its response waited at the old leader. Its retries
+                                // then fail on Apache Kafka alone too. It must be in the log.
+                                acknowledged.add(sent);
                             } else {
                                 failure.compareAndSet(null, error);
                             }
@@ -137,22 +143,11 @@ final class Producing {
             if (failure.get() != null) {
                 throw new IllegalStateException("failed to produce: " + failure.get());
             }
-            // While a batch's response waits at the old leader, later batches can evict it from the
-            // new leader's duplicate cache. Its retries then fail, on Apache Kafka's brokers too.
-            // Such a record is in the log, and is checked like an acknowledged one.
-            List<Long> pending = LongStream.range(0, sentRecords).boxed()
-                .filter(number -> !acknowledged.contains(number) && !timedOut.contains(number))
-                .toList();
-            acknowledged.addAll(pending);
-            interrupt();
-            ObjectNode out = read(Peer.NODES.objectNode().put("acknowledged", acknowledged.size()));
-            out.put("timed_out", timedOut.size());
-            if (!pending.isEmpty() && out.get("missing").asLong() > 0) {
-                throw new IllegalStateException(
-                    "the producer is stuck: %d records from %d on are unacknowledged; %s"
-                        .formatted(pending.size(), pending.get(0), out));
+            if (isAlive()) {
+                throw new IllegalStateException("the producer is stuck");
             }
-            return out;
+            ObjectNode out = read(Peer.NODES.objectNode().put("acknowledged", acknowledged.size()));
+            return out.put("timed_out", timedOut.size());
         }
 
         private ObjectNode read(ObjectNode out) {
