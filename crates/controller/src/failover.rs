@@ -4,6 +4,8 @@
 //! fails that held a deleted partition with an empty ISR, or `min.insync.replicas` changes while a
 //! partition has an ELR, and its topic and broker are then removed.
 
+use std::collections::BTreeSet;
+
 use klamm_metadata::{Broker, Partition, Place};
 use klamm_protocol::data::metadata::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};
 use klamm_protocol::{BrokerId, ErrorCode};
@@ -93,6 +95,13 @@ impl<R> Decision<R> {
     pub(crate) fn leave(&mut self, view: &View<'_>, id: BrokerId, why: Why) {
         let places = view.image().topics().with_in_isr(id);
         self.move_leaders(view, Event::Removed(id), why, places);
+    }
+
+    /// Like `leave`, for a controlled shutdown. The `retained` partitions are left unchanged.
+    pub(crate) fn shut_down(&mut self, view: &View<'_>, id: BrokerId, retained: &BTreeSet<Place>) {
+        let places = view.image().topics().with_in_isr(id);
+        let places = places.filter(|(place, _)| !retained.contains(place));
+        self.move_leaders(view, Event::Removed(id), Why::ControlledShutdown, places);
     }
 
     /// Removes the broker from every ISR and ELR, because it may have lost committed records.

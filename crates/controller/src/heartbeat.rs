@@ -11,7 +11,9 @@
 //! - When a broker's registration changes, its last heartbeat still counts for brokers that are
 //!   waiting to shut down. In Kafka they wait for its next one.
 
-use klamm_metadata::Broker;
+use std::collections::BTreeSet;
+
+use klamm_metadata::{Broker, Place};
 use klamm_protocol::data::metadata::BrokerRegistrationChangeRecord;
 use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
@@ -48,6 +50,16 @@ pub fn heartbeat(
     view: &View<'_>,
     sessions: &Sessions,
     request: &BrokerHeartbeatRequest,
+) -> Decision<HeartbeatReply> {
+    heartbeat_retaining(view, sessions, request, &BTreeSet::new())
+}
+
+/// Like [`heartbeat`], but a controlled shutdown leaves the `retained` partitions unchanged.
+pub(crate) fn heartbeat_retaining(
+    view: &View<'_>,
+    sessions: &Sessions,
+    request: &BrokerHeartbeatRequest,
+    retained: &BTreeSet<Place>,
 ) -> Decision<HeartbeatReply> {
     let broker = view.image().cluster().broker(BrokerId(request.broker_id));
     let Some(broker) = broker.filter(|broker| broker.epoch.0 == request.broker_epoch) else {
@@ -86,7 +98,7 @@ pub fn heartbeat(
                     view
                 }
             };
-            decision.leave(view, broker.id, Why::ControlledShutdown);
+            decision.shut_down(view, broker.id, retained);
         }
         Next::Unfenced => {}
     }

@@ -42,6 +42,7 @@ mod registration;
 mod replay;
 mod replica_monitor;
 mod snapshot;
+mod successors;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

@@ -22,12 +22,14 @@ use super::periodic::{Schedule, Task};
 use super::probes::Probes;
 use super::rebalance::Rebalancer;
 use super::replica_monitor::ReplicaMonitor;
+use super::successors::Successors;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
+use crate::heartbeat::heartbeat_retaining;
 use crate::{
     Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Reason, Registration, RegistrationError,
-    View, Why, elect_uncleanly, fence, heartbeat, remove_expired_tokens, unregister,
+    View, Why, elect_uncleanly, fence, remove_expired_tokens, unregister,
 };
 
 /// A tick fences no further broker once it has written this many records, so that Raft runs
@@ -120,6 +122,7 @@ pub(super) struct ActiveState {
     /// Whether the driver is computing a decision. Periodic tasks wait for it, because their writes
     /// would invalidate it.
     pub(super) is_deciding: bool,
+    pub(super) successors: Successors,
     schedule: Schedule,
     rebalancer: Rebalancer,
     leaderless: LeaderlessScan,
@@ -143,6 +146,7 @@ impl ActiveState {
                 .flat_map(ReplicaMonitor::comparable)
                 .collect(),
             replicas,
+            successors: Successors::new(config),
             rebalancer: Rebalancer::new(config.min_rebalance_wave),
             leaderless: LeaderlessScan::default(),
             detector: FailureDetector::new(config, image.cluster(), Offset(end.0 - 1), now),
@@ -183,10 +187,7 @@ impl ActiveState {
     fn rebalance(&mut self, config: &Config, now: Now) -> Result<Decision<bool>, WriteError> {
         let mut rebalancer = std::mem::take(&mut self.rebalancer);
         let health = |id| Some(self.replicas.as_ref()?.health(id));
-        let broker = |id| self.image.cluster().broker(id);
-        let is_stopping = |id| broker(id).is_some_and(|it| self.detector.shutdowns.contains(it));
-        let is_suspect =
-            |id| is_stopping(id) || health(id).is_some_and(|it| it.is_slow || it.is_hung);
+        let is_suspect = |id| health(id).is_some_and(|it| it.is_slow || it.is_hung);
         let decision = rebalancer.wave(&self.view(config)?, is_suspect, now);
         self.rebalancer = rebalancer;
         Ok(decision)
@@ -279,6 +280,8 @@ impl<T> Active<'_, T> {
             self.resume_elections();
         }
         if !decision.leader_changes.is_empty() {
+            let now = self.now();
+            self.state.successors.record(&decision.leader_changes, now);
             let mut changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
             changes.reason = reason;
             self.outbox
@@ -375,7 +378,6 @@ impl<T> Active<'_, T> {
         detector.sessions.registered(id, epoch, offset, now);
         if let Some(until) = pending.response.awaited_until {
             detector.early_fenced.add(id, until);
-            detector.shutdowns.record_failover(id, now);
         }
         if let Some(connection) = connection {
             detector.contact(connection, id, Some(epoch), now);
@@ -394,6 +396,7 @@ impl<T> Active<'_, T> {
         let (id, now) = (BrokerId(request.broker_id), self.now());
         let epoch = BrokerEpoch(request.broker_epoch);
         let mut request = Cow::Borrowed(request);
+        let mut retained = BTreeSet::new();
         if let Some(broker) = self.state.image.cluster().broker(id)
             && broker.epoch == epoch
         {
@@ -403,11 +406,9 @@ impl<T> Active<'_, T> {
             if let Some(connection) = connection {
                 detector.contact(connection, id, Some(epoch), now);
             }
-            let is_stopping = request.want_shut_down && !request.want_fence && broker.is_active();
-            let was_deferred = detector.shutdowns.contains(broker);
-            if is_stopping && detector.defer_shutdown(&self.state.image, broker, now) {
-                request.to_mut().want_shut_down = false;
-                if !was_deferred {
+            if request.want_shut_down && !request.want_fence {
+                retained = self.state.successors.retained_by(&self.state.image, id);
+                if broker.is_active() && !retained.is_empty() {
                     self.outbox.push(Output::ShutdownDeferred(id));
                 }
             }
@@ -419,15 +420,14 @@ impl<T> Active<'_, T> {
         let defers_elections =
             is_fenced(self.image()) && self.image().topics().leaderless_count() > MAX_RETRIED;
         let view = self.view()?.retrying_elections(!defers_elections);
-        let decision = heartbeat(&view, &self.state.detector.sessions, &request);
+        let sessions = &self.state.detector.sessions;
+        let decision = heartbeat_retaining(&view, sessions, &request, &retained);
         let pending = self.write(decision, principal)?;
         if defers_elections && !is_fenced(self.image()) {
             self.state.leaderless.request(Why::Unfenced);
         }
         if pending.response.handing_over {
-            // Brokers report the offset of their last record, not their log end.
-            let last = Offset(pending.at.0 - 1);
-            self.state.detector.sessions.handed_over(id, last);
+            self.record_handover(id);
         }
         Ok(pending.map(|reply| reply.response))
     }
@@ -489,6 +489,7 @@ impl<T> Active<'_, T> {
 
     pub(super) fn tick(&mut self, handled_until: Now) -> Result<(), WriteError> {
         self.fence_failed_brokers(handled_until)?;
+        self.release_successors()?;
         if let Some(elections) = self.state.retry_elections(self.config)? {
             let _ = self.write(elections, None)?;
         }

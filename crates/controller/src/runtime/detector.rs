@@ -11,7 +11,6 @@
 //! - Brokers that share an ISR are fenced in the order of their last heartbeats, as in Kafka.
 //! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
 
-mod shutdowns;
 mod suspicion;
 #[cfg(test)]
 mod tests;
@@ -27,7 +26,6 @@ use super::output::Outbox;
 use super::probes::Probes;
 use super::{Config, ConnectionId, Output, Probe, ProbeOutcome};
 use crate::{EarlierRun, Lost, Now, Sessions};
-use shutdowns::DeferredShutdowns;
 pub use suspicion::Evidence;
 use suspicion::{CONFIRMATION_DELAY, Suspicion};
 
@@ -56,7 +54,6 @@ pub(super) struct FailureDetector {
     pub(super) sessions: Sessions,
     /// Brokers that were fenced before their sessions expired.
     pub(super) early_fenced: Lost,
-    pub(super) shutdowns: DeferredShutdowns,
     connections: Connections,
     /// The liveness state of each registered broker that may be fenced before its session expires.
     /// Empty if such early fencing is disabled.
@@ -178,11 +175,6 @@ impl FailureDetector {
                 true => Lost::new(cluster, now.after(session_timeout)),
                 false => Lost::default(),
             },
-            // A silence timeout opts out of Kafka's timing.
-            shutdowns: DeferredShutdowns::new(match policy.silence {
-                None if policy.is_enabled => session_timeout / 2,
-                _ => Duration::ZERO,
-            }),
             connections: Connections::default(),
             monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
             last_requests: BTreeMap::new(),
@@ -237,10 +229,7 @@ impl FailureDetector {
 
     /// Records that some incarnation of a broker is running.
     pub(super) fn record_request(&mut self, broker: BrokerId, now: Now) {
-        let previous = self.last_requests.insert(broker, now);
-        if previous.is_some_and(|at| at.after(RECENT_REQUEST) <= now) {
-            self.shutdowns.record_silence(broker, now);
-        }
+        self.last_requests.insert(broker, now);
     }
 
     /// Returns the broker that is now a suspect, if this was its last connection.
@@ -296,16 +285,6 @@ impl FailureDetector {
         shares_isr(image, broker, |other| {
             self.is_silent(other, now) || self.failed_before(other, broker, now)
         })
-    }
-
-    /// Records an active broker's request to shut down, and returns whether it must wait.
-    pub(super) fn defer_shutdown(&mut self, image: &Image, broker: &Broker, now: Now) -> bool {
-        for other in unfenced(image.cluster()) {
-            if self.is_silent(other, now) {
-                self.shutdowns.record_silence(other.id, now);
-            }
-        }
-        self.shutdowns.defer(image, broker, now)
     }
 
     fn is_silent(&self, broker: &Broker, now: Now) -> bool {
@@ -464,7 +443,6 @@ impl FailureDetector {
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
-        self.shutdowns.record_failover(broker, now);
         // After a power loss the connections stay open, and would keep a new incarnation out.
         self.connections.forget(broker);
     }

@@ -61,7 +61,7 @@ pub enum Output<T> {
     ReplicaProbe(Box<ReplicaProbe>),
     /// A finding of replica probes.
     Replicas(ReplicaEvent),
-    /// This broker's controlled shutdown waits for followers to catch up after an early failover.
+    /// This broker's controlled shutdown moves the leaderships of a recent early failover later.
     ShutdownDeferred(BrokerId),
 }
 

@@ -444,46 +444,6 @@ fn leader_rebalance_pauses_after_each_batch_of_elections() {
 }
 
 #[test]
-fn deferred_shutdown_is_logged_once_and_excludes_the_broker_from_leader_rebalancing() {
-    for want_shut_down in [false, true] {
-        let mut fixture = Fixture::new(3);
-        fixture.topic("orders", &[&[1, 2], &[1, 2, 3]]);
-        let change = PartitionChangeRecord {
-            leader: 2,
-            ..Default::default()
-        };
-        fixture.change("orders", 0, change);
-        let mut node = Node::new(1, &fixture);
-        node.runtime.config.probes = true;
-        node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
-        node.bootstrap();
-
-        let mut active = node.runtime.active(&mut node.raft, node.now).unwrap();
-        let shutdowns = &mut active.state.detector.shutdowns;
-        shutdowns.record_failover(BrokerId(3), crate::Now(Duration::ZERO));
-        let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
-        let request = BrokerHeartbeatRequest {
-            broker_id: 1,
-            broker_epoch: broker.epoch.0,
-            want_shut_down,
-            ..Default::default()
-        };
-        for _ in 0..3 {
-            let pending = active.heartbeat(&request, None, None).unwrap();
-            assert!(!pending.response.should_shut_down);
-        }
-
-        let mut outputs = node.tick(10, None);
-        outputs.retain(|it| matches!(it, Output::ShutdownDeferred(_)));
-        let not_rebalanced = node.runtime.image().topics().off_preferred_count();
-        assert_eq!(
-            [outputs.len(), not_rebalanced],
-            [usize::from(want_shut_down); 2]
-        );
-    }
-}
-
-#[test]
 fn write_with_an_invalid_record_changes_neither_the_metadata_log_nor_the_image() {
     let mut node = Node::active();
     node.fence_broker_1();

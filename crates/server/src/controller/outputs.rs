@@ -99,7 +99,7 @@ impl Controller {
             ),
             Output::ShutdownDeferred(broker) => tracing::info!(
                 broker = broker.0,
-                "delaying controlled shutdown, so that followers can catch up after a failover"
+                "controlled shutdown waits for the followers of partitions that have just failed over"
             ),
             Output::Stalled(duration) => {
                 tracing::warn!(?duration, "controller stalled; broker sessions extended");

@@ -189,6 +189,19 @@ impl Model {
         Ok(())
     }
 
+    /// Whether a broker in controlled shutdown may still be in the ISR, because it has replaced a
+    /// failed leader since it joined.
+    fn is_retained(&self, place: Place, id: i32) -> bool {
+        let is_stopping = |it: &Registered| it.stopping && !it.fenced;
+        let changes = self.history[&place].windows(2).rev();
+        let mut as_member = (changes.map(|it| (&it[0].1, &it[1].1)))
+            .take_while(|(before, _)| before.isr.contains(&id));
+        self.brokers.get(&id).is_some_and(is_stopping)
+            && as_member.any(|(before, after)| {
+                after.leader == id && before.leader != -1 && !after.isr.contains(&before.leader)
+            })
+    }
+
     fn check_partition(&self, place: Place, state: &State) -> Result<(), &'static str> {
         let within = |some: &[i32], all: &[i32]| some.iter().all(|id| all.contains(id));
         let lists = [
@@ -225,7 +238,7 @@ impl Model {
         if !state
             .isr
             .iter()
-            .all(|id| self.is_live(state, *id) || is_last(id))
+            .all(|id| self.is_live(state, *id) || is_last(id) || self.is_retained(place, *id))
         {
             return Err("offline replica in the ISR");
         }

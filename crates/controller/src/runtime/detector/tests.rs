@@ -550,32 +550,3 @@ fn broker_reregistration_is_deferred_while_another_isr_member_is_unresponsive() 
         );
     }
 }
-
-#[test]
-fn paused_follower_gets_time_to_catch_up_before_a_deferred_shutdown_begins() {
-    // Broker 3 follows broker 2, and broker 4 only leads one of broker 2's partitions.
-    for (paused, pause, expected) in [
-        (3, 0..0, 6_000),
-        (3, 1_000..5_000, 8_000),
-        // The follower is not silent at any heartbeat of the leader.
-        (3, 3_600..5_900, 10_000),
-        (3, 1_000..60_000, 10_000),
-        (4, 1_000..60_000, 6_000),
-    ] {
-        let mut harness = Harness::with(4, |it| {
-            it.config.silence_timeout = None;
-            it.fixture.topic("payments", &[&[2, 1, 3], &[4, 2]]);
-        });
-        let (image, detector) = (&harness.fixture.image, &mut harness.detector);
-        detector.shutdowns.record_failover(BrokerId(1), at(0));
-        let leader = image.cluster().broker(BrokerId(2)).unwrap();
-        let begins = |&now: &u64| {
-            for id in (1..=4).filter(|&id| id != paused || !pause.contains(&now)) {
-                detector.record_request(BrokerId(id), at(now));
-            }
-            now % 2_000 == 0 && !detector.defer_shutdown(image, leader, at(now))
-        };
-        let began = (0..60_000).step_by(100).find(begins);
-        assert_eq!(began, Some(expected), "broker {paused} paused in {pause:?}");
-    }
-}

@@ -188,8 +188,6 @@ impl<T> Active<'_, T> {
         let event = ReplicaEvent::HungFenced(id, evidence.collect());
         let end = self.write_for(decision, None, Some(Reason::BrokerHung))?.at;
         self.await_broker(id);
-        let now = self.now();
-        self.state.detector.shutdowns.record_failover(id, now);
         if let Some(Monitoring {
             monitor, view, now, ..
         }) = self.monitoring()

@@ -108,9 +108,9 @@ fn broker_that_heartbeats_but_stops_replicating_is_fenced_within_the_session_tim
 }
 
 #[test]
-fn successor_of_a_hung_leader_defers_its_controlled_shutdown() {
+fn successor_of_a_hung_leader_retains_its_leadership_in_a_controlled_shutdown() {
     let mut model = loaded();
-    // As in the server. Without early fencing, no shutdown is deferred.
+    // As in the server. Without early fencing, no leadership is retained.
     model.node.runtime.config.probes = true;
     model.fail_over();
     model.run(2_000);
