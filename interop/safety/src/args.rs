@@ -1,5 +1,6 @@
 //! The command line.
 
+use crate::compare::Schedule;
 use crate::toolkit::{Implementation, Options};
 
 /// What to run.
@@ -13,6 +14,8 @@ pub(crate) struct Args {
     /// Whether to print the plan and every step.
     pub(crate) is_verbose: bool,
     pub(crate) toolkit: Options,
+    /// The schedules that replace the seeded ones of the compare scenario.
+    pub(crate) schedules: Vec<Schedule>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +32,7 @@ impl Args {
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
         let mut scenario = Scenario::Faults;
-        let mut toolkit = Options::default();
+        let (mut toolkit, mut schedules) = (Options::default(), Vec::new());
         while let Some(flag) = args.next() {
             let value = args.next().ok_or(format!("{flag} needs a value"))?;
             let number = value.parse::<u64>();
@@ -50,6 +53,7 @@ impl Args {
                 ("--nodes", "zookeeper") => toolkit.nodes = Implementation::ZooKeeper,
                 ("--nodes", _) => return Err(format!("{flag} must be klamm, apache or zookeeper")),
                 ("--cases", _) => toolkit.cases = number?,
+                ("--faults", faults) => schedules.push(faults.parse()?),
                 ("--tool", path) => toolkit.tool = Some(path.into()),
                 ("--seeds", _) => seeds = number?,
                 ("--first-seed", _) => first = number?,
@@ -62,6 +66,14 @@ impl Args {
                     ));
                 }
             }
+        }
+        if !schedules.is_empty() {
+            let has_seeds = one.is_some() || (seeds, first) != (10, 1);
+            let has_cases = toolkit.cases != Options::default().cases;
+            if scenario != Scenario::Compare || has_seeds || has_cases {
+                return Err("--faults needs --scenario compare, and no seeds or --cases".into());
+            }
+            one = Some(first);
         }
         let seeds: Vec<u64> = match one {
             Some(seed) => (0..times).map(|_| seed).collect(),
@@ -90,6 +102,7 @@ impl Args {
             jobs: usize::try_from(jobs).unwrap_or(usize::MAX).min(seeds.len()),
             seeds,
             toolkit,
+            schedules,
         })
     }
 }
@@ -111,6 +124,7 @@ mod tests {
                 jobs,
                 is_verbose,
                 toolkit: Options::default(),
+                schedules: Vec::new(),
             })
         };
         assert_eq!(parsed("--seeds 3"), args(&[1, 2, 3], 2, false));
@@ -130,6 +144,8 @@ mod tests {
             "--seeds 0",
             "--jobs 0",
             "--nodes apache",
+            "--faults kill:1:0-1000",
+            "--scenario compare --faults kill:1:0-1000 --seed 3",
             "--scenario compare --tool klamm",
             "--scenario stop --cases 0",
             "--scenario stop --nodes zookeeper",

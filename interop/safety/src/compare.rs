@@ -20,7 +20,7 @@ use crate::testbed::crash;
 use crate::toolkit::Options;
 use cluster::Cluster;
 use producers::PERIOD;
-use schedule::Schedule;
+pub(crate) use schedule::Schedule;
 use verdict::{Run, Verdict};
 
 /// The time after the last fault in which its late effects appear: a heartbeat interval and more.
@@ -28,8 +28,12 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// This many runs of a schedule must agree on a failure, or on its absence after a failure.
 const MAJORITY: usize = 2;
 
-/// Runs the schedules of a seed on one pair of clusters.
-pub(crate) fn run(seed: u64, options: &Options, is_verbose: bool) -> Report {
+/// Runs the `custom` schedules, or else those of the seed, on one pair of clusters.
+pub(crate) fn run(seed: u64, options: &Options, custom: &[Schedule], is_verbose: bool) -> Report {
+    let schedules = match custom {
+        [] => Schedule::of_seed(seed, options.cases).collect(),
+        _ => custom.to_vec(),
+    };
     let began = Instant::now();
     let runtime = Runtime::new().expect("threads can be started");
     let klamm = Program::Klamm(klamm_harness::binary().to_owned());
@@ -39,7 +43,7 @@ pub(crate) fn run(seed: u64, options: &Options, is_verbose: bool) -> Report {
 
     let (mut report, mut log) = (Report::new(seed), String::new());
     let executed = catch(|| {
-        for schedule in Schedule::of_seed(seed, options.cases) {
+        for schedule in schedules {
             let runs = runtime.block_on(repeat(&schedule, &clusters, is_verbose));
             let lines = runs.iter().map(|run| format!("  {run}\n"));
             let text = format!("{schedule}\n{}", String::from_iter(lines));

@@ -96,7 +96,7 @@ fn run_seed(args: &Args, seed: u64) -> Report {
     let run = || match args.scenario {
         Scenario::Faults => run::run(seed, args.is_verbose),
         Scenario::Lifecycle => lifecycle::run(seed, args.is_verbose),
-        Scenario::Compare => compare::run(seed, &args.toolkit, args.is_verbose),
+        Scenario::Compare => compare::run(seed, &args.toolkit, &args.schedules, args.is_verbose),
         Scenario::Stop => toolkit::stop::run(seed, &args.toolkit, args.is_verbose),
         Scenario::Recover => toolkit::recover::run(seed, &args.toolkit, args.is_verbose),
     };

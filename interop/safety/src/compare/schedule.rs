@@ -1,7 +1,8 @@
-//! The fault schedules. A schedule's number determines it.
+//! The fault schedules. A schedule is drawn from its number, or parsed from the command line.
 
 use std::fmt;
 use std::ops::Range;
+use std::str::FromStr;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -33,8 +34,8 @@ const KINDS: [Kind; 6] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Schedule {
-    number: u64,
+pub(crate) struct Schedule {
+    number: Option<u64>,
     pub(super) shape: Shape,
     faults: Vec<Fault>,
 }
@@ -51,6 +52,8 @@ pub(super) enum Shape {
     Overlapping,
     /// A second node fails about when the first recovers from a long fault.
     Consecutive,
+    /// The faults of `--faults`.
+    Custom,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,7 +97,7 @@ impl Schedule {
         let shape = SHAPES[(number % SHAPES.len() as u64) as usize];
         let kind = KINDS[(number % KINDS.len() as u64) as usize];
         let lengths = match shape {
-            Shape::Short => SHORT,
+            Shape::Short | Shape::Custom => SHORT,
             Shape::Long | Shape::Consecutive => LONG,
             Shape::Repeated | Shape::Overlapping => any_lengths(rng),
         };
@@ -102,7 +105,7 @@ impl Schedule {
         let Range { start, end } = first.period;
         let mut faults = vec![first];
         match shape {
-            Shape::Short | Shape::Long => {}
+            Shape::Short | Shape::Long | Shape::Custom => {}
             Shape::Repeated => {
                 for previous in 0..2 {
                     let start = faults[previous].period.end + rng.u64(2_000..6_000);
@@ -116,7 +119,7 @@ impl Schedule {
             }
         }
         Self {
-            number,
+            number: Some(number),
             shape,
             faults,
         }
@@ -125,7 +128,7 @@ impl Schedule {
     /// Whether a disk stalls for longer than a session.
     pub(super) fn hangs_disk(&self) -> bool {
         let mut stalls = self.faults.iter().filter(|it| it.kind == Kind::DiskStall);
-        stalls.any(|it| LONG.contains(&(it.period.end - it.period.start)))
+        stalls.any(|it| it.period.end - it.period.start >= LONG.start)
     }
 
     /// Returns the actions in the order of their times.
@@ -146,7 +149,40 @@ impl Schedule {
     }
 }
 
+impl FromStr for Schedule {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = |fault| {
+            format!(
+                "invalid fault {fault:?}: use KIND:NODE:START-END with increasing milliseconds. \
+                 The kinds are {KINDS:?}, the controller is {CONTROLLER}, the brokers are {BROKERS:?}"
+            )
+        };
+        let parse = |fault| Fault::parse(fault).ok_or_else(|| invalid(fault));
+        Ok(Self {
+            number: None,
+            shape: Shape::Custom,
+            faults: text.split(',').map(parse).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
 impl Fault {
+    fn parse(text: &str) -> Option<Self> {
+        let [name, node, start, end] = Vec::from_iter(text.split([':', '-']))[..] else {
+            return None;
+        };
+        let is_named = |it: &Kind| format!("{it:?}").eq_ignore_ascii_case(name);
+        let (kind, node) = (KINDS.into_iter().find(is_named)?, node.parse().ok()?);
+        let period = start.parse().ok()?..end.parse().ok()?;
+        let has_node = match kind {
+            Kind::ControllerRestart => node == CONTROLLER,
+            _ => BROKERS.contains(&node),
+        };
+        (has_node && !period.is_empty()).then_some(Self { kind, node, period })
+    }
+
     fn draw(rng: &mut Rng, kind: Kind, start: u64, lengths: Range<u64>) -> Self {
         let node = match kind {
             Kind::ControllerRestart => CONTROLLER,
@@ -179,12 +215,11 @@ impl fmt::Display for Schedule {
             let [start, end] = [period.start, period.end].map(|it| it as f64 / 1e3);
             format!("{kind:?} of node {node} from {start:.1} to {end:.1} s")
         });
-        write!(
-            f,
-            "schedule {}: {}",
-            self.number,
-            Vec::from_iter(faults).join(", ")
-        )
+        let faults = Vec::from_iter(faults).join(", ");
+        match self.number {
+            Some(number) => write!(f, "schedule {number}: {faults}"),
+            None => write!(f, "schedule: {faults}"),
+        }
     }
 }
 
@@ -213,6 +248,18 @@ mod tests {
             Schedule::of_seed(2, 10).nth(6),
             Schedule::of_seed(17, 1).next()
         );
+    }
+
+    #[test]
+    fn custom_schedule_is_parsed_and_validated() {
+        let schedule: Schedule = "kill:1:0-9000,Stop:2:500-4000".parse().unwrap();
+        assert_eq!(
+            schedule.to_string(),
+            "schedule: Kill of node 1 from 0.0 to 9.0 s, Stop of node 2 from 0.5 to 4.0 s"
+        );
+        for wrong in ["", "kill:1", "kil:1:0-1", "kill:9:0-1", "kill:1:1-1"] {
+            assert!(wrong.parse::<Schedule>().is_err(), "{wrong}");
+        }
     }
 
     #[test]
