@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_metadata::{Broker, Partition, Place};
+use klamm_metadata::{Broker, Partition, Place, Replicas};
 use klamm_protocol::data::metadata::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};
 use klamm_protocol::{BrokerId, ErrorCode};
 
@@ -143,21 +143,30 @@ impl<R> Decision<R> {
                 _ => view.automatic(topic, partition),
             };
             let wanted = WantedChange::new(place, partition, view.rules(topic, election));
-            let without = |broker| partition.isr().filtered(|member| member != broker);
+            let removed = match event {
+                Event::Nothing | Event::Unfenced(_) => None,
+                Event::Removed(broker) | Event::UncleanShutdown(broker) => Some(broker),
+            };
+            let others = partition.isr().filtered(|member| Some(member) != removed);
+            // A stopping leader leaves with its last follower. In Kafka that follower would have
+            // been the last ISR member, so it must stay eligible.
+            let leader = partition.leader();
+            let leader_leaves =
+                partition.isr().len() > 1 && others[..] == [leader] && view.is_stopping(leader);
+            let wanted = wanted.isr(match leader_leaves {
+                false => others,
+                true if view.image().features().elr_enabled() => Replicas::NONE,
+                true => partition.isr().filtered(|member| member != leader),
+            });
             let wanted = match event {
-                Event::Nothing | Event::Unfenced(_) => wanted,
-                Event::Removed(broker) => wanted.isr(without(broker)),
-                Event::UncleanShutdown(broker) => {
-                    wanted.isr(without(broker)).unclean_shutdown(broker)
-                }
+                Event::UncleanShutdown(broker) => wanted.unclean_shutdown(broker),
+                _ => wanted,
             };
             let is_live = |candidate| match event {
                 Event::Unfenced(broker) if broker == candidate => {
                     view.has_online_dir(partition, broker)
                 }
-                Event::Removed(broker) | Event::UncleanShutdown(broker) if broker == candidate => {
-                    false
-                }
+                _ if Some(candidate) == removed || leader_leaves && candidate == leader => false,
                 _ => view.is_live(partition, candidate),
             };
             let change = wanted.build(is_live, |broker| view.default_dir(broker));

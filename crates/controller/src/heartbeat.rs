@@ -30,8 +30,8 @@ pub struct HeartbeatReply {
     /// The response.
     pub response: BrokerHeartbeatResponse,
     /// Whether the broker is in controlled shutdown. If so, the caller must append the heartbeat's
-    /// records and pass the last one's offset to [`Sessions::handed_over`]. The broker may stop
-    /// once all active brokers have reached that offset.
+    /// records and, once the broker leads nothing, pass the last one's offset to
+    /// [`Sessions::handed_over`]. The broker may stop once all active brokers have reached it.
     pub handing_over: bool,
 }
 

@@ -284,6 +284,7 @@ impl<T> Runtime<T> {
         let stall = state
             .detector
             .discount_stall(state.image.cluster(), crate::Now(now.elapsed));
+        state.successors.discount_stall(stall);
         if let Some(replicas) = &mut state.replicas {
             replicas.discount_stall(stall);
         }

@@ -247,8 +247,17 @@ impl<'a> View<'a> {
     }
 
     /// Whether a replica may lead and be in sync: its broker is active and its directory online.
+    /// A leader in controlled shutdown also counts, until that shutdown moves its leadership.
     pub fn is_live(&self, partition: &Partition, broker: BrokerId) -> bool {
-        self.image.cluster().is_active(broker) && self.has_online_dir(partition, broker)
+        let is_available = self.image.cluster().is_active(broker)
+            || partition.leader() == broker && self.is_stopping(broker);
+        is_available && self.has_online_dir(partition, broker)
+    }
+
+    /// Whether a broker is in controlled shutdown, and not fenced yet.
+    pub(crate) fn is_stopping(&self, broker: BrokerId) -> bool {
+        let broker = self.image.cluster().broker(broker);
+        broker.is_some_and(|it| it.in_controlled_shutdown && !it.fenced)
     }
 
     /// Whether the broker is registered and its replica of `partition` is in an online directory.

@@ -293,3 +293,24 @@ fn alter_partition_returns_new_leader_elected_if_completing_a_reassignment_moves
     assert_eq!(partition.replicas().to_wire()[..], [4, 2, 3]);
     assert_eq!(partition.leader(), BrokerId(4));
 }
+
+#[test]
+fn leader_in_controlled_shutdown_can_change_the_isr() {
+    let mut fixture = Fixture::new(3);
+    fixture.topic("t", &[&[1, 2, 3]]);
+    fixture.apply(BrokerRegistrationChangeRecord {
+        broker_id: 1,
+        broker_epoch: 1,
+        in_controlled_shutdown: 1,
+        ..Default::default()
+    });
+    for isr in [&[1, 2][..], &[1, 2, 3]] {
+        let decision = decide(&fixture, &request(&fixture, isr));
+        fixture.apply_decision(&decision);
+        let partition = fixture.partition("t", 0);
+        assert_eq!(
+            (partition.leader().0, partition.isr().len()),
+            (1, isr.len())
+        );
+    }
+}

@@ -409,7 +409,7 @@ impl<T> Active<'_, T> {
             if request.want_shut_down && !request.want_fence {
                 retained = self.state.successors.retained_by(&self.state.image, id);
                 if broker.is_active() && !retained.is_empty() {
-                    self.outbox.push(Output::ShutdownDeferred(id));
+                    self.outbox.push(Output::LeadershipRetained(id));
                 }
             }
             if self.monitor_heartbeat(&request) {
@@ -427,7 +427,7 @@ impl<T> Active<'_, T> {
             self.state.leaderless.request(Why::Unfenced);
         }
         if pending.response.handing_over {
-            self.record_handover(id);
+            self.record_shutdown_offset(id);
         }
         Ok(pending.map(|reply| reply.response))
     }
@@ -458,7 +458,8 @@ impl<T> Active<'_, T> {
     pub fn connection_closed(&mut self, connection: ConnectionId) {
         let now = self.now();
         let suspect = self.state.detector.connection_closed(connection, now);
-        if suspect.is_some_and(|id| self.image().cluster().is_active(id)) {
+        let suspect = suspect.and_then(|id| self.image().cluster().broker(id));
+        if suspect.is_some_and(|it| !it.fenced) {
             // A new record completes the other brokers' pending fetches. Their next ones prove
             // that they can take over.
             self.state.schedule.reschedule(Task::NoOp, true, now);

@@ -61,8 +61,9 @@ pub enum Output<T> {
     ReplicaProbe(Box<ReplicaProbe>),
     /// A finding of replica probes.
     Replicas(ReplicaEvent),
-    /// This broker's controlled shutdown moves the leaderships of a recent early failover later.
-    ShutdownDeferred(BrokerId),
+    /// This broker is in controlled shutdown, and temporarily retains the leaderships that it
+    /// gained in an early failover.
+    LeadershipRetained(BrokerId),
 }
 
 /// The partition leader changes caused by one request or controller task.

@@ -1,12 +1,12 @@
 //! Keeps the successor of a failed leader in place until its followers have had time to fetch.
 //!
 //! After a leader change, followers can back off before they fetch. If the new leader is stopped
-//! meanwhile, electing one of them discards every `acks=1` write since the failover. After an early
-//! failover, Kafka would not have accepted those writes yet. A controlled shutdown therefore moves
-//! these partitions last, and all others at once, as in Kafka.
+//! meanwhile, electing one of them can discard every `acks=1` write since the failover. After an
+//! early failover, the partition would still be offline under Kafka. A controlled shutdown therefore
+//! moves these partitions last, and all others at once, as in Kafka.
 //!
-//! The period is short and fixed. The stopping leader still accepts writes, so a longer wait for a
-//! follower that has failed too would only lose more of them.
+//! The period is short and fixed. The stopping leader still accepts writes, so waiting longer for
+//! a failed follower would lose more writes.
 
 #[cfg(test)]
 mod tests;
@@ -69,6 +69,13 @@ impl Successors {
         elected.filter(has_followers).collect()
     }
 
+    /// Extends the periods, because a stalled controller may not have published the elections.
+    pub(super) fn discount_stall(&mut self, stall: Duration) {
+        for (until, _) in &mut self.failovers {
+            *until = until.after(stall);
+        }
+    }
+
     /// Ends the periods that are over, and returns their leaders.
     fn expire(&mut self, now: Now) -> BTreeSet<BrokerId> {
         let count = self.failovers.partition_point(|(until, _)| *until <= now);
@@ -82,13 +89,12 @@ impl<T> Active<'_, T> {
     pub(super) fn release_successors(&mut self) -> Result<(), WriteError> {
         let now = self.now();
         for id in self.state.successors.expire(now) {
-            let broker = self.image().cluster().broker(id);
-            if broker.is_some_and(|it| it.in_controlled_shutdown && !it.fenced) {
+            if self.view()?.is_stopping(id) {
                 let retained = self.state.successors.retained_by(self.image(), id);
                 let mut decision = Decision::answer(());
                 decision.shut_down(&self.view()?.with_departing(id), id, &retained);
                 let _ = self.write(decision, None)?;
-                self.record_handover(id);
+                self.record_shutdown_offset(id);
             }
         }
         Ok(())
@@ -96,7 +102,7 @@ impl<T> Active<'_, T> {
 
     /// Once a stopping broker leads nothing, records the offset that the other brokers must reach
     /// before it may exit.
-    pub(super) fn record_handover(&mut self, id: BrokerId) {
+    pub(super) fn record_shutdown_offset(&mut self, id: BrokerId) {
         if self.image().topics().led_by(id).next().is_none() {
             // Brokers report the offset of their last record, not their log end.
             let last = Offset(self.raft.log().end().0 - 1);

@@ -7,7 +7,6 @@ use klamm_metadata::{Loader, Record};
 use klamm_protocol::data::metadata::{
     FeatureLevelRecord, PartitionChangeRecord, ProducerIdsRecord, RemoveTopicRecord,
 };
-use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::vote::VoteRequest;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
 use klamm_protocol::{BrokerId, Uuid, VersionRange};

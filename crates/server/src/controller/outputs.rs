@@ -97,7 +97,7 @@ impl Controller {
             Output::EarlyFencingSuspended => tracing::warn!(
                 "more than half of the brokers are disconnected or silent; early fencing is suspended"
             ),
-            Output::ShutdownDeferred(broker) => tracing::info!(
+            Output::LeadershipRetained(broker) => tracing::info!(
                 broker = broker.0,
                 "controlled shutdown waits for the followers of partitions that have just failed over"
             ),

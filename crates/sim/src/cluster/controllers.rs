@@ -367,7 +367,9 @@ impl Cluster {
             }
             Output::Fencing(broker, why) => self.check_fencing(id, broker, why)?,
             Output::EarlyFencingSuspended => self.log(Some(id), "suspends early fencing"),
-            Output::ShutdownDeferred(_) => self.log(Some(id), "defers a controlled shutdown"),
+            Output::LeadershipRetained(_) => {
+                self.log(Some(id), "retains leadership in a controlled shutdown")
+            }
             Output::Probe(probe) => self.start_probe(id, &probe),
             Output::ReplicaProbe(probe) => self.start_replica_probe(id, probe),
             Output::Replicas(event) => self.check_replica_event(id, &event)?,

@@ -1,17 +1,24 @@
+use klamm_metadata::Partition;
+use klamm_protocol::data::metadata::FeatureLevelRecord;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 use super::*;
+use crate::rounds::elect;
 use crate::runtime::Output;
 use crate::runtime::tests::Node;
 use crate::testing::Fixture;
-use crate::{fence, unregister};
+use crate::{ElectionKind, fence, unregister};
 
 /// Broker 1 leads partition 0, which broker 2 takes over. Broker 2 leads partition 1, and follows
 /// partition 2.
 fn cluster(configure: impl FnOnce(&mut Config)) -> Node {
     let mut fixture = Fixture::new(3);
     fixture.topic("orders", &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
-    let mut node = Node::new(1, &fixture);
+    start(&fixture, configure)
+}
+
+fn start(fixture: &Fixture, configure: impl FnOnce(&mut Config)) -> Node {
+    let mut node = Node::new(1, fixture);
     node.runtime.config.probes = true;
     configure(&mut node.runtime.config);
     node.bootstrap();
@@ -48,13 +55,23 @@ fn heartbeat(node: &mut Node, id: i32, want_shut_down: bool) -> bool {
 /// Each partition's leader and ISR.
 fn partitions(node: &Node) -> Vec<(i32, Vec<i32>)> {
     let topic = node.runtime.image().topics().iter().next().unwrap();
-    let state =
-        |it: &klamm_metadata::Partition| (it.leader().0, it.isr().iter().map(|id| id.0).collect());
+    let state = |it: &Partition| (it.leader().0, it.isr().iter().map(|id| id.0).collect());
     topic.partitions().map(|(_, it)| state(it)).collect()
 }
 
+fn first_partition(node: &Node) -> &Partition {
+    let topic = node.runtime.image().topics().iter().next().unwrap();
+    topic.partitions().next().unwrap().1
+}
+
 fn leader_of_first_partition(node: &Node) -> i32 {
-    partitions(node)[0].0
+    first_partition(node).leader().0
+}
+
+fn run(node: &mut Node, millis: std::ops::Range<u64>) {
+    for now in millis.step_by(100) {
+        node.tick(now, None);
+    }
 }
 
 #[test]
@@ -66,7 +83,7 @@ fn controlled_shutdown_retains_only_the_partitions_of_a_recent_early_failover() 
         assert_eq!(partitions(node), expected);
     }
     let outputs = node.tick(100, None).into_iter();
-    let logged = outputs.filter(|it| matches!(it, Output::ShutdownDeferred(_)));
+    let logged = outputs.filter(|it| matches!(it, Output::LeadershipRetained(_)));
     assert_eq!(logged.count(), 1);
 }
 
@@ -92,24 +109,60 @@ fn broker_exits_only_after_the_others_have_applied_the_last_leader_change() {
     assert!(!heartbeat(node, 2, true));
     heartbeat(node, 3, false);
     assert!(!heartbeat(node, 2, true));
-    node.tick(3_000, None);
+    run(node, 0..3_100);
     assert!(!heartbeat(node, 2, true));
     heartbeat(node, 3, false);
     assert!(heartbeat(node, 2, true));
 }
 
 #[test]
-fn retained_partition_stops_accepting_writes_once_its_last_follower_is_gone() {
+fn last_follower_of_a_stopping_leader_stays_eligible_if_it_fails_too() {
     let stop: fn(&mut Node) = |node| _ = heartbeat(node, 3, true);
     let crash: fn(&mut Node) = |node| fence_broker(node, 3, Why::ConnectionLost);
-    for fail in [stop, crash] {
+    for (fail, elr) in [(stop, 0), (stop, 1), (crash, 0), (crash, 1)] {
         let node = &mut after_crash();
+        let feature = FeatureLevelRecord {
+            name: "eligible.leader.replicas.version".into(),
+            feature_level: elr,
+            ..Default::default()
+        };
+        node.write(vec![feature.into()]).unwrap();
         heartbeat(node, 2, true);
         fail(node);
-        assert_eq!(leader_of_first_partition(node), -1);
-        heartbeat(node, 2, true);
-        assert_eq!(partitions(node)[0], (-1, vec![]));
+        let partition = first_partition(node);
+        let eligible = partition.isr().iter().chain(partition.elr().iter());
+        let expected: &[i32] = if elr == 1 { &[2, 3] } else { &[3] };
+        assert_eq!(Vec::from_iter(eligible.map(|id| id.0)), expected);
+        assert_eq!(partition.leader(), BrokerId::NONE);
     }
+}
+
+#[test]
+fn other_partition_changes_keep_a_stopping_leader() {
+    let mut fixture = Fixture::new(4);
+    fixture.topic("orders", &[&[1, 2, 3, 4]]);
+    let node = &mut start(&fixture, |_| {});
+    fence_broker(node, 1, Why::ConnectionLost);
+    heartbeat(node, 2, true);
+    fence_broker(node, 4, Why::ConnectionLost);
+    assert_eq!(partitions(node), [(2, vec![2, 3])]);
+
+    let active = node.runtime.active(&mut node.raft, node.now).unwrap();
+    let view = active.view().unwrap();
+    let all = view.image().topics().led_by(BrokerId(2));
+    let election = elect(&view, all, ElectionKind::Preferred, Why::Rebalance, 1);
+    assert_eq!(election.records, []);
+}
+
+#[test]
+fn controller_stall_does_not_count_towards_the_period() {
+    let node = &mut after_crash();
+    node.tick(3_000, None);
+    heartbeat(node, 2, true);
+    run(node, 3_000..5_500);
+    assert_eq!(leader_of_first_partition(node), 2);
+    run(node, 5_500..6_100);
+    assert_eq!(leader_of_first_partition(node), 3);
 }
 
 #[test]
