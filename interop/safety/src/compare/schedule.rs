@@ -156,7 +156,7 @@ impl FromStr for Schedule {
         let invalid = |fault| {
             format!(
                 "invalid fault {fault:?}: use KIND:NODE:START-END with increasing milliseconds. \
-                 The kinds are {KINDS:?}, the controller is {CONTROLLER}, the brokers are {BROKERS:?}"
+                 The kinds are {KINDS:?}. The first needs node {CONTROLLER}, the others one of {BROKERS:?}"
             )
         };
         let parse = |fault| Fault::parse(fault).ok_or_else(|| invalid(fault));
