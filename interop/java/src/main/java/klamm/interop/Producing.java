@@ -76,6 +76,7 @@ final class Producing {
         private final Set<Long> acknowledged = new ConcurrentSkipListSet<>();
         private final AtomicReference<Throwable> failure = new AtomicReference<>();
         private volatile boolean stopping;
+        private volatile boolean hasEvictedBatch;
 
         Run(Map<String, Object> client, String topic, int pauseMs, int bytes,
                 boolean allowTimeouts) {
@@ -118,6 +119,7 @@ final class Producing {
                                 // Later batches evicted this one from the new leader's duplicate
                                 // cache while its response waited at the old leader. Its retries
                                 // then fail on Apache Kafka alone too. It must be in the log.
+                                hasEvictedBatch = true;
                                 acknowledged.add(sent);
                             } else {
                                 failure.compareAndSet(null, error);
@@ -147,6 +149,11 @@ final class Producing {
                 throw new IllegalStateException("the producer is stuck");
             }
             ObjectNode out = read(Peer.NODES.objectNode().put("acknowledged", acknowledged.size()));
+            long violations = out.get("missing").asLong() + out.get("twice").asLong()
+                + out.get("out_of_order").asLong();
+            if (hasEvictedBatch && violations > 0) {
+                throw new IllegalStateException("a record expired, and the log is wrong: " + out);
+            }
             return out.put("timed_out", timedOut.size());
         }
 
