@@ -190,7 +190,7 @@ impl Model {
     }
 
     /// Whether a broker in controlled shutdown may still be in the ISR, because it has replaced a
-    /// failed leader since it joined.
+    /// failed leader since it joined. `Cluster::check_shutdowns` limits for how long.
     fn is_retained(&self, place: Place, id: i32) -> bool {
         let is_stopping = |it: &Registered| it.stopping && !it.fenced;
         let changes = self.history[&place].windows(2).rev();

@@ -1,5 +1,5 @@
-//! Checks that the controller keeps no broker fenced, and no partition offline, for longer than its
-//! rules allow. Apache Kafka's controller does not wait in either case.
+//! Checks that the controller keeps no broker fenced, no partition offline and no stopping leader
+//! in place for longer than its rules allow. Apache Kafka's controller waits in none of these cases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use super::controllers::PendingResponse;
 const CATCH_UP_TIME: Duration = Duration::from_millis(2_500);
 /// How long an election may wait for the log of a replica that has just become live.
 const READING_TIME: Duration = Duration::from_secs(2);
+/// How long a stopping broker may keep the leaderships that it gained in an early failover.
+const RETENTION_TIME: Duration = Duration::from_secs(3);
 /// The delay that the controller's timers add to a deadline.
 const SLACK: Duration = Duration::from_millis(400);
 
@@ -28,6 +30,8 @@ pub(super) struct Waits {
     brokers: BTreeMap<BrokerId, ((i64, bool, bool), Duration)>,
     /// Since when each broker has been fenced in a quiet cluster.
     fenced: BTreeMap<BrokerId, Duration>,
+    /// Since when each stopping broker has kept a leadership.
+    retaining: BTreeMap<BrokerId, Duration>,
     /// For each election that Kafka would run, by when it must have begun to read its last log.
     elections: BTreeMap<(Place, LeaderEpoch, bool), Duration>,
 }
@@ -61,6 +65,7 @@ impl Cluster {
         }
         let result = self
             .check_readmissions(id, runtime, &mut waits)
+            .and_then(|()| self.check_shutdowns(id, runtime.image(), &mut waits))
             .and_then(|()| self.check_elections(id, runtime.image(), &mut waits));
         self.waits = waits;
         result
@@ -103,6 +108,30 @@ impl Cluster {
                 })
         };
         is_reliable && self.network.is_healed() && self.nodes.keys().all(works)
+    }
+
+    /// Checks that a controlled shutdown moves every leadership soon after the broker's heartbeat.
+    fn check_shutdowns(
+        &self,
+        controller: BrokerId,
+        image: &Image,
+        waits: &mut Waits,
+    ) -> Result<(), String> {
+        let limit = RETENTION_TIME.min(self.broker_plan().session / 2) + SLACK;
+        for (&id, &((epoch, is_fenced, is_active), changed_at)) in &waits.brokers {
+            // A new controller continues a shutdown at the broker's next heartbeat.
+            let heartbeats = self.heartbeats(controller, id, epoch);
+            let is_retaining = !is_fenced
+                && !is_active
+                && heartbeats.is_some_and(|it| changed_at <= it.last)
+                && image.topics().led_by(id).next().is_some();
+            if !is_retaining || self.is_busy(controller) {
+                waits.retaining.remove(&id);
+            } else if *waits.retaining.entry(id).or_insert(self.now) + limit < self.now {
+                return Err(format!("{controller} keeps the stopping {id} as a leader"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that every unclean election runs soon after the last reason to wait has ended.
