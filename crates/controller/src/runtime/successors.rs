@@ -45,6 +45,9 @@ impl Successors {
 
     /// Records the changes that replaced a leader before its session expired.
     pub(super) fn record(&mut self, changes: &[LeaderChange], now: Now) {
+        if self.period.is_zero() {
+            return;
+        }
         let is_early = |it: &&LeaderChange| {
             use Why::{ConnectionLost, NewIncarnation, UncleanShutdown};
             matches!(it.why, ConnectionLost | NewIncarnation | UncleanShutdown)
@@ -52,7 +55,7 @@ impl Successors {
         };
         let elections = changes.iter().filter(is_early).map(|it| (it.place, it.to));
         let elections = Vec::from_iter(elections);
-        if !self.period.is_zero() && !elections.is_empty() {
+        if !elections.is_empty() {
             let until = now.after(self.period);
             self.failovers.push_back((until, elections));
         }
