@@ -33,7 +33,9 @@ impl Args {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
         let mut scenario = Scenario::Faults;
         let (mut toolkit, mut schedules) = (Options::default(), Vec::new());
+        let mut selects_plans = false;
         while let Some(flag) = args.next() {
+            selects_plans |= ["--seed", "--seeds", "--first-seed", "--cases"].contains(&&*flag);
             let value = args.next().ok_or(format!("{flag} needs a value"))?;
             let number = value.parse::<u64>();
             let number = number.map_err(|_| format!("{flag} must be a number, not {value}"));
@@ -68,9 +70,7 @@ impl Args {
             }
         }
         if !schedules.is_empty() {
-            let has_seeds = one.is_some() || (seeds, first) != (10, 1);
-            let has_cases = toolkit.cases != Options::default().cases;
-            if scenario != Scenario::Compare || has_seeds || has_cases {
+            if scenario != Scenario::Compare || selects_plans {
                 return Err("--faults needs --scenario compare, and no seeds or --cases".into());
             }
             one = Some(first);
@@ -146,6 +146,8 @@ mod tests {
             "--nodes apache",
             "--faults kill:1:0-1000",
             "--scenario compare --faults kill:1:0-1000 --seed 3",
+            "--scenario compare --faults kill:1:0-1000 --seeds 10",
+            "--scenario compare --faults kill:1:0-1000 --cases 10",
             "--scenario compare --tool klamm",
             "--scenario stop --cases 0",
             "--scenario stop --nodes zookeeper",

@@ -49,7 +49,7 @@ pub(crate) fn run(seed: u64, options: &Options, custom: &[Schedule], is_verbose:
             let text = format!("{schedule}\n{}", String::from_iter(lines));
             print!("{text}");
             log += &text;
-            report.add_case(schedule.shape.to_string(), &verdict::counts(&runs));
+            report.add_case(schedule.category(), &verdict::counts(&runs));
             if failures(&runs) >= MAJORITY {
                 report
                     .violations

@@ -35,13 +35,13 @@ const KINDS: [Kind; 6] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
-    number: Option<u64>,
-    pub(super) shape: Shape,
+    /// The number and shape from which it was drawn; `None` if it was parsed.
+    origin: Option<(u64, Shape)>,
     faults: Vec<Fault>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Shape {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
     /// One fault that is shorter than a session.
     Short,
     /// One fault that is longer than a session.
@@ -52,8 +52,6 @@ pub(super) enum Shape {
     Overlapping,
     /// A second node fails about when the first recovers from a long fault.
     Consecutive,
-    /// The faults of `--faults`.
-    Custom,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,7 +95,7 @@ impl Schedule {
         let shape = SHAPES[(number % SHAPES.len() as u64) as usize];
         let kind = KINDS[(number % KINDS.len() as u64) as usize];
         let lengths = match shape {
-            Shape::Short | Shape::Custom => SHORT,
+            Shape::Short => SHORT,
             Shape::Long | Shape::Consecutive => LONG,
             Shape::Repeated | Shape::Overlapping => any_lengths(rng),
         };
@@ -105,7 +103,7 @@ impl Schedule {
         let Range { start, end } = first.period;
         let mut faults = vec![first];
         match shape {
-            Shape::Short | Shape::Long | Shape::Custom => {}
+            Shape::Short | Shape::Long => {}
             Shape::Repeated => {
                 for previous in 0..2 {
                     let start = faults[previous].period.end + rng.u64(2_000..6_000);
@@ -119,9 +117,16 @@ impl Schedule {
             }
         }
         Self {
-            number: Some(number),
-            shape,
+            origin: Some((number, shape)),
             faults,
+        }
+    }
+
+    /// The row of the report that counts this schedule.
+    pub(super) fn category(&self) -> String {
+        match self.origin {
+            Some((_, shape)) => format!("{shape:?}").to_lowercase(),
+            None => "custom".to_owned(),
         }
     }
 
@@ -160,10 +165,19 @@ impl FromStr for Schedule {
             )
         };
         let parse = |fault| Fault::parse(fault).ok_or_else(|| invalid(fault));
+        let mut faults: Vec<Fault> = Vec::new();
+        for text in text.split(',') {
+            let fault = parse(text)?;
+            if faults.iter().any(|other| other.conflicts_with(&fault)) {
+                return Err(format!(
+                    "invalid fault {text:?}: a node's fault must not overlap a kill, or a fault of its kind"
+                ));
+            }
+            faults.push(fault);
+        }
         Ok(Self {
-            number: None,
-            shape: Shape::Custom,
-            faults: text.split(',').map(parse).collect::<Result<_, _>>()?,
+            origin: None,
+            faults,
         })
     }
 }
@@ -181,6 +195,14 @@ impl Fault {
             _ => BROKERS.contains(&node),
         };
         (has_node && !period.is_empty()).then_some(Self { kind, node, period })
+    }
+
+    /// Whether one of the two faults would end or replace the other.
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.node == other.node
+            && (self.kind == other.kind || [self.kind, other.kind].contains(&Kind::Kill))
+            && self.period.start <= other.period.end
+            && other.period.start <= self.period.end
     }
 
     fn draw(rng: &mut Rng, kind: Kind, start: u64, lengths: Range<u64>) -> Self {
@@ -216,16 +238,10 @@ impl fmt::Display for Schedule {
             format!("{kind:?} of node {node} from {start:.1} to {end:.1} s")
         });
         let faults = Vec::from_iter(faults).join(", ");
-        match self.number {
-            Some(number) => write!(f, "schedule {number}: {faults}"),
+        match self.origin {
+            Some((number, _)) => write!(f, "schedule {number}: {faults}"),
             None => write!(f, "schedule: {faults}"),
         }
-    }
-}
-
-impl fmt::Display for Shape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 
@@ -238,7 +254,7 @@ mod tests {
     #[test]
     fn thirty_schedules_cover_every_pair_of_shape_and_first_fault_kind() {
         let schedules = (1..=3).flat_map(|seed| Schedule::of_seed(seed, 10));
-        let pairs = BTreeSet::from_iter(schedules.map(|it| (it.shape, it.faults[0].kind)));
+        let pairs = BTreeSet::from_iter(schedules.map(|it| (it.category(), it.faults[0].kind)));
         assert_eq!(pairs.len(), SHAPES.len() * KINDS.len());
     }
 
@@ -263,6 +279,20 @@ mod tests {
     }
 
     #[test]
+    fn custom_schedule_rejects_faults_that_would_end_each_other() {
+        for (text, is_valid) in [
+            ("pause:1:0-5,pause:1:4-9", false),
+            ("pause:1:5-9,pause:1:0-5", false),
+            ("kill:1:0-9,stop:1:4-5", false),
+            ("pause:1:0-5,pause:1:6-9", true),
+            ("kill:1:0-5,kill:2:0-5", true),
+            ("diskstall:1:0-5,stop:1:1-9", true),
+        ] {
+            assert_eq!(text.parse::<Schedule>().is_ok(), is_valid, "{text}");
+        }
+    }
+
+    #[test]
     fn node_has_one_fault_at_a_time_and_all_are_healed() {
         for schedule in Schedule::of_seed(1, 1_000) {
             let (mut faulty, mut most) = (BTreeSet::new(), 0);
@@ -276,7 +306,7 @@ mod tests {
             }
             assert!(faulty.is_empty(), "{schedule}");
             assert!(
-                most == 2 || schedule.shape != Shape::Overlapping,
+                most == 2 || schedule.category() != "overlapping",
                 "{schedule}"
             );
         }
