@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use klamm_metadata::{Image, Place};
@@ -29,7 +29,7 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 pub(super) struct Successors {
     period: Duration,
     /// Each failover's elections and the end of its period, oldest first.
-    failovers: VecDeque<(Now, Vec<(Place, BrokerId)>)>,
+    failovers: VecDeque<(Now, BTreeMap<Place, BrokerId>)>,
 }
 
 impl Successors {
@@ -43,10 +43,16 @@ impl Successors {
         Self { period, failovers }
     }
 
-    /// Records the changes that replaced a leader before its session expired.
+    /// Records the changes that replaced a leader before its session expired. Any change of leader
+    /// ends a partition's earlier period.
     pub(super) fn record(&mut self, changes: &[LeaderChange], now: Now) {
         if self.period.is_zero() {
             return;
+        }
+        for (_, elections) in &mut self.failovers {
+            for change in changes.iter().filter(|it| it.from != it.to) {
+                elections.remove(&change.place);
+            }
         }
         let is_early = |it: &&LeaderChange| {
             use Why::{ConnectionLost, NewIncarnation, UncleanShutdown};
@@ -54,7 +60,7 @@ impl Successors {
                 && it.from.known().is_some_and(|from| from != it.to)
         };
         let elections = changes.iter().filter(is_early).map(|it| (it.place, it.to));
-        let elections = Vec::from_iter(elections);
+        let elections = BTreeMap::from_iter(elections);
         if !elections.is_empty() {
             let until = now.after(self.period);
             self.failovers.push_back((until, elections));

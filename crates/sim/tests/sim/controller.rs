@@ -443,6 +443,12 @@ fn simulator_accepts_repeated_broker_registrations_and_rejected_isr_expansions()
     }
 }
 
+/// In this seed a failed leader's successor restarts, wins an unclean election, and is stopped.
+#[test]
+fn restarted_successor_does_not_retain_a_later_leadership() {
+    run(Plan::controller(818_936)).unwrap();
+}
+
 /// In this seed a broker pauses, crashes, and pauses again for a shorter time.
 #[test]
 fn simulator_accepts_a_disk_stall_report_during_overlapping_pauses() {

@@ -1,4 +1,5 @@
 use klamm_metadata::Partition;
+use klamm_protocol::LeaderEpoch;
 use klamm_protocol::data::metadata::FeatureLevelRecord;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
@@ -7,7 +8,7 @@ use crate::rounds::elect;
 use crate::runtime::Output;
 use crate::runtime::tests::Node;
 use crate::testing::Fixture;
-use crate::{ElectionKind, fence, unregister};
+use crate::{ElectionKind, How, fence, unregister};
 
 /// Broker 1 leads partition 0, which broker 2 takes over. Broker 2 leads partition 1, and follows
 /// partition 2.
@@ -174,6 +175,37 @@ fn only_a_failover_that_precedes_kafkas_retains_leadership() {
         heartbeat(node, 2, true);
         let is_early = [ConnectionLost, NewIncarnation, UncleanShutdown].contains(&why);
         assert_eq!(leader_of_first_partition(node) == 2, is_early, "{why:?}");
+    }
+}
+
+#[test]
+fn leadership_that_was_lost_and_regained_after_the_failover_is_not_retained() {
+    for why in Why::ALL {
+        let node = &mut after_crash();
+        let active = node.runtime.active(&mut node.raft, node.now).unwrap();
+        let retained = |active: &Active<_>| {
+            let successors = &active.state.successors;
+            successors.retained_by(active.image(), BrokerId(2))
+        };
+        let place = *retained(&active).first().unwrap();
+        let change = |from, to, why| LeaderChange {
+            place,
+            from,
+            to,
+            epoch: LeaderEpoch(2),
+            how: How::InSync,
+            why,
+        };
+        let (now, leader) = (active.now(), BrokerId(2));
+
+        let epoch_bump = change(leader, leader, why);
+        active.state.successors.record(&[epoch_bump], now);
+        assert_eq!(retained(&active), [place].into(), "{why:?}");
+
+        let lost = change(leader, BrokerId::NONE, why);
+        let regained = change(BrokerId::NONE, leader, Why::Unfenced);
+        active.state.successors.record(&[lost, regained], now);
+        assert_eq!(retained(&active), [].into(), "{why:?}");
     }
 }
 
