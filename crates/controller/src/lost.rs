@@ -76,7 +76,9 @@ impl Lost {
         coming: Option<BrokerId>,
     ) -> bool {
         let [isr, elr, last] = [partition.isr(), partition.elr(), partition.last_known_elr()];
-        let mut members = isr.iter().chain(elr.iter()).chain(last.iter());
+        // A cancelled reassignment can remove the last known leader from the replicas.
+        let last = last.iter().filter(|id| partition.replicas().contains(id));
+        let mut members = isr.iter().chain(elr.iter()).chain(last);
         members.any(|id| {
             self.brokers.contains_key(id) && is_fenced(cluster, *id) && coming != Some(*id)
         })

@@ -92,6 +92,23 @@ fn fencing_a_broker_before_session_expiry_does_not_defer_elections_of_unrelated_
 }
 
 #[test]
+fn last_known_leader_defers_an_unclean_election_only_while_it_is_a_replica() {
+    for (replicas, elections) in [(&[1, 2, 3][..], 0), (&[2, 3], 1)] {
+        let (mut fixture, lost) = lost(1);
+        let reassignment = klamm_protocol::data::metadata::PartitionChangeRecord {
+            replicas: Some(replicas.into()),
+            eligible_leader_replicas: Some((&[][..]).into()),
+            ..Default::default()
+        };
+        fixture.change("orders", 0, reassignment);
+        let last_known = fixture.partition("orders", 0).last_known_elr();
+        assert_eq!(last_known[..], [BrokerId(1)]);
+        let view = fixture.view().awaiting(&lost);
+        assert_eq!(elect_uncleanly(&view, 10).records.len(), elections);
+    }
+}
+
+#[test]
 fn deferral_of_unclean_elections_ends_when_the_broker_is_unfenced_or_its_session_expires() {
     let (mut fixture, mut awaited) = lost(1);
     assert_eq!(awaited.next_deadline(), Some(at(9)));

@@ -449,6 +449,12 @@ fn restarted_successor_does_not_retain_a_later_leadership() {
     run(Plan::controller(818_936)).unwrap();
 }
 
+/// In this seed a cancelled reassignment removes the last known leader, which then crashes.
+#[test]
+fn unclean_election_does_not_wait_for_a_former_replica() {
+    run(Plan::controller(901_277)).unwrap();
+}
+
 /// In this seed a broker pauses, crashes, and pauses again for a shorter time.
 #[test]
 fn simulator_accepts_a_disk_stall_report_during_overlapping_pauses() {
