@@ -20,6 +20,8 @@ pub(crate) struct Broker {
     pub(crate) clean_stop: Option<i64>,
     /// The partition replicas that the broker hosts.
     pub(crate) replicas: BTreeMap<Place, Hosted>,
+    /// The logs of the replicas that were removed, for the checkers.
+    pub(crate) deleted: Vec<(Place, MemoryLog)>,
     /// A counter that distinguishes the broker's current connections from those before a reset.
     pub(crate) connection: u64,
     /// The state of the current incarnation.

@@ -28,6 +28,9 @@ pub(crate) struct Registered {
     pub(crate) epoch: i64,
     pub(crate) fenced: bool,
     pub(crate) stopping: bool,
+    /// Whether a delayed heartbeat has unfenced the broker after its controlled shutdown. Kafka
+    /// then elects it for leaderless partitions too.
+    pub(crate) revived: bool,
     pub(crate) dirs: Vec<Uuid>,
 }
 
@@ -113,6 +116,7 @@ impl Model {
                     epoch: r.broker_epoch,
                     fenced: r.fenced,
                     stopping: r.in_controlled_shutdown,
+                    revived: false,
                     dirs: r.log_dirs.clone(),
                 };
                 let old = self.brokers.insert(r.broker_id, broker);
@@ -128,6 +132,8 @@ impl Model {
                 let broker = broker.ok_or_else(|| format!("{r:?} has no registration"))?;
                 broker.fenced = r.fenced == 1 || r.fenced == 0 && broker.fenced;
                 broker.stopping |= r.in_controlled_shutdown == 1;
+                broker.revived =
+                    !broker.fenced && (broker.revived || broker.stopping && r.fenced == -1);
                 if !r.log_dirs.is_empty() {
                     broker.dirs = r.log_dirs.clone();
                 }

@@ -195,7 +195,7 @@ impl Model {
         let is_stopping = |it: &Registered| it.stopping && !it.fenced;
         let changes = self.history[&place].windows(2).rev();
         let mut as_member = (changes.map(|it| (&it[0].1, &it[1].1)))
-            .take_while(|(before, _)| before.isr.contains(&id));
+            .take_while(|(_, after)| after.isr.contains(&id));
         self.brokers.get(&id).is_some_and(is_stopping)
             && as_member.any(|(before, after)| {
                 after.leader == id && before.leader != -1 && !after.isr.contains(&before.leader)
@@ -235,11 +235,13 @@ impl Model {
         // cancellation.
         let may_stay = !self.elr_enabled || state.recovery == 1;
         let is_last = |_: &i32| may_stay && state.isr.len() == 1 && state.leader == -1;
-        if !state
-            .isr
-            .iter()
-            .all(|id| self.is_live(state, *id) || is_last(id) || self.is_retained(place, *id))
-        {
+        let is_revived = |id: &i32| self.brokers.get(id).is_some_and(|it| it.revived);
+        if !state.isr.iter().all(|id| {
+            self.is_live(state, *id)
+                || is_last(id)
+                || self.is_retained(place, *id)
+                || is_revived(id)
+        }) {
             return Err("offline replica in the ISR");
         }
         if state.leader != -1 && !(state.isr.contains(&state.leader)) {

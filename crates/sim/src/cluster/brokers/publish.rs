@@ -57,7 +57,13 @@ impl Cluster {
             }
         }
         if let Some(broker) = self.brokers.get_mut(&id) {
-            broker.replicas.retain(|place, _| here.contains(place));
+            broker.replicas.retain(|place, hosted| {
+                if !here.contains(place) {
+                    let log = std::mem::take(&mut hosted.log);
+                    broker.deleted.push((*place, log));
+                }
+                here.contains(place)
+            });
         }
         for news in news {
             // The broker may crash while applying an update.

@@ -198,8 +198,7 @@ impl Cluster {
         else {
             return Ok(());
         };
-        let replica = &running.replica;
-        let (epoch, isr) = (replica.leader_epoch(), replica.isr());
+        let epoch = running.replica.leader_epoch();
         // A retry is acknowledged as the original batch.
         let batch = log.batch_before(end);
         let Some(batch) = batch.filter(|batch| batch.header().crc == sent.header().crc) else {
@@ -209,11 +208,13 @@ impl Cluster {
         };
         let (base, entry) = (batch.header().base_offset, Entry::of(batch));
         // A removed replica, for example of a deleted topic, still counts as a copy.
-        let has = |(member, broker): &(&BrokerId, &Broker)| match broker.replicas.get(&place) {
-            Some(hosted) => hosted.log.batch_before(end).map(Entry::of) == Some(entry),
-            None => isr.contains(member),
+        let has = |broker: &&Broker| {
+            let hosted = broker.replicas.get(&place).map(|hosted| &hosted.log);
+            let deleted = broker.deleted.iter().filter(|(at, _)| *at == place);
+            let mut logs = deleted.map(|(_, log)| log).chain(hosted);
+            logs.any(|log| log.batch_before(end).map(Entry::of) == Some(entry))
         };
-        let copies = self.brokers.iter().filter(has).count();
+        let copies = self.brokers.values().filter(has).count();
         let replicas = self.brokers[&id].image().topics().partition(place);
         let replicas = replicas.map_or(usize::MAX, |partition| partition.replicas().len());
         let min_isr = running.settings.min_insync_replicas.min(replicas);
