@@ -22,6 +22,8 @@ pub(crate) struct Checker {
     elections: BTreeMap<BrokerId, ElectionState>,
     /// All batches that any node has reported as committed.
     committed: Vec<Entry>,
+    /// The number of batches that were committed by the end of each epoch.
+    committed_by: BTreeMap<LeaderEpoch, usize>,
     /// The number of committed batches already verified for each node.
     seen: BTreeMap<BrokerId, usize>,
     /// The voter set that was in effect when the latest batch was committed. The VotersRecord that
@@ -32,7 +34,8 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Checks that each epoch has one leader, which has all committed records.
+    /// Checks that each epoch has one leader, which has all records that earlier epochs committed.
+    /// Delayed votes can elect a leader after a later epoch has committed more.
     pub(crate) fn leadership(
         &mut self,
         node: BrokerId,
@@ -48,8 +51,8 @@ impl Checker {
             return Err(format!("{first} and {node} both lead epoch {epoch}"));
         }
         let mut has = disk.entries(0, disk.end());
-        match self
-            .committed
+        let earlier = self.committed_by.range(..epoch).map(|(_, count)| *count);
+        match self.committed[..earlier.max().unwrap_or(0)]
             .iter()
             .find(|entry| has.next() != Some(**entry))
         {
@@ -136,9 +139,9 @@ impl Checker {
         }
         let news = entries.get(known.len()..).unwrap_or_default();
         self.seen.insert(node, seen + entries.len());
-        if news.is_empty() {
+        let Some(last) = news.last() else {
             return Ok(());
-        }
+        };
         let first = self.committed.len();
         let has_all = |key| {
             disks(key).is_some_and(|disk| {
@@ -154,6 +157,8 @@ impl Checker {
             ));
         }
         self.committed.extend_from_slice(news);
+        // A leader commits only up to a batch of its own epoch.
+        self.committed_by.insert(last.epoch, self.committed.len());
         if self.voters != *voters {
             self.voters = voters.clone();
         }

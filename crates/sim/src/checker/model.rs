@@ -85,6 +85,26 @@ impl Model {
         self.is_live(state, id) && !self.moved.contains(&(place, id))
     }
 
+    /// See [`Registered::revived`].
+    pub(crate) fn is_revived(&self, id: i32) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.revived)
+    }
+
+    /// Whether the partition has an ELR that relies on a higher min ISR than `applied`. As in Kafka,
+    /// a leader that has not applied the increase yet commits records that the ELR lacks.
+    pub(crate) fn elr_needs_higher_min_isr(&self, place: Place, applied: usize) -> bool {
+        let has_elr = self
+            .partitions
+            .get(&place)
+            .is_some_and(|it| !it.elr.is_empty());
+        let min_isr = || {
+            self.topic_config(place.topic, "min.insync.replicas")?
+                .parse()
+                .ok()
+        };
+        has_elr && min_isr() > Some(applied)
+    }
+
     fn is_in_online_dir(&self, state: &State, id: i32) -> bool {
         let Some(position) = state.replicas.iter().position(|replica| *replica == id) else {
             return false;

@@ -235,12 +235,11 @@ impl Model {
         // cancellation.
         let may_stay = !self.elr_enabled || state.recovery == 1;
         let is_last = |_: &i32| may_stay && state.isr.len() == 1 && state.leader == -1;
-        let is_revived = |id: &i32| self.brokers.get(id).is_some_and(|it| it.revived);
         if !state.isr.iter().all(|id| {
             self.is_live(state, *id)
                 || is_last(id)
                 || self.is_retained(place, *id)
-                || is_revived(id)
+                || self.is_revived(*id)
         }) {
             return Err("offline replica in the ISR");
         }

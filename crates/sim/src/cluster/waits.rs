@@ -123,6 +123,7 @@ impl Cluster {
             let heartbeats = self.heartbeats(controller, id, epoch);
             let is_retaining = !is_fenced
                 && !is_active
+                && !self.truth.model.is_revived(id.0)
                 && heartbeats.is_some_and(|it| changed_at <= it.last)
                 && image.topics().led_by(id).next().is_some();
             if !is_retaining || self.is_busy(controller) {

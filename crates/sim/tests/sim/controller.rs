@@ -455,11 +455,11 @@ fn unclean_election_does_not_wait_for_a_former_replica() {
     run(Plan::controller(901_277)).unwrap();
 }
 
-/// In the first seed, a delayed heartbeat unfences a broker after its controlled shutdown. In the
-/// second, a stopping broker retains a leadership from an unclean failover.
+/// In two seeds, a delayed heartbeat unfences a broker after its controlled shutdown. In the
+/// last, a stopping broker retains a leadership from an unclean failover.
 #[test]
 fn simulator_accepts_a_stopping_leader_after_a_delayed_heartbeat_or_an_unclean_failover() {
-    for seed in [1_009_051, 1_112_101] {
+    for seed in [1_009_051, 1_154_426, 1_112_101] {
         run(Plan::controller(seed)).unwrap();
     }
 }
@@ -468,6 +468,12 @@ fn simulator_accepts_a_stopping_leader_after_a_delayed_heartbeat_or_an_unclean_f
 #[test]
 fn simulator_counts_the_copy_of_a_replica_that_was_removed_and_added_again() {
     run(Plan::controller(1_004_825)).unwrap();
+}
+
+/// In this seed a leader shrinks its ISR and commits a record before it learns of a higher min ISR.
+#[test]
+fn simulator_accepts_an_incomplete_elr_if_the_leader_missed_a_min_isr_increase() {
+    run(Plan::controller(2_004_352)).unwrap();
 }
 
 /// In this seed a broker pauses, crashes, and pauses again for a shorter time.

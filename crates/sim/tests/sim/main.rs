@@ -37,6 +37,12 @@ fn quorum_invariants_hold_for_odd_seeds() {
     hold(Plan::new, 1);
 }
 
+/// In this seed, delayed votes elect a leader of epoch 11 after epoch 12 has committed records.
+#[test]
+fn simulator_accepts_a_superseded_leader_without_the_commits_of_later_epochs() {
+    run(Plan::new(503_129)).unwrap();
+}
+
 /// A run is a function of its plan.
 #[test]
 fn quorum_simulation_is_deterministic() {

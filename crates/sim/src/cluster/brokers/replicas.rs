@@ -6,7 +6,7 @@ use klamm_metadata::Place;
 use klamm_protocol::records::RecordBatch;
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use klamm_replica::testing::MemoryLog;
-use klamm_replica::{Acks, Brokers, Output, Replica};
+use klamm_replica::{Acks, Brokers, Output, Replica, RoleKind};
 
 use crate::broker::{Broker, Waiting};
 use crate::cluster::Cluster;
@@ -80,6 +80,13 @@ impl Cluster {
         match output {
             Output::AlterPartition(proposal) => running.proposal = Some(proposal),
             Output::HighWatermark(to) => {
+                let min_isr = running.settings.min_insync_replicas;
+                if running.replica.role() == RoleKind::Leader
+                    && running.replica.isr().len() >= min_isr
+                    && self.truth.model.elr_needs_higher_min_isr(place, min_isr)
+                {
+                    self.truth.data.lost(place);
+                }
                 self.truth.data.committed(place, (id, epoch), hosted, to)?;
             }
             Output::Truncate(_) => {
