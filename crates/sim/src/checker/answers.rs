@@ -71,7 +71,9 @@ impl Answers {
             (Request::Heartbeat(request), Response::Heartbeat(response)) => {
                 let named = (request.broker_id, request.broker_epoch);
                 let broker = model.brokers.get(&named.0);
-                let is_gone = broker.is_none_or(|b| b.fenced || b.epoch != named.1);
+                // A delayed heartbeat can unfence the broker again before the response is sent.
+                let is_gone = broker
+                    .is_none_or(|b| b.fenced || b.epoch != named.1 || b.fenced_at >= Some(arrived));
                 response.error_code != 0
                     || (response.is_fenced || model.unfenced.contains(&named))
                         && (!response.should_shut_down || is_gone)

@@ -31,6 +31,8 @@ pub(crate) struct Registered {
     /// Whether a delayed heartbeat has unfenced the broker after its controlled shutdown. Kafka
     /// then elects it for leaderless partitions too.
     pub(crate) revived: bool,
+    /// The offset of the last record that fenced this registration.
+    pub(crate) fenced_at: Option<Offset>,
     pub(crate) dirs: Vec<Uuid>,
 }
 
@@ -137,6 +139,7 @@ impl Model {
                     fenced: r.fenced,
                     stopping: r.in_controlled_shutdown,
                     revived: false,
+                    fenced_at: None,
                     dirs: r.log_dirs.clone(),
                 };
                 let old = self.brokers.insert(r.broker_id, broker);
@@ -154,6 +157,9 @@ impl Model {
                 broker.stopping |= r.in_controlled_shutdown == 1;
                 broker.revived =
                     !broker.fenced && (broker.revived || broker.stopping && r.fenced == -1);
+                if r.fenced == 1 {
+                    broker.fenced_at = Some(at);
+                }
                 if !r.log_dirs.is_empty() {
                     broker.dirs = r.log_dirs.clone();
                 }

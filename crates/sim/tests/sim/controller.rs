@@ -455,11 +455,11 @@ fn unclean_election_does_not_wait_for_a_former_replica() {
     run(Plan::controller(901_277)).unwrap();
 }
 
-/// In two seeds, a delayed heartbeat unfences a broker after its controlled shutdown. In the
+/// In three seeds, a delayed heartbeat unfences a broker after its controlled shutdown. In the
 /// last, a stopping broker retains a leadership from an unclean failover.
 #[test]
 fn simulator_accepts_a_stopping_leader_after_a_delayed_heartbeat_or_an_unclean_failover() {
-    for seed in [1_009_051, 1_154_426, 1_112_101] {
+    for seed in [1_009_051, 1_154_426, 3_032_741, 1_112_101] {
         run(Plan::controller(seed)).unwrap();
     }
 }
