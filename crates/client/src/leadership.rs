@@ -18,7 +18,9 @@
 //! file.save(&drain)?;
 //!
 //! let mut executor = Executor::with_view(admin, drain, view, read_at);
-//! let result = executor.run(ExecuteOptions::default(), |event| println!("{event:?}")).await;
+//! let mut options = ExecuteOptions::default();
+//! options.pace = true;
+//! let result = executor.run(options, |event| println!("{event:?}")).await;
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
 //! result?;
@@ -35,6 +37,7 @@ mod execute;
 mod executor;
 mod file;
 mod observe;
+mod pace;
 mod recovery;
 mod reorder;
 mod roll;
@@ -100,6 +103,15 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
+    /// A paced run stopped, because a broker that it was electing did not serve requests.
+    #[error("broker {broker} does not serve its new partitions: {cause}")]
+    #[non_exhaustive]
+    NotServing {
+        /// The broker.
+        broker: BrokerId,
+        /// The request that failed, and its error.
+        cause: String,
+    },
     /// The journal of a recovery, or the plan of a roll, could not be written.
     #[error("failed to save the journal: {0}")]
     Journal(#[source] PlanFileError),

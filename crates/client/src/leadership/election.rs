@@ -4,16 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Partition, Unverified, View, forecast_preferred, forecast_unclean};
+use klamm_plan::{
+    Cluster, Obstacle, Partition, Unverified, View, forecast_preferred, forecast_unclean,
+};
 
 use super::execute::{
-    HealthCheck, Outcome, Stage, WaveOptions, Work, elect, keep_unverified, run_waves,
+    HealthCheck, Outcome, Stage, WaveOptions, Work, elect, find, keep_unverified, run_waves,
     without_evidence,
 };
 use super::observe::observe;
+use super::pace::{PacedWork, Pacer, has_working_leader, run_paced};
 use super::view::read_broker_view;
 use super::{Event, LeadershipError, Poller};
-use crate::{Admin, ClientError, ElectionType, TopicPartition, TopicSelection};
+use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
 
 /// How long a report waits for one broker's metadata to show the new leaders.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,8 +28,10 @@ pub struct Election<'a> {
     admin: &'a Admin,
     election_type: ElectionType,
     outcomes: BTreeMap<TopicPartition, Outcome>,
-    /// The view at the last health check, if the run has one.
+    /// The last view, if the run is paced or has a health check.
     view: Option<View>,
+    /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
+    stops_at_fault: bool,
 }
 
 impl<'a> Election<'a> {
@@ -37,6 +42,7 @@ impl<'a> Election<'a> {
             election_type,
             outcomes: BTreeMap::new(),
             view: None,
+            stops_at_fault: false,
         }
     }
 
@@ -62,8 +68,13 @@ impl<'a> Election<'a> {
             ignored: BTreeSet::new(),
             strict: options.strict,
         });
-        let pace = (options.batch_size, options.pause);
-        run_waves(self, &sorted, pace, health, notify).await
+        self.stops_at_fault = health.is_some();
+        let waves = (options.batch_size, options.pause);
+        if options.pace {
+            run_paced(self, &sorted, waves, health, notify).await
+        } else {
+            run_waves(self, &sorted, waves, health, notify).await
+        }
     }
 
     /// Elects leaders for the whole cluster at once, including topics that the user cannot
@@ -115,7 +126,7 @@ impl<'a> Election<'a> {
         self.outcomes
     }
 
-    /// Returns the evidence that the run's health checks could not collect.
+    /// Returns the evidence that the run's health checks or its pacing could not collect.
     pub fn unverified(&self) -> &[Unverified] {
         self.view.as_ref().map_or(&[], |view| &view.unverified)
     }
@@ -134,23 +145,36 @@ impl<'a> Election<'a> {
             .any(|outcome| *outcome != Outcome::Pending)
     }
 
-    /// Fails if the last health check shows that an election in `wave` would choose a faulty broker.
-    fn verify_winners(&self, wave: &[&TopicPartition]) -> Result<(), LeadershipError> {
-        let Some(view) = &self.view else {
-            return Ok(());
-        };
+    /// Returns the partitions of `wave` whose election would not choose a broker that the last view
+    /// shows to be faulty.
+    fn without_faulty_winners(
+        &mut self,
+        wave: &[&TopicPartition],
+    ) -> Result<Vec<TopicPartition>, LeadershipError> {
+        let mut kept = Vec::new();
+        for &id in wave {
+            if let Some(view) = &self.view
+                && let Some(winner) = self.forecast(&view.cluster, id)
+                && let Some(finding) = view.fault(winner)
+            {
+                if self.stops_at_fault {
+                    return Err(LeadershipError::Degraded(finding));
+                }
+                let obstacle = Obstacle::Faulty(winner, view.brokers[&winner].status);
+                self.outcomes.insert(id.clone(), Outcome::Skipped(obstacle));
+            } else {
+                kept.push(id.clone());
+            }
+        }
+        Ok(kept)
+    }
+
+    fn forecast(&self, cluster: &Cluster, id: &TopicPartition) -> Option<BrokerId> {
         let forecast = match self.election_type {
             ElectionType::Preferred => forecast_preferred,
             ElectionType::Unclean => forecast_unclean,
         };
-        let winners: BTreeSet<_> = wave
-            .iter()
-            .filter_map(|id| forecast(&view.cluster, find(&view.cluster, id)?).ok())
-            .collect();
-        match winners.into_iter().find_map(|id| view.fault(id)) {
-            Some(finding) => Err(LeadershipError::Degraded(finding)),
-            None => Ok(()),
-        }
+        forecast(cluster, find(cluster, id)?).ok()
     }
 
     fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
@@ -180,8 +204,7 @@ impl Work for Election<'_> {
     }
 
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
-        self.verify_winners(wave)?;
-        let wave: Vec<_> = wave.iter().copied().cloned().collect();
+        let wave = self.without_faulty_winners(wave)?;
         elect(
             self.admin,
             self.election_type,
@@ -197,6 +220,22 @@ impl Work for Election<'_> {
     }
 }
 
-fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
-    cluster.partition(&id.topic, id.partition.0)
+impl PacedWork for Election<'_> {
+    fn must_wait(&self, id: &TopicPartition) -> bool {
+        let view = self.view.as_ref().expect("a paced run reads the view");
+        let moves = |it: &Partition| !it.is_led_by_preferred() && has_working_leader(view, it);
+        self.election_type == ElectionType::Preferred && find(&view.cluster, id).is_none_or(moves)
+    }
+
+    async fn apply_paced(
+        &mut self,
+        wave: &[&TopicPartition],
+        pacer: &mut Pacer<impl FnMut(Event)>,
+    ) -> Result<(), LeadershipError> {
+        let wave = self.without_faulty_winners(wave)?;
+        let view = self.view.as_mut().expect("a paced run reads the view");
+        pacer
+            .elect(self.admin, view, wave, &mut self.outcomes)
+            .await
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Obstacle, View};
+use klamm_plan::{Cluster, Obstacle, Partition, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::{Event, LeadershipError, Waves};
@@ -46,6 +46,11 @@ pub struct WaveOptions {
     /// Whether missing evidence before a wave fails the run with [`LeadershipError::Unverified`].
     /// An election then has the health check even without a baseline.
     pub strict: bool,
+    /// Whether to pace preferred elections, as with
+    /// [`ExecuteOptions::pace`](super::ExecuteOptions::pace). This reads the brokers' metadata, and
+    /// never elects a faulty broker. Leaderless partitions do not wait, so neither an unclean
+    /// election nor a recovery has anything to pace.
+    pub pace: bool,
 }
 
 impl Default for WaveOptions {
@@ -55,6 +60,7 @@ impl Default for WaveOptions {
             pause: Duration::ZERO,
             baseline: None,
             strict: false,
+            pace: false,
         }
     }
 }
@@ -109,8 +115,15 @@ pub(super) struct HealthCheck {
 }
 
 impl HealthCheck {
-    async fn run(&mut self, work: &mut impl Work, stage: Stage) -> Result<(), LeadershipError> {
-        let view = work.observe(stage).await?;
+    pub(super) async fn run(
+        &mut self,
+        work: &mut impl Work,
+        stage: Stage,
+    ) -> Result<(), LeadershipError> {
+        self.check(work.observe(stage).await?)
+    }
+
+    pub(super) fn check(&mut self, view: View) -> Result<(), LeadershipError> {
         if let Some(finding) = view.regression(&self.baseline, &self.ignored) {
             return Err(LeadershipError::Degraded(finding));
         }
@@ -137,6 +150,10 @@ pub(super) fn without_evidence(cluster: Cluster) -> View {
     let mut view = View::new(cluster);
     view.brokers.clear();
     view
+}
+
+pub(super) fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
+    cluster.partition(&id.topic, id.partition.0)
 }
 
 /// The changes that [`run_waves`] makes.

@@ -14,6 +14,7 @@ use super::execute::{
     HealthCheck, Outcome, Stage, Work, elect, keep_unverified, run_waves, without_evidence,
 };
 use super::observe::read_metadata;
+use super::pace::{PacedWork, Pacer, has_working_leader, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::view::reread_view;
 use super::{Event, LeadershipError, Poller, ViewOptions, read_view};
@@ -42,6 +43,11 @@ pub struct ExecuteOptions {
     pub wait: Duration,
     /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
     pub strict: bool,
+    /// Whether to give each broker one new leadership at a time, and wait until it serves that
+    /// partition. The run takes longer, but applications stall less. It fails with
+    /// [`LeadershipError::NotServing`] if a new leader fails. A partition without a working leader
+    /// does not wait. `batch_size` then only limits the changes between two health checks.
+    pub pace: bool,
 }
 
 impl Default for ExecuteOptions {
@@ -51,6 +57,7 @@ impl Default for ExecuteOptions {
             pause: Duration::ZERO,
             wait: Duration::ZERO,
             strict: false,
+            pace: false,
         }
     }
 }
@@ -164,8 +171,12 @@ impl<'a> Executor<'a> {
             ignored: self.drained(),
             strict: options.strict,
         };
-        let pace = (options.batch_size, options.pause);
-        run_waves(self, &open, pace, Some(health), notify).await
+        let waves = (options.batch_size, options.pause);
+        if options.pace {
+            run_paced(self, &open, waves, Some(health), notify).await
+        } else {
+            run_waves(self, &open, waves, Some(health), notify).await
+        }
     }
 
     /// Consumes the executor and returns the result, even if the run is incomplete. The caller
@@ -298,7 +309,11 @@ impl<'a> Executor<'a> {
         }
     }
 
-    async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
+    /// Reorders the replicas of `batch`, and returns the partitions that then need an election.
+    async fn reorder(
+        &mut self,
+        batch: &[&Move],
+    ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
         let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
         for change in batch {
             if let Some((reorder, elect)) = self.next_change(change) {
@@ -312,6 +327,11 @@ impl<'a> Executor<'a> {
         }
         // After a failed reorder, an election would choose the old preferred replica.
         elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));
+        Ok(elections)
+    }
+
+    async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
+        let elections = self.reorder(batch).await?;
         if !elections.is_empty() {
             let partitions = Vec::from_iter(elections.iter().cloned());
             let preferred = ElectionType::Preferred;
@@ -441,6 +461,42 @@ impl Work for Executor<'_> {
             .iter()
             .filter(|change| self.step(change) != Step::Done)
             .count())
+    }
+}
+
+impl PacedWork for Executor<'_> {
+    fn must_wait(&self, change: &Move) -> bool {
+        let partition = self.view.cluster.partition(&change.topic, change.partition);
+        matches!(self.step(change), Step::Change { elect: true, .. })
+            && partition.is_some_and(|it| has_working_leader(&self.view, it))
+    }
+
+    async fn apply_paced(
+        &mut self,
+        wave: &[&Move],
+        pacer: &mut Pacer<impl FnMut(Event)>,
+    ) -> Result<(), LeadershipError> {
+        for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
+            let elections = self.reorder(batch).await?;
+            // The pacer finds the new preferred leaders in the view.
+            self.confirm(batch, &BTreeSet::new()).await?;
+            let mut open = batch.to_vec();
+            open.retain(|it| elections.contains(&id(it)) && self.next_change(it).is_some());
+            let partitions = Vec::from_iter(open.iter().copied().map(id));
+            for id in &partitions {
+                // Until its turn, a partition is pending rather than unknown.
+                self.requested.remove(id);
+            }
+            let (view, outcomes) = (&mut self.view, &mut self.requested);
+            pacer.elect(self.admin, view, partitions, outcomes).await?;
+            // Only the metadata can confirm the leaders that could not be probed.
+            open.retain(|change| {
+                self.requested.get(&id(change)) == Some(&Outcome::Changed)
+                    && self.step(change) != Step::Done
+            });
+            self.confirm(&open, &elections).await?;
+        }
+        Ok(())
     }
 }
 

@@ -208,8 +208,8 @@ impl<'a> Recovery<'a> {
             ignored: BTreeSet::new(),
             strict: options.strict,
         });
-        let pace = (options.batch_size, options.pause);
-        run_waves(self, &Vec::from_iter(&pending), pace, health, notify).await
+        let waves = (options.batch_size, options.pause);
+        run_waves(self, &Vec::from_iter(&pending), waves, health, notify).await
     }
 
     /// Each partition's plan and outcome.

@@ -18,14 +18,13 @@ mod starting;
 
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
-pub(super) use brokers::{evidence_timeout, forwarder};
+pub(super) use brokers::{Brokers, evidence_timeout, forwarder};
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::confirm_quorum;
 pub(super) use quorum::{confirm_voters, fetch_age, find_replica};
 pub(super) use starting::find_starting;
 
-use self::brokers::Brokers;
 use self::metadata::MetadataReader;
 use super::LeadershipError;
 use super::observe::require_complete;

@@ -34,6 +34,14 @@ pub enum Event {
         /// The number of partitions in the finished group that did not reach the requested state.
         failed: usize,
     },
+    /// The progress of paced elections, which report no waves.
+    #[non_exhaustive]
+    Paced {
+        /// The number of elections that have finished, successfully or not.
+        done: usize,
+        /// The total number of elections. It falls if partitions no longer need to wait.
+        total: usize,
+    },
 }
 
 /// Yields partitions in waves, which are groups that are changed together. Pauses between waves and

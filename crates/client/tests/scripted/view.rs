@@ -1,6 +1,7 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
 mod evidence;
+mod pace;
 mod states;
 mod waves;
 

@@ -14,11 +14,11 @@ use crate::{Admin, ServerAddress};
 const RETRIES: u32 = 2;
 
 /// A set of brokers. Requests go to their addresses, whatever the client's cached metadata says.
-pub(super) struct Brokers<'a> {
+pub(crate) struct Brokers<'a> {
     admin: &'a Admin,
     /// The timeout of a request to one broker.
     pub(super) timeout: Duration,
-    pub(super) addresses: BTreeMap<BrokerId, ServerAddress>,
+    pub(crate) addresses: BTreeMap<BrokerId, ServerAddress>,
 }
 
 impl<'a> Brokers<'a> {
@@ -39,7 +39,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// Selects the brokers that serve this client's requests.
-    pub(super) fn responding(admin: &'a Admin, view: &View) -> Self {
+    pub(crate) fn responding(admin: &'a Admin, view: &View) -> Self {
         Self::of(admin, &view.cluster, |id| {
             matches!(
                 view.status(id),
@@ -49,7 +49,7 @@ impl<'a> Brokers<'a> {
     }
 
     /// Starts `request` for each broker, with a client that sends everything to that broker.
-    pub(super) fn spawn<T, F>(
+    pub(crate) fn spawn<T, F>(
         &self,
         request: impl Fn(BrokerId, Admin) -> F,
     ) -> JoinSet<(BrokerId, T)>
