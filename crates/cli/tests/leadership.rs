@@ -4,6 +4,7 @@
 
 mod check;
 mod degraded;
+mod pace;
 mod reassignments;
 mod recover;
 mod roll;

@@ -3,6 +3,7 @@
 
 mod args;
 mod journal;
+mod pace;
 mod render;
 mod scope;
 mod session;
@@ -13,6 +14,7 @@ use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
+pub(crate) use pace::PaceArgs;
 pub(crate) use scope::{Scope, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 

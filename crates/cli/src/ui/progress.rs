@@ -1,5 +1,7 @@
 //! Prints the progress of leadership changes to standard error. The changes run in batches, called
-//! waves.
+//! waves, or are paced.
+
+use std::time::{Duration, Instant};
 
 use klamm_client::leadership::Event;
 
@@ -11,6 +13,9 @@ use crate::ui::table::plural;
 /// The narrowest terminal that fits both the bar and its message.
 const WIDTH_WITH_BAR: usize = 70;
 const BAR_WIDTH: usize = 20;
+/// The time between two updates of a paced run, on a terminal and in a log.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Shows a progress bar on a terminal, and otherwise prints one line per wave (batch of leadership
 /// changes). Neither appears if there is only one wave. The bar is erased on drop.
@@ -25,6 +30,8 @@ pub(crate) struct Progress<'a> {
     waves: usize,
     done: usize,
     total: usize,
+    /// When the paced elections began, and when their progress was last shown.
+    paced: Option<(Instant, Instant)>,
 }
 
 impl<'a> Progress<'a> {
@@ -38,6 +45,7 @@ impl<'a> Progress<'a> {
             waves: 0,
             done: 0,
             total: 0,
+            paced: None,
         }
     }
 
@@ -60,6 +68,7 @@ impl<'a> Progress<'a> {
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)
             }
+            Event::Paced { done, total, .. } => self.show_paced(done, total),
             _ if self.waves <= 1 => {}
             Event::Pausing(pause) => self.draw_bar(&format!(", pausing {}", Shown(pause))),
             Event::WaveStarted => {
@@ -78,6 +87,28 @@ impl<'a> Progress<'a> {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn show_paced(&mut self, done: usize, total: usize) {
+        let (now, can_redraw) = (Instant::now(), self.out.can_redraw());
+        let interval = if can_redraw {
+            REDRAW_INTERVAL
+        } else {
+            LOG_INTERVAL
+        };
+        let started = match self.paced.filter(|_| done > 0) {
+            Some((_, shown)) if now < shown + interval => return,
+            Some((started, _)) => started,
+            None => now,
+        };
+        self.paced = Some((started, now));
+        let left = time_left(done, total, now - started);
+        if can_redraw {
+            self.draw(&(bar(done, total, self.width()) + &left));
+        } else {
+            self.out
+                .talk(&format!("paced elections: {done} of {total}{left}"));
         }
     }
 
@@ -123,6 +154,18 @@ fn bar(done: usize, total: usize, terminal_width: usize) -> String {
     )
 }
 
+/// Estimates the remaining time, as a suffix of the progress line.
+fn time_left(done: usize, total: usize, elapsed: Duration) -> String {
+    if done == 0 || done >= total {
+        return String::new();
+    }
+    let left = elapsed.mul_f64((total - done) as f64 / done as f64);
+    match left.as_secs().max(1) {
+        seconds @ ..120 => format!(", about {seconds} s left"),
+        seconds => format!(", about {} min left", seconds.div_ceil(60)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,5 +175,13 @@ mod tests {
         assert_eq!(bar(1, 3, 70), "██████░░░░░░░░░░░░░░ 1/3 partitions");
         assert_eq!(bar(3, 3, 70), "████████████████████ 3/3 partitions");
         assert_eq!(bar(1, 3, 69), "1/3");
+    }
+
+    #[test]
+    fn time_left_follows_the_rate_so_far() {
+        let left = |done, total| time_left(done, total, Duration::from_secs(10));
+        assert_eq!(left(100, 300), ", about 20 s left");
+        assert_eq!(left(100, 5_000), ", about 9 min left");
+        assert_eq!([left(0, 5), left(5, 5)], ["", ""]);
     }
 }

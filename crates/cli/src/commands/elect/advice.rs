@@ -3,7 +3,7 @@ use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Partition};
 
 use super::args::ElectionType;
-use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
+use super::failure::{FAULTY_BROKER, Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 use crate::connect::client_problem;
 use crate::ui::errors::Problem;
 
@@ -120,7 +120,7 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
             problem.next(advice_for_code(code.0))
         }
         LeadershipError::Client(cause) => client_problem(what, cause),
-        LeadershipError::Degraded(_) => {
+        LeadershipError::Degraded(_) | LeadershipError::NotServing { .. } => {
             problem.next("run 'klamm check', then repeat this command to finish")
         }
         _ => problem,
@@ -141,13 +141,17 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
     match failure.code {
         Some(code) => advice_for_code(code),
         None if failure.name == OUTCOME_UNKNOWN => {
-            "The request was sent but no response arrived, so the leaders may have changed or may \
+            "The request has no confirmed result, so the leaders may have changed or may \
              still change. Check them with 'klamm leaders --partitions', then retry; completed \
              elections are not repeated."
         }
         None if failure.name == NOT_ASKED => {
             "The command stopped before requesting these elections. Run it again; completed \
              elections are not repeated."
+        }
+        None if failure.name == FAULTY_BROKER => {
+            "These elections were not requested, because the new leader would not serve clients. \
+             Run 'klamm check' for the cause, and repeat this command once the broker has recovered."
         }
         None => "Check the controller's log.",
     }

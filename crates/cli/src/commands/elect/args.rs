@@ -1,9 +1,9 @@
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 
 use crate::connect::ConnectionArgs;
-use crate::engines::leadership::ExecutionArgs;
+use crate::engines::leadership::{ExecutionArgs, PaceArgs};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 
@@ -12,11 +12,12 @@ use crate::ui::patterns::TopicArg;
 /// Accepts the flags and files of Apache Kafka's kafka-leader-election.sh. Select partitions with
 /// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
 #[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("gradual").args(["batch_size", "pace"]).multiple(true))]
 #[command(after_long_help = "\
 Examples:
-  Give every partition back to its preferred leader, 500 at a time:
+  Give every partition back to its preferred leader, while applications run:
     klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
-        --all-topic-partitions --batch-size 500 --pause 10s
+        --all-topic-partitions --pace
 
   See what that would do:
     klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
@@ -73,11 +74,14 @@ pub(crate) struct ElectArgs {
     #[command(flatten)]
     pub(crate) execution: ExecutionArgs,
 
+    #[command(flatten)]
+    pub(crate) pace: PaceArgs,
+
     /// Verify the cluster around each wave, and stop if it gets worse.
     ///
     /// Stops if a broker fails, a partition goes offline or an ISR shrinks, and before a wave that
-    /// would elect a dead, stale or hung broker.
-    #[arg(long, requires = "batch_size", help_heading = "Execution")]
+    /// would elect a dead, stale or hung broker. Requires --pace or --batch-size.
+    #[arg(long, requires = "gradual", help_heading = "Execution")]
     pub(crate) stop_if_degraded: bool,
 
     /// With --stop-if-degraded, also stop if anything could not be verified.

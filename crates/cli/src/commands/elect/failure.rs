@@ -10,12 +10,15 @@ pub(crate) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 /// The error name for an election that was never requested because the command stopped early.
 pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
 
+/// The error name for a paced election that was not requested because its broker is faulty.
+pub(crate) const FAULTY_BROKER: &str = "FAULTY_BROKER";
+
 /// How reports show an election that failed, was not requested, or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure<'a> {
     /// Kafka's error code, or `None` without a response.
     pub(crate) code: Option<i16>,
-    /// The name of the error code, [`OUTCOME_UNKNOWN`] or [`NOT_ASKED`].
+    /// The name of the error code, [`OUTCOME_UNKNOWN`], [`NOT_ASKED`] or [`FAULTY_BROKER`].
     pub(crate) name: &'static str,
     /// The server's error message.
     pub(crate) message: Option<&'a str>,
@@ -31,7 +34,8 @@ impl<'a> Failure<'a> {
                 error.message.as_deref().filter(|text| !text.is_empty()),
             ),
             Outcome::Unknown => (None, OUTCOME_UNKNOWN, None),
-            Outcome::Pending | Outcome::Skipped(_) => (None, NOT_ASKED, None),
+            Outcome::Pending => (None, NOT_ASKED, None),
+            Outcome::Skipped(_) => (None, FAULTY_BROKER, None),
         };
         Some(Self {
             code,

@@ -22,6 +22,7 @@ pub(crate) struct Report {
     pub(crate) is_all: bool,
     /// Whether a cluster-wide election was limited to the topics that the user may describe.
     pub(crate) visible_only: bool,
+    pub(crate) is_paced: bool,
     pub(crate) rows: Vec<Row>,
     /// Each broker's leader count before and after the election; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
@@ -90,6 +91,12 @@ impl Row {
 }
 
 impl Report {
+    /// Counts the elected partitions that had a leader before.
+    pub(crate) fn replaced_leaders(&self) -> usize {
+        let replaces = |row: &&Row| row.outcome == Outcome::Changed && row.before != Leader::None;
+        self.rows.iter().filter(replaces).count()
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for row in &self.rows {
@@ -115,6 +122,9 @@ pub(crate) fn report(
         before: Leader::of(before, &partition),
         after: Leader::of(after, &partition),
         detail: Failure::of(&outcome).and_then(|failure| {
+            if let Outcome::Skipped(obstacle) = &outcome {
+                return Some(obstacle.to_string());
+            }
             let cluster = after.or(before)?;
             detail(
                 request.election,
@@ -131,7 +141,8 @@ pub(crate) fn report(
         dry_run: false,
         interrupted,
         is_all: request.scope == Scope::All,
-        visible_only: request.scope == Scope::All && request.batch_size.is_some(),
+        visible_only: request.scope == Scope::All && !request.uses_null_list(),
+        is_paced: request.pace,
         rows: results.into_iter().map(row).collect(),
         brokers: before
             .zip(after)

@@ -20,6 +20,7 @@ pub(crate) struct Request {
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
+    pub(crate) pace: bool,
     pub(crate) stop_if_degraded: bool,
     pub(crate) strict: bool,
     pub(crate) wait: Option<Duration>,
@@ -57,6 +58,7 @@ impl Request {
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
+            pace: args.pace.validate(&args.execution)?.pace,
             stop_if_degraded: args.stop_if_degraded,
             strict: args.strict,
             wait: args.execution.wait,
@@ -69,12 +71,21 @@ impl Request {
                 "--wait and --plan require --election-type preferred",
             ));
         }
+        if request.election == ElectionType::Unclean && request.pace {
+            return Err(
+                Problem::misuse("--pace cannot be used with an unclean election")
+                    .because(
+                        "its partitions have no leader, so waiting would only prolong their outage",
+                    )
+                    .next("remove --pace"),
+            );
+        }
         Ok(request)
     }
 
     /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
     pub(crate) fn uses_null_list(&self) -> bool {
-        self.scope == Scope::All && self.batch_size.is_none()
+        self.scope == Scope::All && self.batch_size.is_none() && !self.pace
     }
 
     /// Rejects options that need topic metadata, which controllers do not serve.
@@ -82,6 +93,7 @@ impl Request {
         let broker = "use --bootstrap-server with a broker";
         let (what, next) = match &self.scope {
             _ if self.dry_run => ("--dry-run", broker.to_owned()),
+            _ if self.pace => ("--pace", broker.to_owned()),
             _ if self.wait.is_some() => ("--wait", broker.to_owned()),
             _ if self.stop_if_degraded => ("--stop-if-degraded", broker.to_owned()),
             _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),

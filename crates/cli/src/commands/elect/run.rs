@@ -2,8 +2,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    Election, Event, LeadershipError, Poller, ViewOptions, WaveOptions, observe, observe_with_elr,
-    read_view,
+    Election, Event, LeadershipError, Poller, ViewOptions, WaveOptions, observe, observe_merged,
+    observe_with_elr, read_view,
 };
 use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
@@ -140,7 +140,9 @@ async fn elect(
         interrupt.race(warned).await.map_err(interrupted)?;
     }
     if let (true, Some(before)) = (request.dry_run, &before) {
-        show(&dry_run(request, &planned, before), format, out)?;
+        let forecast = dry_run(request, &planned, before);
+        show(&forecast, format, out)?;
+        args.pace.suggest(forecast.replaced_leaders(), out);
         let waves = request
             .batch_size
             .map_or(1, |size| planned.len().div_ceil(size.get()));
@@ -176,8 +178,10 @@ async fn elect(
         ),
         Ok(Err(error)) => return Err(election_problem(&error, "no leader was elected")),
         Err(by) if election.has_results() => (None, Some(by)),
-        // The health check precedes the first request.
-        Err(by) if request.stop_if_degraded && !planned.is_empty() => return Err(interrupted(by)),
+        // A read of the cluster precedes the first request.
+        Err(by) if (request.stop_if_degraded || request.pace) && !planned.is_empty() => {
+            return Err(interrupted(by));
+        }
         Err(by) => {
             return Err(Problem::interrupted(
                 by,
@@ -233,6 +237,7 @@ async fn execute(
     waves.pause = request.pause;
     waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
     waves.strict = request.strict;
+    waves.pace = request.pace;
     let mut progress = Progress::new(out);
     let result = election
         .run(planned, waves, move |event| progress.update(event))
@@ -255,7 +260,15 @@ async fn observe_before(
         Ok(cluster) => Ok(request.scope.narrow(cluster)),
         Err(error) => Err(client_problem("failed to fetch metadata", &error)),
     };
-    let mut cluster = narrow(observe(admin, &topics).await)?;
+    let read = async || {
+        if request.pace {
+            // One stale broker could hide the partitions that need an election.
+            narrow(observe_merged(admin, &topics).await.map(|(it, _)| it))
+        } else {
+            narrow(observe(admin, &topics).await)
+        }
+    };
+    let mut cluster = read().await?;
     if let Some(wait) = request.wait.filter(|_| !request.dry_run) {
         let (mut poller, mut progress) = (Poller::new(wait), Progress::new(out));
         loop {
@@ -264,7 +277,7 @@ async fn observe_before(
                 break;
             }
             progress.update(Event::Waiting(lagging));
-            cluster = narrow(observe(admin, &topics).await)?;
+            cluster = read().await?;
         }
     }
     if forecast
@@ -308,7 +321,9 @@ fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
         let advice = render::failures(report, look);
         out.talk(format!("{advice}{}", render::summary(report, look)).trim_end());
     }
-    if report.visible_only {
+    if report.visible_only && report.is_paced {
+        out.talk("A paced election covers only the topics that this user may describe.");
+    } else if report.visible_only {
         out.talk("Waves and dry runs cover only the topics that this user may describe.");
     }
     if report.brokers.is_none() && format == Format::Table {

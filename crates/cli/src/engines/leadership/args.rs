@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::PaceArgs;
 use crate::connect::ConnectionArgs;
 use crate::ui::duration;
 use crate::ui::output::Format;
@@ -30,6 +31,9 @@ Reference: docs/reference/plan-commands.md"
 pub(crate) struct CommonArgs {
     #[command(flatten)]
     pub(super) execution: ExecutionArgs,
+
+    #[command(flatten)]
+    pub(super) pace: PaceArgs,
 
     #[command(flatten)]
     pub(super) strict: StrictArgs,

@@ -11,7 +11,7 @@ use klamm_plan::{Operation, Plan, State, Unverified, View};
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
-use super::{Scope, conclude, execution_problem};
+use super::{PaceArgs, Scope, conclude, execution_problem};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -56,6 +56,7 @@ pub(crate) struct Session<'a> {
     journal: Option<Journal<'a>>,
     target: Target,
     args: &'a ExecutionArgs,
+    pace: PaceArgs,
     strict: StrictArgs,
     scope: Option<Scope>,
     /// The missing evidence that the user has already been warned about.
@@ -72,6 +73,7 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Problem> {
         Ok(Self {
             source,
+            pace: args.pace.validate(&args.execution)?,
             target: broker_target(&args.connection, out)?,
             journal: path.map(Journal::open).transpose()?,
             args: &args.execution,
@@ -173,11 +175,9 @@ impl<'a> Session<'a> {
         let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
         executor.read_registrations().await;
         if self.args.dry_run {
-            self.show(&Report::new(
-                &executor.forecast(),
-                self.scope.as_ref(),
-                true,
-            ))?;
+            let forecast = executor.forecast();
+            self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
+            self.suggest_pace(&forecast);
             return Ok(None);
         }
         if !self.args.yes && self.out.can_ask() {
@@ -199,10 +199,23 @@ impl<'a> Session<'a> {
             return Ok(());
         };
         self.out.talk(&preview);
+        self.suggest_pace(forecast);
         if self.out.confirm("Continue?").await {
             return Ok(());
         }
         Err(Problem::failure(UNCHANGED).because("the plan was not confirmed"))
+    }
+
+    fn suggest_pace(&self, forecast: &Execution) {
+        // A forecast has the same partitions before and after.
+        let pairs = forecast
+            .before
+            .partitions()
+            .zip(forecast.after.partitions());
+        let moved = pairs.filter(|((.., old), (.., new))| {
+            old.leader != new.leader && old.leader.is_some_and(|id| forecast.view.is_usable(id))
+        });
+        self.pace.suggest(moved.count(), self.out);
     }
 
     async fn execute(
@@ -215,6 +228,7 @@ impl<'a> Session<'a> {
         options.pause = self.args.pause.unwrap_or_default();
         options.wait = self.wait();
         options.strict = self.strict.strict;
+        options.pace = self.pace.pace;
 
         let mut progress = Progress::new(self.out);
         let result = interrupt

@@ -41,6 +41,7 @@ fn report(rows: Vec<Row>) -> Report {
         interrupted: false,
         is_all: false,
         visible_only: false,
+        is_paced: false,
         rows,
         brokers: Some(vec![row(1, 10, 12), row(2, 4, 2), row(3, 0, 0)]),
     }
@@ -106,9 +107,9 @@ fn election_table_shows_partition_results_leader_counts_and_error_advice() {
               elections are not repeated.
             OUTCOME_UNKNOWN: 1 partition
               payments-8
-              What to do: The request was sent but no response arrived, so the leaders may have changed or may
-              still change. Check them with 'klamm leaders --partitions', then retry; completed elections are
-              not repeated.
+              What to do: The request has no confirmed result, so the leaders may have changed or may still
+              change. Check them with 'klamm leaders --partitions', then retry; completed elections are not
+              repeated.
 
             preferred election: 1 elected, 1 not needed, 5 failed (of these 1 not requested, 1 unknown)
         "#]],
@@ -201,10 +202,10 @@ fn coloured_election_table_is_truncated_to_the_terminal_width() {
               repeated.
             ^[31mOUTCOME_UNKNOWN: 1 partition^[0m
               payments-8
-              What to do: The request was sent but no response arrived,
-              so the leaders may have changed or may still change. Check
-              them with 'klamm leaders --partitions', then retry;
-              completed elections are not repeated.
+              What to do: The request has no confirmed result, so the
+              leaders may have changed or may still change. Check them
+              with 'klamm leaders --partitions', then retry; completed
+              elections are not repeated.
 
             ^[31mpreferred election: 1 elected, 1 not needed, 5 failed (of
               these 1 not requested, 1 unknown)^[0m

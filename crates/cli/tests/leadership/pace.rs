@@ -1,0 +1,135 @@
+//! `--pace`. The client's scripted tests cover the order of requests and each kind of failure.
+
+use super::*;
+
+/// Broker 1 leads 60 partitions, which takes several waves to change.
+const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
+const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
+
+impl Fixture {
+    /// Broker 2 leads every partition, although broker 1 is preferred and in sync.
+    async fn displaced() -> Self {
+        let mut f = Self::new(MANY).await;
+        f.kill(1).await;
+        f.revive(1).await;
+        assert_eq!(f.counts().await, [0, 60, 0]);
+        f
+    }
+
+    /// Starts a paced command, and freezes it once it has moved a leader.
+    async fn freeze_midway(&self, command: &str) -> Child {
+        let before = self.counts().await;
+        let child = self.start_until(command, "paced elections: 0 of").await;
+        // Short turns keep the command from finishing while a slow machine reads the leaders.
+        eventually("a leader change", async || {
+            signal(&child, Signal::CONT);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            signal(&child, Signal::STOP);
+            let counts = self.counts().await;
+            (counts != before).then_some(()).ok_or(counts)
+        })
+        .await;
+        child
+    }
+
+    async fn interrupt_and_repeat(&self, command: &str, with: Signal, goal: [usize; 3]) {
+        let child = self.freeze_midway(command).await;
+        signal(&child, with);
+        signal(&child, Signal::CONT);
+        let finished = finish(child).await;
+        assert_eq!(
+            finished.code,
+            (with == Signal::INT).then_some(130),
+            "{finished}"
+        );
+        assert_ne!(self.counts().await, goal, "{finished}");
+        self.run(command).await;
+        assert_eq!(self.counts().await, goal, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_plans_continue() {
+    let f = Fixture::new(MANY).await;
+    let before = f.partitions().await;
+    f.interrupt_and_repeat("drain 1 --plan @p --pace", Signal::KILL, [0, 30, 30])
+        .await;
+    f.interrupt_and_repeat("restore @p --pace", Signal::INT, [60, 0, 0])
+        .await;
+    assert_eq!(f.partitions().await, before);
+    f.run("balance --dry-run --plan @b").await;
+    f.interrupt_and_repeat("apply @b --pace", Signal::KILL, [20; 3])
+        .await;
+    f.run("restore @b").await;
+    f.interrupt_and_repeat("balance --pace", Signal::INT, [20; 3])
+        .await;
+    assert!(
+        f.partitions()
+            .await
+            .iter()
+            .all(Partition::is_led_by_preferred)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_election_continues() {
+    let f = Fixture::displaced().await;
+    let command = format!("{ELECT} --pace --stop-if-degraded");
+    f.interrupt_and_repeat(&command, Signal::INT, [60, 0, 0])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_new_leader_fails_the_election() {
+    let mut f = Fixture::displaced().await;
+    let child = f.freeze_midway(&format!("{ELECT} --pace")).await;
+    f.kill(1).await;
+    signal(&child, Signal::CONT);
+    let finished = finish(child).await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert!(finished.to_string().contains("broker 1 "), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn terminal_shows_the_hint_and_progress() {
+    let f = Fixture::displaced().await;
+    let hint = "Moving 60 leaders can stall applications";
+    let screen = async |command: &str| Terminal::start(&f.line(command), (120, 50)).end().await.1;
+    for command in [ELECT, "drain 2 --plan @p"] {
+        let dry_run = format!("{command} --dry-run");
+        assert!(screen(&dry_run).await.contains(hint));
+        assert!(!screen(&format!("{dry_run} --pace")).await.contains(hint));
+        assert!(!klamm(&f.line(&dry_run)).await.to_string().contains(hint));
+    }
+    let mut prompt = Terminal::start(&f.line("drain 2 --plan @p"), (120, 50));
+    prompt.expect("Continue? [y/N]").await;
+    prompt.press(&format!("n{ENTER}")).await;
+    assert!(prompt.end().await.1.contains(hint));
+
+    let text = screen(&format!("{ELECT} --pace")).await;
+    assert!(text.contains("/60 partitions, about "), "{text}");
+    assert_eq!(f.counts().await, [60, 0, 0]);
+}
+
+#[tokio::test]
+async fn conflicting_flags_are_explained() {
+    let unclean = ELECT.replace("preferred", "unclean");
+    for (command, flags, cause) in [
+        (ELECT, "--batch-size 5 --bootstrap-server", "fixed waves"),
+        (
+            "balance",
+            "--batch-size 5 --bootstrap-server",
+            "fixed waves",
+        ),
+        (&unclean, "--bootstrap-server", "prolong their outage"),
+        (
+            ELECT,
+            "--bootstrap-controller",
+            "do not serve topic metadata",
+        ),
+    ] {
+        let finished = klamm(&format!("{command} --pace {flags} 127.0.0.1:1")).await;
+        assert_eq!(finished.code, Some(2), "{finished}");
+        assert!(finished.stderr.contains(cause), "{finished}");
+    }
+}
