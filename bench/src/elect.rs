@@ -1,159 +1,135 @@
-//! Runs `klamm elect` and Apache Kafka's tool alternately, on one cluster and the same elections.
+//! Measures what default clients see while leadership moves between three Apache Kafka brokers.
+//!
+//! A third of the leaders, and both coordinators, leave one broker in one sample and return in the
+//! next. The methods take turns on one cluster, after a warm-up in each direction.
 
+mod clients;
 mod cluster;
+mod cpu;
+mod figures;
+mod ledger;
+mod method;
+mod namespace;
 mod secured;
+mod testbed;
 
-use std::num::NonZeroUsize;
+use std::collections::BTreeMap;
+use std::num::{NonZeroU16, NonZeroUsize};
+use std::time::Instant;
 
-use klamm_harness::Spec;
+use klamm_harness::Program;
 
-use crate::{Report, Result, Samples, Target, Unit, process};
-use cluster::Topic;
+use crate::{Report, Result};
+use cluster::Direction;
+use figures::Figures;
+use method::Method;
+use testbed::Testbed;
 
-/// The minimum speedup for one partition.
-const MIN_RATIO: f64 = 100.0;
-const MAX_MIB: f64 = 20.0;
-/// The same two targets over SASL_SSL. The memory limit is 25 MB.
-const SECURED_MIN_RATIO: f64 = 30.0;
-const SECURED_MAX_MIB: f64 = 23.8;
-
-const ONE_PARTITION: &str = "--topic one --partition 0";
-/// Connections made before measuring, so that the broker has compiled its TLS code.
-const SECURED_WARM_UP: usize = 200;
+/// The default setup, which is the only one with targets.
+const PARTITIONS: u16 = 600;
+const FSYNC_MS: u64 = 2;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Runs of each tool for one partition; the large topic gets a third as many
-    #[arg(long, default_value = "15")]
+    /// What to measure
+    #[arg(default_value = "tools")]
+    scenario: Scenario,
+    /// The methods to compare [default: all of the scenario]
+    #[arg(long, value_delimiter = ',')]
+    methods: Vec<Method>,
+    /// Samples of each method. Elections come in pairs: away from a broker, and back
+    #[arg(long, default_value = "6")]
     samples: NonZeroUsize,
-    /// Partitions of the large topic
-    #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: i32,
+    /// Partitions of the topic; a third of their leaders move
+    #[arg(long, default_value_t = PARTITIONS)]
+    #[arg(value_parser = clap::value_parser!(u16).range(30..=9_000))]
+    partitions: u16,
+    /// Seconds between two records of the Java producer on each partition
+    #[arg(long, value_name = "SECONDS", default_value = "1")]
+    record_interval: NonZeroU16,
+    /// The emulated time of an fsync, with the logs in memory
+    #[arg(long, default_value_t = FSYNC_MS)]
+    fsync_ms: u64,
+    /// Keep the logs in the temporary directory, without an emulated delay
+    #[arg(long, conflicts_with = "fsync_ms")]
+    real_disk: bool,
+    /// The numbers of leaders that the `cpu` scenario moves, once each
+    #[arg(long, value_delimiter = ',', default_value = "500,5000")]
+    moves: Vec<NonZeroU16>,
 }
 
-/// One election, as both tools run it.
-struct Case<'a> {
-    name: String,
-    scope: &'a str,
-    samples: usize,
-    before_each: &'a dyn Fn() -> Result<()>,
-    time_target: Target,
-    max_mib: f64,
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Scenario {
+    /// `klamm elect` with and without pacing, and no election; the peer is Apache Kafka's tool
+    Tools,
+    /// A whole `klamm roll`; the peer is `klamm roll --no-pace`
+    Roll,
+    /// The automatic rebalancer of klamm's controller; the peer is no election
+    Rebalancer,
+    /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
+    Cpu,
+    /// The time and memory of both tools over SASL_SSL, without clients
+    Secured,
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
-    let samples = options.samples.get();
-    run_secured(samples, report)?;
+    use Method::{Apache, Idle, Paced, PacedRoll, Rebalancer, Unpaced, UnpacedRoll};
 
-    eprintln!("starting three Apache Kafka brokers");
-    let cluster = Spec::combined(3).heap_mib(512).start();
-    let one = Topic::create(&cluster, "one", 1)?;
-    let probe = Topic::create(&cluster, "probe", 1)?;
-    eprintln!("creating {} partitions", options.partitions);
-    let many = Topic::create(&cluster, "many", options.partitions)?;
-
-    // Brokers apply changes in order, so they are idle once they report the probe's later change.
-    let prepare = |topic: &Topic, needs_election: bool| {
-        if !needs_election {
-            return Ok(());
-        }
-        topic.move_preferred_leaders()?;
-        probe.move_preferred_leaders()
+    // The slowest method is first, because it sets the window. The peer is second.
+    let all: &[Method] = match options.scenario {
+        Scenario::Tools => &[Paced, Apache, Unpaced, Idle],
+        Scenario::Roll => &[PacedRoll, UnpacedRoll],
+        Scenario::Rebalancer => &[Rebalancer, Idle],
+        Scenario::Cpu | Scenario::Secured => &[],
     };
-    let (part, all) = (ONE_PARTITION, "--all-topic-partitions");
-    let few = samples.div_ceil(3);
-    let cases = [
-        (
-            &one,
-            "one partition, nothing to elect",
-            part,
-            false,
-            samples,
-        ),
-        (&one, "one partition, elected", part, true, samples),
-        (&many, "all partitions, elected", all, true, few),
-    ];
-    for (topic, name, scope, needs_election, samples) in cases {
-        let case = Case {
-            name: format!("{name} ({})", topic.partitions()),
-            scope,
-            samples,
-            before_each: &|| prepare(topic, needs_election),
-            time_target: match topic.partitions() {
-                1 => Target::ratio(MIN_RATIO),
-                _ => Target::NONE,
-            },
-            max_mib: MAX_MIB,
-        };
-        case.compare(&["--bootstrap-server", &cluster.bootstrap()], report)?;
+    if let Some(method) = options.methods.iter().find(|it| !all.contains(it)) {
+        return Err(format!("--methods: {method} is not part of this scenario").into());
     }
-    for (topic, name, _, needs_election, samples) in cases {
-        let [mut responded, mut visible]: [Samples; 2] = Default::default();
-        for _ in 0..samples {
-            prepare(topic, needs_election)?;
-            let times = topic.elect()?;
-            responded.add_time(true, times.responded);
-            visible.add_time(true, times.visible);
-        }
-        for (samples, span) in [
-            (responded, "ElectLeaders on an open connection"),
-            (visible, "from the response until the broker reports it"),
-        ] {
-            let name = format!("{name} ({}): {span}", topic.partitions());
-            report.add(samples.row(name, Unit::Milliseconds, Target::NONE));
-        }
+    namespace::enter(options.real_disk)?;
+    let (controller, directions): (_, &[Direction]) = match options.scenario {
+        Scenario::Tools => (Program::Apache, &Direction::BOTH),
+        Scenario::Roll => (Program::Apache, &[Direction::Back]),
+        Scenario::Rebalancer => (crate::klamm(), &Direction::BOTH),
+        Scenario::Cpu => return cpu::run(&options.moves, report),
+        Scenario::Secured => return secured::run(options.samples.get(), report),
+    };
+    if !options.samples.get().is_multiple_of(directions.len()) {
+        return Err("--samples must be even, to cover both directions".into());
     }
+    let mut methods = all.to_vec();
+    methods.retain(|it| options.methods.is_empty() || options.methods.contains(it));
+    let samples = measure(options, controller, &methods, directions)?;
+    let setup = (
+        options.partitions,
+        options.fsync_ms,
+        options.record_interval.get(),
+    );
+    let has_targets = setup == (PARTITIONS, FSYNC_MS, 1) && !options.real_disk;
+    figures::add_rows(&samples, all[1], has_targets, report);
     Ok(())
 }
 
-fn run_secured(samples: usize, report: &mut Report) -> Result<()> {
-    let (cluster, file) = secured::start()?;
-    let server = cluster.sasl(1);
-    let connection = ["--bootstrap-server", &server, "--command-config", &file];
-    let case = Case {
-        name: "SASL_SSL with SCRAM, nothing to elect (1)".to_owned(),
-        scope: ONE_PARTITION,
-        samples,
-        before_each: &|| Ok(()),
-        time_target: Target::ratio(SECURED_MIN_RATIO),
-        max_mib: SECURED_MAX_MIB,
-    };
-    for _ in 0..SECURED_WARM_UP {
-        process::sample(&process::klamm_tool(), &case.arguments(&connection))?;
-    }
-    case.compare(&connection, report)
-}
-
-impl Case<'_> {
-    fn arguments<'a>(&'a self, connection: &[&'a str]) -> Vec<&'a str> {
-        let mut arguments = [connection, &["--election-type", "preferred"]].concat();
-        arguments.extend(self.scope.split(' '));
-        arguments
-    }
-
-    /// Runs the tools alternately, and reports their time and peak memory.
-    fn compare(&self, connection: &[&str], report: &mut Report) -> Result<()> {
-        let run = |tool: Vec<String>| {
-            (self.before_each)()?;
-            process::sample(&tool, &self.arguments(connection))
-        };
-        let [mut time, mut tuned, mut memory]: [Samples; 3] = Default::default();
-        for _ in 0..self.samples {
-            let (klamm, apache) = (run(process::klamm_tool())?, run(process::apache_tool())?);
-            for (is_klamm, sample) in [(true, klamm), (false, apache)] {
-                time.add(is_klamm, sample.milliseconds);
-                memory.add(is_klamm, sample.mebibytes);
+fn measure(
+    options: &Options,
+    controller: Program,
+    methods: &[Method],
+    directions: &[Direction],
+) -> Result<BTreeMap<Method, Vec<Figures>>> {
+    let start = Instant::now();
+    let log = |text: &str| eprintln!("[{:4} s] {text}", start.elapsed().as_secs());
+    let mut testbed = Testbed::start(options, controller)?;
+    log("the clients are running; warming up");
+    testbed.warm_up()?;
+    let mut samples = BTreeMap::<_, Vec<_>>::new();
+    for _ in 0..options.samples.get() / directions.len() {
+        let mut windows = vec![None; directions.len()];
+        for &method in methods {
+            for (&direction, window) in directions.iter().zip(&mut windows) {
+                let figures = testbed.measure(method, direction, window)?;
+                log(&format!("{method} ({direction:?}): {figures}"));
+                samples.entry(method).or_default().push(figures);
             }
-            tuned.add(true, klamm.milliseconds);
-            tuned.add(false, run(process::tuned_apache_tool())?.milliseconds);
         }
-        let time = time.row(&self.name, Unit::Milliseconds, self.time_target);
-        report.add(time.with_ratio_of_medians());
-        let name = format!("{} (peer: tuned)", self.name);
-        let tuned = tuned.row(name, Unit::Milliseconds, Target::NONE);
-        report.add(tuned.with_ratio_of_medians());
-        let name = format!("{}: memory", self.name);
-        report.add(memory.row(name, Unit::MiB, Target::most(self.max_mib)));
-        Ok(())
     }
+    Ok(samples)
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod codec;
 mod controller;
 mod elect;
+mod events;
 mod fixture;
 mod latency;
 mod outage;
@@ -63,7 +64,7 @@ enum Benchmark {
     ///
     /// With KLAMM_SCALE_ONLY set, only the rows with 100 scripted brokers are measured.
     Controller(Comparison),
-    /// `klamm elect` against Apache Kafka's tool
+    /// What clients see during planned elections, with klamm and with Apache Kafka's tool
     Elect(elect::Options),
     /// The Python fixture, from its start to its teardown, against Apache Kafka and kfake
     Fixture(fixture::Options),

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use klamm_harness::java::Java;
 use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 
 use crate::Result;
 
@@ -22,6 +23,8 @@ pub(crate) struct Sample {
     pub(crate) milliseconds: f64,
     /// The peak resident set size.
     pub(crate) mebibytes: f64,
+    /// The user and system CPU time.
+    pub(crate) cpu_milliseconds: f64,
 }
 
 /// Runs a command and measures it.
@@ -38,10 +41,11 @@ pub(crate) fn sample(command: &[String], arguments: &[&str]) -> Result<Sample> {
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let mut numbers = text.split_whitespace().map(str::parse::<f64>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(milliseconds)), Some(Ok(kibibytes))) => Ok(Sample {
+    match (numbers.next(), numbers.next(), numbers.next()) {
+        (Some(Ok(milliseconds)), Some(Ok(kibibytes)), Some(Ok(cpu_milliseconds))) => Ok(Sample {
             milliseconds,
             mebibytes: kibibytes / 1024.0,
+            cpu_milliseconds,
         }),
         _ => Err(format!("no measurement in {text:?}").into()),
     }
@@ -56,7 +60,7 @@ pub(crate) fn run_as_measuring_parent() -> Option<ExitCode> {
     }
 }
 
-/// Runs the command, and prints its milliseconds and its peak memory in KiB.
+/// Runs the command, and prints its milliseconds, peak memory in KiB and CPU milliseconds.
 fn measure(program: &str, arguments: &[String]) -> ExitCode {
     let start = Instant::now();
     let output = Command::new(program)
@@ -72,23 +76,19 @@ fn measure(program: &str, arguments: &[String]) -> ExitCode {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
         return ExitCode::FAILURE;
     }
-    println!("{milliseconds} {}", usage.max_rss());
+    let cpu = (usage.user_time() + usage.system_time()).num_milliseconds();
+    println!("{milliseconds} {} {cpu}", usage.max_rss());
     ExitCode::SUCCESS
 }
 
-pub(crate) fn klamm_tool() -> Vec<String> {
+pub(crate) fn klamm_tool(subcommand: &str) -> Vec<String> {
     let binary = klamm_harness::binary().display().to_string();
-    vec![binary, "elect".to_owned()]
+    vec![binary, subcommand.to_owned()]
 }
 
 /// Apache Kafka's tool with the options of its own start script.
 pub(crate) fn apache_tool() -> Vec<String> {
     words(&Java::prepared().command_with_script_options(APACHE_TOOL, &["-Xmx256M"]))
-}
-
-/// Apache Kafka's tool on a JVM that is tuned for start-up time.
-pub(crate) fn tuned_apache_tool() -> Vec<String> {
-    words(&Java::prepared().command(APACHE_TOOL, 256, &[]))
 }
 
 fn words(command: &Command) -> Vec<String> {

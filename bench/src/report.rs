@@ -56,7 +56,7 @@ pub(crate) enum Unit {
     CpuSecondsPerGb,
     /// 10^6 bytes of records per second.
     MbPerSecond,
-    /// The share of one core.
+    /// The share of one core, unless the row names the machine.
     Percent,
     Count,
 }
@@ -201,7 +201,7 @@ impl Unit {
         }
     }
 
-    fn format(self, value: f64) -> String {
+    pub(crate) fn format(self, value: f64) -> String {
         match self {
             Self::Milliseconds if value.is_infinite() => "no recovery".into(),
             Self::Nanoseconds => format!("{value:.1} ns"),

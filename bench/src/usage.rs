@@ -1,4 +1,4 @@
-//! The resource usage of a process, from Linux's `/proc`.
+//! The resource usage of a process or of the machine, from Linux's `/proc`.
 
 use std::time::Duration;
 
@@ -38,6 +38,34 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     let ticks: Option<u32> = USED.iter().map(|at| ticks(*at)).sum();
     let ticks = ticks.ok_or(format!("the stat of process {pid} has no times"))?;
     Ok(Duration::from_secs(1) * ticks / TICKS)
+}
+
+/// The clock ticks of all cores since the machine started.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MachineTicks {
+    idle: u64,
+    total: u64,
+}
+
+impl MachineTicks {
+    pub(crate) fn read() -> Result<Self> {
+        let stat = std::fs::read_to_string("/proc/stat")?;
+        // The later fields are the time of guests, which the user time includes.
+        let fields = stat.split_whitespace().skip(1).take(8);
+        let ticks: Vec<u64> = fields.map_while(|it| it.parse().ok()).collect();
+        let [_user, _nice, _system, idle, iowait, ..] = ticks[..] else {
+            return Err("/proc/stat has no CPU times".into());
+        };
+        Ok(Self {
+            idle: idle + iowait,
+            total: ticks.iter().sum(),
+        })
+    }
+
+    pub(crate) fn percent_busy_since(self, earlier: Self) -> f64 {
+        let idle = self.idle.saturating_sub(earlier.idle) as f64;
+        100.0 * (1.0 - idle / (self.total - earlier.total) as f64)
+    }
 }
 
 fn read(pid: u32, file: &str) -> Result<String> {

@@ -1,171 +1,141 @@
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+//! Three brokers, and the replica orders that decide which partitions need an election.
 
-use klamm_client::{
-    Admin, AlterReassignmentsOptions, Bootstrap, BrokerId, ClientConfig, DescribeTopicsOptions,
-    ElectLeadersOptions, ElectionScope, ElectionType, NewTopic, PartitionDescription, Placement,
-    ServerAddress, TopicPartition, TopicSelection,
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress, TopicPartition};
+use klamm_harness::{Nodes, Spec, create_topics, new_topic, reassign};
+use klamm_protocol::messages::metadata::{
+    MetadataResponse, MetadataResponsePartition as Partition,
 };
-use klamm_harness::{Cluster, create_topics};
+use klamm_testkit::{Poll, TIMEOUT};
 use tokio::runtime::Runtime;
 
 use crate::Result;
+use crate::client::wait_for_metadata;
 
-/// The timeout for the cluster to apply a change.
-const DEADLINE: Duration = Duration::from_secs(120);
+pub(super) const BROKERS: [u32; 3] = [1, 2, 3];
+/// The broker that leaders leave and return to.
+const DRAINED: u32 = 3;
+/// Replica orders that spread leaders and second replicas evenly.
+pub(super) const BALANCED: [[u32; 3]; 6] = [
+    [3, 1, 2],
+    [1, 2, 3],
+    [2, 3, 1],
+    [3, 2, 1],
+    [1, 3, 2],
+    [2, 1, 3],
+];
+/// The replica orders whose leaders move.
+pub(super) const MOVING: [[u32; 3]; 2] = [[DRAINED, 1, 2], [DRAINED, 2, 1]];
+const POLL: Poll = Poll::within(Duration::from_secs(600)).every(Duration::from_millis(250));
 
-/// A topic whose partitions each have two of the three brokers as replicas.
-pub(crate) struct Topic {
-    name: &'static str,
-    partitions: i32,
-    brokers: Vec<Admin>,
+/// The initial replicas of each topic's partitions.
+type Assignment = BTreeMap<&'static str, Vec<[u32; 3]>>;
+
+/// Whether leaders leave the drained broker or return to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Away,
+    Back,
+}
+
+pub(super) struct Cluster {
+    pub(super) nodes: Nodes,
+    assignment: Assignment,
     runtime: Runtime,
-    /// The number of times that the preferred leaders were moved.
-    moves: Cell<i32>,
 }
 
-/// The cost of an election without starting a process and connecting.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
-    /// From the request to the response.
-    pub(crate) responded: Duration,
-    /// From the response until the same broker reports the new leaders.
-    pub(crate) visible: Duration,
-}
+impl Direction {
+    pub(super) const BOTH: [Self; 2] = [Self::Away, Self::Back];
 
-impl Topic {
-    pub(crate) fn create(cluster: &Cluster, name: &'static str, partitions: i32) -> Result<Self> {
-        let runtime = crate::runtime()?;
-        let mut brokers = Vec::new();
-        for id in cluster.broker_ids() {
-            let servers = ServerAddress::parse_list(&cluster.broker(id))?;
-            let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
-            config.default_api_timeout = DEADLINE;
-            config.request_timeout = DEADLINE;
-            let connected = runtime.block_on(Admin::connect(config));
-            brokers.push(connected?);
+    fn order(self, initial: [u32; 3]) -> [u32; 3] {
+        match (self, initial) {
+            (Self::Away, [DRAINED, second, third]) => [second, third, DRAINED],
+            _ => initial,
         }
-        let topic = Self {
-            name,
-            partitions,
-            brokers,
-            runtime,
-            moves: Cell::new(0),
+    }
+}
+
+impl Cluster {
+    /// Creates topics of the given sizes, whose partitions cycle through `orders`.
+    pub(super) fn start(
+        spec: Spec,
+        topics: &[(&'static str, u16)],
+        orders: &[[u32; 3]],
+    ) -> Result<Self> {
+        let replicas = |count: u16| orders.iter().copied().cycle().take(count.into()).collect();
+        let cluster = Self {
+            nodes: spec.start_nodes(|_| true),
+            assignment: topics
+                .iter()
+                .map(|&(name, count)| (name, replicas(count)))
+                .collect(),
+            runtime: crate::runtime()?,
         };
-        topic.fill()?;
-        let ready = format!("{name} to have its leaders");
-        cluster.wait_for_topic(name, &ready, |all| {
-            all.len() == partitions as usize
-                && all
-                    .iter()
-                    .all(|p| p.is_preferred() && p.isr.len() == p.replicas.len())
-        });
-        Ok(topic)
+        cluster.wait_for("all brokers", |it| it.brokers.len() == BROKERS.len())?;
+        let topics = cluster.assignment.iter();
+        let topics = Vec::from_iter(topics.map(|(name, replicas)| new_topic(name, replicas, &[])));
+        let (runtime, admin) = (&cluster.runtime, cluster.admin()?);
+        runtime.block_on(create_topics(&admin, &topics))?;
+        cluster.wait_for_preferred_leaders()?;
+        // A broker reports a topic before it creates the logs, but a later topic only afterwards.
+        runtime.block_on(create_topics(
+            &admin,
+            &[new_topic("marker", &[BROKERS], &[])],
+        ))?;
+        cluster.wait_for("the logs", |it| it.topics.len() > topics.len())?;
+        Ok(cluster)
     }
 
-    pub(crate) fn partitions(&self) -> i32 {
-        self.partitions
-    }
-
-    /// Makes each partition's other replica the preferred leader, so that every partition needs an
-    /// election. No data is copied, since the replica set is unchanged. Returns once every broker
-    /// reports the change.
-    pub(crate) fn move_preferred_leaders(&self) -> Result<()> {
-        self.moves.set(self.moves.get() + 1);
-        let mut changes = BTreeMap::new();
-        for (partition, replicas) in self.replicas() {
-            changes.insert(TopicPartition::new(self.name, partition), Some(replicas));
-        }
-        let options = AlterReassignmentsOptions::default();
-        let altered = self
-            .runtime
-            .block_on(self.brokers[0].alter_partition_reassignments(&changes, options))?;
-        if let Some((partition, Err(error))) = altered.iter().find(|(_, result)| result.is_err()) {
-            return Err(format!("{partition:?}: {error}").into());
-        }
-        let wanted: Vec<_> = self.replicas().map(|(_, replicas)| replicas).collect();
-        for broker in &self.brokers {
-            self.wait(broker, |known| {
-                known.len() == wanted.len()
-                    && known.iter().zip(&wanted).all(|(p, w)| p.replicas == *w)
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Elects every partition's preferred leader on an open connection.
-    pub(crate) fn elect(&self) -> Result<Times> {
-        let partitions = (0..self.partitions).map(|p| TopicPartition::new(self.name, p));
-        let partitions = ElectionScope::Partitions(partitions.collect());
-        let broker = &self.brokers[0];
-        let start = Instant::now();
-        let elected = self.runtime.block_on(async {
-            let options = ElectLeadersOptions::default();
-            let result = broker.elect_leaders(ElectionType::Preferred, partitions, options);
-            result.partitions().await
-        });
-        let responded = start.elapsed();
-        let failed = elected?
-            .into_iter()
-            .find_map(|(_, result)| result.err().filter(|e| !e.is_election_not_needed()));
-        if let Some(error) = failed {
-            return Err(error.into());
-        }
-        self.wait(broker, |known| {
-            known.iter().all(PartitionDescription::is_led_by_preferred)
-        })?;
-        let visible = start.elapsed() - responded;
-        Ok(Times { responded, visible })
-    }
-
-    /// Polls a broker until its metadata for the topic satisfies the condition.
-    fn wait(
-        &self,
-        broker: &Admin,
-        is_done: impl Fn(&[PartitionDescription]) -> bool,
-    ) -> Result<()> {
-        let start = Instant::now();
-        let mut pause = Duration::from_micros(500);
-        while start.elapsed() < DEADLINE {
-            let options = DescribeTopicsOptions::default();
-            let topics = TopicSelection::named([self.name]);
-            let known = self
-                .runtime
-                .block_on(broker.describe_topics(&topics, options))?;
-            if let Some(Ok(topic)) = known.get(self.name)
-                && is_done(&topic.partitions)
-            {
-                return Ok(());
+    /// Changes the preferred leaders, which copies no data and elects no leader.
+    pub(super) fn reorder(&self, direction: Direction) -> Result<()> {
+        let mut targets = Vec::new();
+        for (&topic, partitions) in &self.assignment {
+            for (index, &initial) in (0..).zip(partitions).filter(|(_, it)| it[0] == DRAINED) {
+                targets.push((TopicPartition::new(topic, index), direction.order(initial)));
             }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(20));
         }
-        Err(format!("a broker does not learn of changes to {}", self.name).into())
-    }
-
-    fn fill(&self) -> Result<()> {
-        let replicas = self.replicas().map(|(_, replicas)| replicas).collect();
-        let topics = [NewTopic {
-            placement: Placement::Assigned(replicas),
-            ..NewTopic::new(self.name, self.partitions, 2)
-        }];
-        let creation = create_topics(&self.brokers[0], &topics);
-        Ok(self.runtime.block_on(creation)?)
-    }
-
-    /// The replicas of each partition, the preferred leader first.
-    fn replicas(&self) -> impl Iterator<Item = (i32, Vec<BrokerId>)> {
-        let swap = self.moves.get() % 2 == 1;
-        (0..self.partitions).map(move |partition| {
-            let mut replicas = vec![
-                BrokerId(partition % 3 + 1),
-                BrokerId((partition + 1) % 3 + 1),
-            ];
-            if swap {
-                replicas.reverse();
-            }
-            (partition, replicas)
+        self.runtime.block_on(reassign(&self.admin()?, &targets))?;
+        self.wait_for_partitions("the new replica order", |topic, it| {
+            let initial = self.assignment[topic][it.partition_index as usize];
+            it.replica_nodes[..] == direction.order(initial).map(|id| id as i32)
         })
+    }
+
+    pub(super) fn wait_for_preferred_leaders(&self) -> Result<()> {
+        self.wait_for_partitions("preferred leaders and full ISRs", |_, it| {
+            it.isr_nodes.len() == BROKERS.len() && it.leader_id == it.replica_nodes[0]
+        })
+    }
+
+    fn admin(&self) -> Result<Admin> {
+        let brokers = ServerAddress::parse_list(&self.nodes.bootstrap())?;
+        let mut config = ClientConfig::new(Bootstrap::Brokers(brokers));
+        config.default_api_timeout = TIMEOUT;
+        config.request_timeout = TIMEOUT;
+        Ok(self.runtime.block_on(Admin::connect(config))?)
+    }
+
+    fn wait_for_partitions(
+        &self,
+        what: &str,
+        holds: impl Fn(&str, &Partition) -> bool,
+    ) -> Result<()> {
+        self.wait_for(what, |metadata| {
+            self.assignment.iter().all(|(&name, expected)| {
+                let topics = metadata.topics.iter();
+                let topic = topics.filter(|it| it.name.as_deref() == Some(name));
+                let partitions = topic.flat_map(|it| &it.partitions);
+                partitions.filter(|it| holds(name, it)).count() == expected.len()
+            })
+        })
+    }
+
+    /// Waits until the metadata of every broker satisfies a condition.
+    fn wait_for(&self, what: &str, holds: impl Fn(&MetadataResponse) -> bool) -> Result<()> {
+        self.runtime
+            .block_on(wait_for_metadata(&self.nodes, POLL, what, holds))
+            .map_err(|error| format!("{error}\n{}", self.nodes.tails()).into())
     }
 }

@@ -1,13 +1,41 @@
-//! A broker with a SASL_SSL listener and a SCRAM user.
+//! The time and memory of both tools over SASL_SSL with SCRAM.
 
 use std::process::Command;
 
 use klamm_harness::{Cluster, Spec};
 
-use crate::Result;
+use crate::{Report, Result, Samples, Target, Unit, process};
+
+const MIN_RATIO: f64 = 30.0;
+/// 25 MB.
+const MAX_MIB: f64 = 23.8;
+/// Connections made before measuring, so that the broker has compiled its TLS code.
+const WARM_UP: usize = 200;
+
+pub(super) fn run(samples: usize, report: &mut Report) -> Result<()> {
+    let (cluster, file) = start()?;
+    let server = cluster.sasl(1);
+    let mut arguments = vec!["--bootstrap-server", &server, "--command-config", &file];
+    arguments.extend("--election-type preferred --topic one --partition 0".split(' '));
+    let (klamm, apache) = (process::klamm_tool("elect"), process::apache_tool());
+    for _ in 0..WARM_UP {
+        process::sample(&klamm, &arguments)?;
+    }
+    let [mut time, mut memory]: [Samples; 2] = Default::default();
+    for (is_klamm, tool) in [(true, &klamm), (false, &apache)].repeat(samples) {
+        let sample = process::sample(tool, &arguments)?;
+        time.add(is_klamm, sample.milliseconds);
+        memory.add(is_klamm, sample.mebibytes);
+    }
+    let name = "SASL_SSL with SCRAM, nothing to elect";
+    let time = time.row(name, Unit::Milliseconds, Target::ratio(MIN_RATIO));
+    report.add(time.with_ratio_of_medians());
+    report.add(memory.row(format!("{name}: memory"), Unit::MiB, Target::most(MAX_MIB)));
+    Ok(())
+}
 
 /// Starts one node with the topic `one`. Also returns the path of a client properties file.
-pub(crate) fn start() -> Result<(Cluster, String)> {
+fn start() -> Result<(Cluster, String)> {
     let generated = Command::new("openssl")
         .args([
             "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "-",

@@ -6,9 +6,9 @@ use std::time::Duration;
 use klamm_client::{Consumer, ConsumerOptions, Offset, SeekTo, TopicPartition};
 
 use super::clients::Application;
-use super::ledger::{Event, Kind};
 use super::testbed::Testbed;
 use crate::Result;
+use crate::events::{Event, Kind};
 
 /// The outcome of the sends since the previous audit.
 #[derive(Default)]

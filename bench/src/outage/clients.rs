@@ -3,17 +3,12 @@
 //! The arguments of a process are the bootstrap servers, and `ID,ROLE,SETTINGS,TOPIC` for each
 //! client. A producer sends the value `ID SENT` to every partition, where `SENT` is the time in
 //! milliseconds since the epoch. All do so at multiples of [`PERIOD_MS`], so that followers need
-//! few fetches. A consumer is the only member of its group.
-//!
-//! Clients print `EVENT ID PARTITION SENT NOW OFFSET`, where the event is `sent`, `acknowledged`,
-//! `failed` or `read`. A process exits when its standard input closes.
+//! few fetches. A consumer is the only member of its group. [`events`] describes the output.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
@@ -23,6 +18,7 @@ use klamm_harness::{Nodes, Process};
 use super::ledger::Ledger;
 use super::testbed::{ASSIGNMENT, VICTIM};
 use crate::Result;
+use crate::events::{self, CLIENTS_DIR};
 
 /// The topic of the tuned Java producers, which all consumers read. No consumer therefore waits
 /// for a producer with long timeouts.
@@ -31,7 +27,6 @@ pub(super) const CONSUMED: &str = "consumed";
 pub(super) const UNREAD: &str = "unread";
 pub(super) const PERIOD_MS: i64 = 250;
 
-const CLIENTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../interop/clients");
 const LIBRARIES: [Library; 3] = [Library::Java, Library::Librdkafka, Library::Franz];
 
 /// The clients that run concurrently.
@@ -203,19 +198,9 @@ impl Clients {
         }
         let mut command = library.command();
         command.arg(nodes.bootstrap()).args(arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        command.stderr(File::create(nodes.dir().join(format!("{library:?}.log")))?);
-        let mut process = Process::spawn(&mut command);
-        let output = BufReader::new(process.0.stdout.take().ok_or("stdout is not piped")?);
+        let log = nodes.dir().join(format!("{library:?}.log"));
         let ledger = Arc::clone(&self.ledger);
-        std::thread::spawn(move || {
-            for line in output.lines().map_while(std::io::Result::ok) {
-                match line.parse() {
-                    Ok(event) => lock(&ledger).record(event),
-                    Err(error) => eprintln!("invalid output of {library:?}: {line:?}: {error}"),
-                }
-            }
-        });
+        let process = events::spawn(&mut command, &log, move |it| lock(&ledger).record(it))?;
         self.processes.push(process);
         Ok(())
     }

@@ -9,9 +9,9 @@ use klamm_testkit::MetadataFollower;
 use tokio::time::sleep;
 
 use super::clients::{Application, PERIOD_MS};
-use super::testbed::{
-    ASSIGNMENT, BROKERS, SURVIVORS, Testbed, VICTIM, metadata, now_ms, partitions,
-};
+use super::testbed::{ASSIGNMENT, BROKERS, SURVIVORS, Testbed, VICTIM, partitions};
+use crate::client::metadata;
+use crate::events::now_ms;
 use crate::{Client, Result, connect};
 
 /// A failure is injected this long before the producers send, so that a send spans the whole outage.

@@ -1,30 +1,11 @@
 //! The clients' progress, gaps and acknowledged records. Times are milliseconds since the epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
+
+use crate::events::{Event, Kind};
 
 /// A client that has had no success on a partition for this long is in an outage.
 const STALL_MS: i64 = 5_000;
-
-/// One line of a client's output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Event {
-    pub(super) kind: Kind,
-    pub(super) client: usize,
-    pub(super) partition: usize,
-    /// The time at which the record was sent.
-    pub(super) sent: i64,
-    pub(super) time: i64,
-    pub(super) offset: i64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Sent,
-    Acknowledged,
-    Failed,
-    Read,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -88,31 +69,6 @@ impl Ledger {
     /// Removes and returns the acknowledged and the failed sends.
     pub(super) fn take_completed(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.completed)
-    }
-}
-
-impl FromStr for Event {
-    type Err = Box<dyn std::error::Error + Send + Sync>;
-
-    fn from_str(line: &str) -> Result<Self, Self::Err> {
-        let words: Vec<&str> = line.split(' ').collect();
-        let [kind, client, partition, sent, time, offset] = words[..] else {
-            return Err("expected six words".into());
-        };
-        Ok(Self {
-            kind: match kind {
-                "sent" => Kind::Sent,
-                "acknowledged" => Kind::Acknowledged,
-                "failed" => Kind::Failed,
-                "read" => Kind::Read,
-                _ => return Err("unknown event".into()),
-            },
-            client: client.parse()?,
-            partition: partition.parse()?,
-            sent: sent.parse()?,
-            time: time.parse()?,
-            offset: offset.parse()?,
-        })
     }
 }
 

@@ -1,12 +1,10 @@
 //! One controller, three Apache Kafka brokers and their clients.
 
 use std::fmt;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress, TopicPartition};
-use klamm_harness::{
-    Nodes, Program, Spec, create_topics, full_metadata_request, new_topic, reassign,
-};
+use klamm_harness::{Nodes, Program, Spec, create_topics, new_topic, reassign};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::metadata::{
     MetadataResponse, MetadataResponsePartition as Partition,
@@ -14,7 +12,9 @@ use klamm_protocol::messages::metadata::{
 use klamm_testkit::Poll;
 
 use super::clients::{CONSUMED, Clients, Load, UNREAD};
-use crate::{Client, Result, check, connect};
+use crate::client::{metadata, wait_for_metadata};
+use crate::events::now_ms;
+use crate::{Result, check, connect};
 
 pub(super) const BROKERS: [u32; 3] = [1, 2, 3];
 pub(super) const SURVIVORS: [u32; 2] = [1, 2];
@@ -191,29 +191,12 @@ impl Testbed {
         what: &str,
         condition: impl Fn(&MetadataResponse) -> bool,
     ) -> Result<()> {
-        for id in BROKERS {
-            let read = async || metadata(&connect(&self.nodes.broker(id)).await?).await;
-            let check = async || match read().await {
-                Ok(metadata) => condition(&metadata).then_some(Ok(())),
-                Err(_) => self.nodes.unexpected_exit().map(Err),
-            };
-            POLL.until(what, check).await??;
-        }
-        Ok(())
+        wait_for_metadata(&self.nodes, POLL, what, condition).await
     }
-}
-
-pub(super) async fn metadata(broker: &Client) -> Result<MetadataResponse> {
-    Ok(broker.try_call(&full_metadata_request()).await?)
 }
 
 /// Returns the partitions of [`TOPICS`].
 pub(super) fn partitions(metadata: &MetadataResponse) -> impl Iterator<Item = &Partition> {
     let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
     topics.flat_map(|topic| &topic.partitions)
-}
-
-/// Returns the time on the clock that the clients use.
-pub(super) fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64)
 }

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -47,6 +48,9 @@ pub struct Spec {
     pub(crate) heap_mib: u32,
     /// Whether the JVMs have the options of Kafka's own start script.
     pub(crate) script_options: bool,
+    jvm_options: Vec<String>,
+    /// Additional environment variables of the nodes.
+    pub(crate) environment: Vec<(&'static str, OsString)>,
 }
 
 /// A node's id, role, host and ports.
@@ -148,6 +152,8 @@ impl Spec {
             stallable_disks: false,
             heap_mib: 256,
             script_options: false,
+            jvm_options: Vec::new(),
+            environment: Vec::new(),
         }
     }
 
@@ -288,6 +294,14 @@ impl Spec {
         self
     }
 
+    /// Adds options to the nodes' JVMs, over the defaults.
+    #[must_use]
+    pub fn jvm_options(mut self, options: &[&str]) -> Self {
+        self.jvm_options
+            .extend(options.iter().map(|&it| it.to_owned()));
+        self
+    }
+
     /// Starts the cluster and waits until every broker is unfenced.
     ///
     /// # Panics
@@ -324,6 +338,8 @@ impl Spec {
         if self.stallable_disks {
             launch.environment = stall::environment(dir, node.id);
         }
+        launch.jvm_options.extend_from_slice(&self.jvm_options);
+        launch.environment.extend_from_slice(&self.environment);
         let dir = dir.join(format!("node-{}", node.id));
         let mut properties = self.server_properties(node, all, links, &dir);
         if self.release == Release::ZooKeeper {

@@ -1,7 +1,8 @@
 /*
  * A preloaded library that simulates a slow or hung disk. While the file $KLAMM_STALL_FLAG exists,
  * every write, resize or fsync of a file whose path starts with $KLAMM_STALL_PREFIX is delayed by
- * the microseconds that the flag file contains, or blocks if it is empty.
+ * the microseconds that the flag file contains, or blocks if it is empty. If
+ * $KLAMM_STALL_FSYNC_ONLY is set, writes and resizes are exempt.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -64,27 +65,37 @@ static void wait_for_disk(int fd) {
     errno = saved;
 }
 
-#define FORWARD(function, ...)                     \
+static void wait_to_write(int fd) {
+    if (getenv("KLAMM_STALL_FSYNC_ONLY") == NULL) {
+        wait_for_disk(fd);
+    }
+}
+
+#define FORWARD(wait, function, ...)               \
     static __typeof__(function) *next;             \
     if (next == NULL) {                            \
         next = dlsym(RTLD_NEXT, #function);        \
     }                                              \
-    wait_for_disk(fd);                             \
+    wait(fd);                                      \
     return next(__VA_ARGS__)
 
-ssize_t write(int fd, const void *bytes, size_t count) { FORWARD(write, fd, bytes, count); }
-
-ssize_t writev(int fd, const struct iovec *parts, int count) { FORWARD(writev, fd, parts, count); }
-
-ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
-    FORWARD(pwrite64, fd, bytes, count, position);
+ssize_t write(int fd, const void *bytes, size_t count) {
+    FORWARD(wait_to_write, write, fd, bytes, count);
 }
 
-int ftruncate64(int fd, off64_t length) { FORWARD(ftruncate64, fd, length); }
+ssize_t writev(int fd, const struct iovec *parts, int count) {
+    FORWARD(wait_to_write, writev, fd, parts, count);
+}
 
-int fsync(int fd) { FORWARD(fsync, fd); }
+ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t position) {
+    FORWARD(wait_to_write, pwrite64, fd, bytes, count, position);
+}
 
-int fdatasync(int fd) { FORWARD(fdatasync, fd); }
+int ftruncate64(int fd, off64_t length) { FORWARD(wait_to_write, ftruncate64, fd, length); }
+
+int fsync(int fd) { FORWARD(wait_for_disk, fsync, fd); }
+
+int fdatasync(int fd) { FORWARD(wait_for_disk, fdatasync, fd); }
 
 /* Runs in place of a trapped pwritev, and makes the equivalent call that is not trapped. */
 static void on_pwritev(int signal, siginfo_t *info, void *context) {
@@ -100,7 +111,7 @@ static void on_pwritev(int signal, siginfo_t *info, void *context) {
 #error "the system call registers of this architecture are unknown"
 #endif
     int saved = errno;
-    wait_for_disk((int)args[0]);
+    wait_to_write((int)args[0]);
     long written = syscall(SYS_pwritev2, args[0], args[1], args[2], args[3], 0L, 0L);
     *result = written < 0 ? -errno : written;
     errno = saved;

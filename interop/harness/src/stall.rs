@@ -9,6 +9,7 @@ use crate::{Nodes, Spec};
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/stall.c");
 const LIBRARY: &str = "libstall.so";
+const FSYNC_ONLY: &str = "KLAMM_STALL_FSYNC_ONLY";
 
 impl Spec {
     /// Enables [`Nodes::stall_disk`] and [`Nodes::slow_disk`]. This needs a C compiler, and adds a
@@ -17,6 +18,13 @@ impl Spec {
     pub fn stallable_disks(mut self) -> Self {
         self.stallable_disks = true;
         self
+    }
+
+    /// Like [`Spec::stallable_disks`], but only fsyncs wait, as on a disk behind a page cache.
+    #[must_use]
+    pub fn stallable_fsyncs(mut self) -> Self {
+        self.environment.push((FSYNC_ONLY, "1".into()));
+        self.stallable_disks()
     }
 }
 
