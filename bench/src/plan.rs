@@ -30,6 +30,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     if !options.drain_only {
         planning::time_and_memory(options, report)?;
+        planning::placement(options, report)?;
         planning::leader_changes(options, report)?;
     }
     if !options.quick {

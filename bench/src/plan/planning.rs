@@ -3,7 +3,10 @@
 use std::time::Instant;
 
 use fastrand::Rng;
-use klamm_plan::{BalanceOptions, BrokerId, Cluster, Goal, Partition, Plan, PlanError, Topic};
+use klamm_plan::{
+    BalanceOptions, BrokerId, Cluster, Goal, Partition, PlacementOptions, Plan, PlanError, Topic,
+    View, place_replicas,
+};
 use serde_json::json;
 
 use super::{Options, assignment};
@@ -107,6 +110,26 @@ pub(crate) fn time_and_memory(options: &Options, report: &mut Report) -> Result<
             report.add(memory.row(name + ": memory", Unit::Megabytes, Target::most(300.0)));
         }
     }
+    Ok(())
+}
+
+/// Adds two replicas to each of 100,000 partitions, on 100 brokers in three racks.
+pub(crate) fn placement(options: &Options, report: &mut Report) -> Result<()> {
+    let mut view = View::new(generate(Layout::Random, 100_000, 100, 200));
+    for (id, rack) in &mut view.cluster.brokers {
+        *rack = Some(format!("rack-{}", id.0 % 3).into());
+    }
+    let mut goal = PlacementOptions::default();
+    goal.replication_factor = 5;
+    let mut times = Samples::default();
+    for _ in 0..options.samples.get() {
+        let start = Instant::now();
+        let placed = place_replicas(&view, &goal, |_, _| true);
+        times.add_time(true, start.elapsed());
+        placed.map_err(|obstacles| format!("the placement failed: {:?}", obstacles.keys()))?;
+    }
+    let name = "reassignments --generate, 100000 partitions, two new replicas each";
+    report.add(times.row(name, Unit::Milliseconds, Target::most(1_000.0)));
     Ok(())
 }
 

@@ -65,7 +65,9 @@ pub use recovery::{
 pub use roll::{Roll, RollEvent, RollOptions};
 #[allow(deprecated, reason = "released functions")]
 pub use view::compat::{probe_brokers, read_cluster, read_quorum};
-pub use view::{ViewOptions, confirm_quorum, observe_merged, read_min_isr, read_view};
+pub use view::{
+    ViewOptions, compare_followers, confirm_quorum, observe_merged, read_min_isr, read_view,
+};
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 

@@ -48,10 +48,12 @@ pub struct Finding {
     pub partition: Option<(SmallString, i32)>,
     /// A description for operators.
     pub detail: String,
+    /// Whether the partition would have this problem only after a stop.
+    pub(crate) is_forecast: bool,
 }
 
 /// The kinds of [`Finding`]: those that the metadata shows, most severe first, then those that only
-/// a [`View`](crate::View) shows, and then the [risks](crate::View::risks).
+/// a [`View`](crate::View) shows, and the [risks](crate::View::risks).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FindingKind {
@@ -93,6 +95,14 @@ pub enum FindingKind {
     EmptyBroker,
     /// A log directory's volume is nearly full.
     DiskNearlyFull,
+    /// The TLS handshake with a broker is rejected, although it succeeds with another.
+    BrokerTlsFailed,
+    /// A broker is in sync, but lacks the listener to which the client is connected.
+    MissingListener,
+    /// A topic has a partition with only one replica, which every restart takes offline.
+    UnreplicatedTopic,
+    /// An in-sync follower keeps trailing the others, which delays writes with `acks=all`.
+    SlowFollower,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -166,22 +176,22 @@ pub(crate) fn check_partition(
             id_list(&partition.replicas),
             id_list(&isr)
         ),
+        is_forecast: false,
     })
 }
 
 pub(crate) fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Finding> {
     let remaining = quorum.caught_up.difference(stopped);
-    (remaining.clone().count() <= quorum.voters.len() / 2).then(|| Finding {
-        kind: FindingKind::NoQuorum,
-        partition: None,
-        detail: match quorum.voters.len() == 1 && quorum.voters.is_subset(stopped) {
+    (remaining.clone().count() <= quorum.voters.len() / 2).then(|| {
+        let detail = match quorum.voters.len() == 1 && quorum.voters.is_subset(stopped) {
             true => "no controller majority: the quorum has no other voter".to_owned(),
             false => format!(
                 "no controller majority: voters [{}], caught up [{}]",
                 id_list(&quorum.voters),
                 id_list(remaining)
             ),
-        },
+        };
+        Finding::general(FindingKind::NoQuorum, detail)
     })
 }
 
@@ -201,6 +211,7 @@ impl Finding {
             kind,
             partition: None,
             detail,
+            is_forecast: false,
         }
     }
 }
@@ -228,6 +239,10 @@ impl FindingKind {
             Self::MinIsrTooHigh => "min_isr_too_high",
             Self::EmptyBroker => "empty_broker",
             Self::DiskNearlyFull => "disk_nearly_full",
+            Self::BrokerTlsFailed => "broker_tls_failed",
+            Self::MissingListener => "missing_listener",
+            Self::UnreplicatedTopic => "unreplicated_topic",
+            Self::SlowFollower => "slow_follower",
         }
     }
 
@@ -240,6 +255,7 @@ impl FindingKind {
                 | Self::UnderMinIsr
                 | Self::BrokerSilent
                 | Self::BrokerHung
+                | Self::BrokerTlsFailed
         )
     }
 }
@@ -247,7 +263,8 @@ impl FindingKind {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((topic, index)) = &self.partition {
-            write!(f, "{topic}-{index} is ")?;
+            let verb = if self.is_forecast { "would be" } else { "is" };
+            write!(f, "{topic}-{index} {verb} ")?;
         }
         f.write_str(&self.detail)
     }

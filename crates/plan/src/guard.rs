@@ -30,7 +30,7 @@ impl View {
         self
     }
 
-    /// Describes a broker's fault, if it is stale, hung, slow or silent.
+    /// Describes a broker's fault, if it is listed as live but is not usable.
     pub fn fault(&self, broker: BrokerId) -> Option<Finding> {
         faulty(broker, self.brokers.get(&broker)?).map(|(_, finding)| finding)
     }

@@ -31,6 +31,7 @@ mod forecast;
 mod format;
 mod guard;
 mod merge;
+mod placement;
 mod plan;
 mod planners;
 mod reassignment;
@@ -52,6 +53,7 @@ pub use guard::Leadership;
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use merge::{Difference, Snapshots};
+pub use placement::{Assignment, PlacementObstacle, PlacementOptions, place_replicas};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer};
 pub use recovery::{

@@ -1,9 +1,10 @@
-//! Standing risks: conditions that harm no client now, but make the next failure worse.
+//! Risks: conditions that fail no request now, but delay writes or make the next failure worse.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use crate::cluster::id_list;
 use crate::{BrokerState, Finding, FindingKind, Partition, Topic, View};
 
 /// The topics in which the coordinators store their state.
@@ -22,27 +23,46 @@ impl View {
     pub fn risks(&self) -> Vec<Finding> {
         let racks: BTreeSet<_> = self.cluster.brokers.values().flatten().collect();
         let has_partitions = self.cluster.partitions().next().is_some();
+        let has_several_brokers = self.cluster.broker_ids().len() > 1;
         let mut risks = Vec::new();
         for (name, topic) in &self.cluster.topics {
-            risks.extend(self.unreplicated_internal_topic(name, topic));
+            risks.extend(unreplicated_topic(name, topic).filter(|_| has_several_brokers));
             risks.extend(self.single_rack(name, topic).filter(|_| racks.len() > 1));
             risks.extend(self.min_isr_too_high(name, topic));
         }
         for (&id, broker) in &self.brokers {
             risks.extend(empty_broker(id, broker).filter(|_| has_partitions));
             risks.extend(nearly_full_disks(id, broker));
+            risks.extend(slow_follower(id, broker));
         }
         risks.sort_by_key(|risk| risk.kind);
         risks
     }
 
-    fn unreplicated_internal_topic(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
-        let is_at_risk = INTERNAL_TOPICS.contains(&name.as_str())
-            && self.cluster.brokers.len() > 1
-            && topic.partitions.iter().any(|it| it.replicas.len() == 1);
-        is_at_risk.then(|| {
-            let detail = format!("internal topic {name} has only one replica");
-            Finding::general(FindingKind::UnreplicatedInternalTopic, detail)
+    /// Returns the topics that would block a roll of `nodes` even with all replicas in sync, each
+    /// with the replication factor that it needs. The view must have the min ISRs.
+    pub fn roll_blockers(&self, nodes: &BTreeSet<BrokerId>) -> BTreeMap<SmallString, usize> {
+        let blockers = self.cluster.topics.iter().filter(|(_, topic)| {
+            let mut partitions = topic.partitions.iter();
+            partitions.any(|it| {
+                self.essential_replicas(topic, it)
+                    .any(|id| nodes.contains(&id))
+            })
+        });
+        let factors = blockers.map(|(name, topic)| (name.clone(), topic.min_isr.saturating_add(1)));
+        factors.collect()
+    }
+
+    /// Iterates over the replicas without which a partition would be offline or under its min ISR.
+    fn essential_replicas(
+        &self,
+        topic: &Topic,
+        partition: &Partition,
+    ) -> impl Iterator<Item = BrokerId> {
+        let replicas = || partition.replicas.iter().copied();
+        replicas().filter(move |&stopped| {
+            let leader = replicas().find(|&id| id != stopped);
+            self.cluster.min_isr(topic, partition, leader) >= partition.replicas.len()
         })
     }
 
@@ -65,7 +85,7 @@ impl View {
 
     fn min_isr_too_high(&self, name: &SmallString, topic: &Topic) -> Option<Finding> {
         let needs_all = |it: &&Partition| {
-            it.replicas.len() > 1 && self.cluster.min_isr(topic, it, it.leader) >= it.replicas.len()
+            it.replicas.len() > 1 && self.essential_replicas(topic, it).next().is_some()
         };
         let replicas = topic.partitions.iter().find(needs_all)?.replicas.len();
         let detail = format!(
@@ -74,6 +94,27 @@ impl View {
         );
         Some(Finding::general(FindingKind::MinIsrTooHigh, detail))
     }
+}
+
+fn unreplicated_topic(name: &SmallString, topic: &Topic) -> Option<Finding> {
+    topic.partitions.iter().find(|it| it.replicas.len() == 1)?;
+    Some(if INTERNAL_TOPICS.contains(&name.as_str()) {
+        let detail = format!("internal topic {name} has only one replica");
+        Finding::general(FindingKind::UnreplicatedInternalTopic, detail)
+    } else {
+        let detail = format!("topic {name} has only one replica, so a restart takes it offline");
+        Finding::general(FindingKind::UnreplicatedTopic, detail)
+    })
+}
+
+fn slow_follower(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
+    (!broker.trails_on.is_empty()).then(|| {
+        let detail = format!(
+            "broker {id} slows down replication: it trails the other in-sync followers of leaders {}",
+            id_list(&broker.trails_on)
+        );
+        Finding::general(FindingKind::SlowFollower, detail)
+    })
 }
 
 /// Unlike the metadata, the log directories also list hidden and excluded partitions.

@@ -38,11 +38,11 @@ pub enum Verdict {
 pub enum Cause {
     /// The controllers have no majority, or would have none after the stop.
     NoQuorum,
-    /// A leader lacks the listener to which the client is connected.
+    /// A leader or an in-sync follower lacks the listener to which the client is connected.
     MissingListener,
     /// The broker is fenced or not registered.
     BrokerDown(BrokerId),
-    /// The broker is listed as live, but is stale, hung, slow or silent.
+    /// The broker is listed as live, but is not usable.
     BrokerFaulty(BrokerId, BrokerStatus),
     /// One of the broker's log directories has failed.
     LogDirFailed(BrokerId),
@@ -172,9 +172,12 @@ impl View {
             }
         }
         let is_current = self.has_current_metadata();
+        let has_tls_fault = |&id: &BrokerId| self.status(id) == Some(BrokerStatus::TlsFailed);
         for (&id, broker) in &self.brokers {
             let mut at_fault = [id].into_iter().chain(broker.suspect);
-            if at_fault.any(|id| needed.contains(&id)) || !is_current {
+            // Two brokers with bad certificates must not prevent each other's repair.
+            let is_no_worse = has_tls_fault(&id) && nodes.iter().all(has_tls_fault);
+            if at_fault.any(|id| needed.contains(&id)) && !is_no_worse || !is_current {
                 problems.extend(faulty(id, broker));
             }
             if nodes.contains(&id) {
@@ -203,7 +206,9 @@ impl View {
             check_partition(&self.cluster, name, topic, partition, nodes)
                 .filter(|finding| finding.kind != FindingKind::UnderReplicated)
         };
-        let finding = check(partition, nodes)?;
+        let mut finding = check(partition, nodes)?;
+        let current = check(partition, &BTreeSet::new());
+        finding.is_forecast = current.is_none_or(|it| it.kind != finding.kind);
         let repaired = Partition::new(partition.index, partition.replicas.clone());
         let is_needed = |&id: &BrokerId| check(&repaired, &[id].into()).is_some();
         let cause = match check(&repaired, nodes) {
@@ -246,6 +251,13 @@ impl View {
 
     /// Describes a broker that the metadata does not list as live.
     pub(crate) fn absence(&self, id: BrokerId) -> (Cause, Finding) {
+        if self.unlisted.contains(&id) {
+            let detail = format!(
+                "broker {id} is in sync, but lacks the listener to which this client is connected"
+            );
+            let finding = Finding::general(FindingKind::MissingListener, detail);
+            return (Cause::MissingListener, finding);
+        }
         if !self.starting.contains(&id) {
             return (Cause::BrokerDown(id), broker_down(id));
         }
@@ -298,6 +310,7 @@ pub(crate) fn faulty(id: BrokerId, broker: &BrokerState) -> Option<(Cause, Findi
         BrokerStatus::Stale => (FindingKind::BrokerStale, "has stale metadata"),
         BrokerStatus::Hung => (FindingKind::BrokerHung, "is hung"),
         BrokerStatus::Slow => (FindingKind::BrokerSlow, "is slow"),
+        BrokerStatus::TlsFailed => (FindingKind::BrokerTlsFailed, "cannot be reached over TLS"),
         BrokerStatus::Silent => (
             FindingKind::BrokerSilent,
             "is not fenced, but does not respond",

@@ -24,6 +24,8 @@ pub struct View {
     /// The brokers that are fenced but fetch the metadata log, as during a log recovery. Only the
     /// views for a health check and for a recovery have them.
     pub starting: BTreeSet<BrokerId>,
+    /// The brokers that were [in sync but unlisted](Cluster::unlisted_brokers) when the view was read.
+    pub unlisted: BTreeSet<BrokerId>,
     /// The state of the controllers.
     pub controllers: Controllers,
     /// The running reassignments.
@@ -62,6 +64,9 @@ pub struct BrokerState {
     /// Whether the only evidence against the broker is a failed request of this client. A proxy or
     /// a firewall between the two can cause that too.
     pub is_unconfirmed: bool,
+    /// The leaders of the partitions in which this broker keeps trailing the other in-sync
+    /// followers. Empty unless a comparison of the followers has singled the broker out.
+    pub trails_on: BTreeSet<BrokerId>,
 }
 
 /// Whether a broker that the metadata lists as live really works.
@@ -84,6 +89,9 @@ pub enum BrokerStatus {
     /// The broker makes progress, but falls behind: an in-sync replica does not reach the offset
     /// that its leader had a moment ago, or a disk does not respond.
     Slow,
+    /// The TLS handshake with the broker is rejected, for example because of its certificate,
+    /// although the same settings work for another broker.
+    TlsFailed,
 }
 
 /// A broker's log directory.
@@ -150,6 +158,7 @@ impl View {
             min_isr_errors: BTreeMap::new(),
             just_fenced: BTreeSet::new(),
             starting: BTreeSet::new(),
+            unlisted: BTreeSet::new(),
             unverified: Vec::new(),
         }
     }
@@ -165,7 +174,7 @@ impl View {
         self.status(id).is_some_and(BrokerStatus::is_usable)
     }
 
-    /// Iterates over the brokers that are listed as live, but are stale, hung, slow or silent.
+    /// Iterates over the brokers that are listed as live, but are not usable.
     pub fn faulty_brokers(&self) -> impl Iterator<Item = (BrokerId, &BrokerState)> {
         let brokers = self.brokers.iter().map(|(&id, broker)| (id, broker));
         brokers.filter(|(_, broker)| !broker.status.is_usable())
@@ -273,6 +282,7 @@ impl BrokerStatus {
             Self::Hung => "hung",
             Self::Silent => "silent",
             Self::Slow => "slow",
+            Self::TlsFailed => "tls_failed",
         }
     }
 }

@@ -23,6 +23,7 @@ pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::confirm_quorum;
 pub(super) use quorum::{confirm_voters, fetch_age, find_replica};
+pub use replication::compare_followers;
 pub(super) use starting::find_starting;
 
 use self::metadata::MetadataReader;

@@ -8,6 +8,7 @@ mod drain;
 mod format;
 mod guard;
 mod merge;
+mod placement;
 mod reassignment;
 mod recovery;
 mod released;

@@ -1,6 +1,8 @@
-use klamm_plan::{BrokerId, LogDir, Verdict, View};
+use std::collections::BTreeSet;
 
-use crate::cluster;
+use klamm_plan::{BrokerId, FindingKind, LogDir, Verdict, View};
+
+use crate::{cluster, healthy};
 
 fn risks(view: &View) -> Vec<String> {
     assert_eq!(view.check_health().verdict(), Verdict::Safe);
@@ -9,7 +11,7 @@ fn risks(view: &View) -> Vec<String> {
 
 #[test]
 fn risk_report_flags_unsafe_replica_placement_and_min_isr() {
-    let mut view = View::new(cluster(4, &[&[1, 2, 3], &[4]]));
+    let mut view = View::new(cluster(4, &[&[1, 2, 3], &[4, 1, 2]]));
     view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
     assert_eq!(risks(&view), [""; 0]);
 
@@ -45,4 +47,34 @@ fn risk_report_flags_an_empty_broker_and_a_nearly_full_disk() {
         "log directory /data of broker 2 is 90% full",
     ];
     assert_eq!(risks(&view), expected);
+}
+
+#[test]
+fn every_topic_that_blocks_a_stop_is_a_risk() {
+    for seed in 0..500 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut view = View::new(healthy(&mut rng, 6));
+        for topic in view.cluster.topics.values_mut() {
+            topic.min_isr = rng.usize(1..=3);
+            topic.min_isr_by_broker.insert(BrokerId(rng.i32(1..=5)), 1);
+        }
+        let mut blocking = BTreeSet::new();
+        for id in view.cluster.broker_ids() {
+            let problems = view.check_stop(&[id].into()).problems.into_iter();
+            let topics = BTreeSet::from_iter(problems.map(|(_, it)| it.partition.unwrap().0));
+            assert!(
+                view.roll_blockers(&[id].into()).keys().eq(&topics),
+                "seed {seed}"
+            );
+            blocking.extend(topics);
+        }
+        let risks = view.risks().into_iter();
+        let risks = Vec::from_iter(risks.filter(|it| it.kind != FindingKind::SingleRack));
+        for name in view.cluster.topics.keys() {
+            let is_listed = risks
+                .iter()
+                .any(|it| it.detail.starts_with(&format!("topic {name} ")));
+            assert_eq!(is_listed, blocking.contains(name), "seed {seed}");
+        }
+    }
 }

@@ -1,4 +1,4 @@
-use klamm_plan::BrokerStatus::{Hung, Silent, Slow, Stale, Unreachable};
+use klamm_plan::BrokerStatus::{Hung, Silent, Slow, Stale, TlsFailed, Unreachable};
 use klamm_plan::{
     Assessment, BrokerId, BrokerState, BrokerStatus, Cause, Controllers, LogDir, Quorum,
     Reassignment, Unverified, Verdict, View,
@@ -33,7 +33,7 @@ fn stop(view: &View, id: i32) -> Verdict {
 
 #[test]
 fn broker_is_unsafe_to_stop_if_it_shares_a_partition_with_a_faulty_broker() {
-    for status in [Stale, Hung, Silent, Slow] {
+    for status in [Stale, Hung, Silent, Slow, TlsFailed] {
         let view = with_status(3, status);
         let cause = [Cause::BrokerFaulty(BrokerId(3), status)];
         assert_eq!(causes(view.check_health()), cause);
@@ -178,4 +178,25 @@ fn safe_to_stop_check_treats_the_leader_of_a_stalled_follower_as_possibly_faulty
         [stop(&view, 1), stop(&view, 3)],
         [Verdict::Unsafe, Verdict::Safe]
     );
+}
+
+#[test]
+fn brokers_with_tls_faults_can_be_restarted_in_turn() {
+    let mut view = with_status(3, TlsFailed);
+    broker(&mut view, 2).status = TlsFailed;
+    let verdicts = [1, 2, 3].map(|id| stop(&view, id));
+    assert_eq!(verdicts, [Verdict::Unsafe, Verdict::Safe, Verdict::Safe]);
+}
+
+#[test]
+fn forecast_does_not_read_as_an_outage() {
+    let mut view = View::new(cluster(2, &[&[1], &[1]]));
+    view.cluster.partition_mut("t", 1).unwrap().leader = None;
+    let problems = view.check_stop(&ids(&[1])).problems;
+    let texts = Vec::from_iter(problems.iter().map(|(_, finding)| finding.to_string()));
+    let expected = [
+        "t-0 would be offline: replicas [1], ISR []",
+        "t-1 is offline: replicas [1], ISR []",
+    ];
+    assert_eq!(texts, expected);
 }

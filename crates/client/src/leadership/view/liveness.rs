@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_net::{Cause, NetError};
 use klamm_plan::{BrokerState, BrokerStatus, Cluster};
 use klamm_protocol::BrokerId;
+use klamm_security::SecurityError;
 use tokio::time::Instant;
 
 use super::brokers::Brokers;
@@ -33,6 +34,8 @@ enum Symptom {
     NoAccess,
     /// The response may have come from another server than the broker.
     Misdirected,
+    /// One side rejected the other's certificate or TLS parameters.
+    Tls,
 }
 
 impl Failure {
@@ -59,6 +62,13 @@ impl Failure {
         self.symptom == Symptom::NoResponse
     }
 
+    /// Returns the broker's fault if its TLS handshake was rejected. The caller must have reached
+    /// another broker, which rules out this client's own settings.
+    pub(super) fn tls_fault(&self) -> Option<BrokerState> {
+        (self.symptom == Symptom::Tls)
+            .then(|| BrokerState::new(BrokerStatus::TlsFailed, &self.reason))
+    }
+
     pub(super) fn new(error: &ClientError) -> Self {
         let symptom = match error {
             ClientError::GaveUp {
@@ -67,6 +77,7 @@ impl Failure {
             ClientError::Net(NetError { cause, .. }) => match cause {
                 Cause::Timeout { .. } => Symptom::NoResponse,
                 Cause::Refused | Cause::Closed { .. } | Cause::Io(_) => Symptom::Refused,
+                Cause::Security(SecurityError::Tls(_)) => Symptom::Tls,
                 _ => Symptom::NoAccess,
             },
             _ => Symptom::NoAccess,
@@ -81,7 +92,7 @@ impl Failure {
     fn into_state(self, is_alive: Option<bool>) -> BrokerState {
         let status = match (is_alive, self.symptom) {
             (Some(true), Symptom::NoResponse) => BrokerStatus::Hung,
-            (Some(true), _) | (None, Symptom::NoAccess | Symptom::Misdirected) => {
+            (Some(true), _) | (None, Symptom::NoAccess | Symptom::Misdirected | Symptom::Tls) => {
                 BrokerStatus::Unreachable
             }
             (Some(false) | None, _) => BrokerStatus::Silent,

@@ -47,6 +47,7 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Optio
             }
             // Nothing about this broker was verified, and the view already says so.
             None if broker.status == BrokerStatus::Unreachable => continue,
+            None if broker.status == BrokerStatus::TlsFailed => broker.reason.clone(),
             None => format!("the broker is {}", broker.status.name()),
         };
         let subject = format!("that broker {id} has no hidden partition or failed log directory");

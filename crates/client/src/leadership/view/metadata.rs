@@ -112,6 +112,12 @@ impl<'a> MetadataReader<'a> {
             if is_settled {
                 break;
             }
+            if !round.responded.is_empty() {
+                let rejected =
+                    (failures.iter()).filter_map(|(&id, it)| Some((id, it.tls_fault()?)));
+                self.faults.extend(rejected);
+                failures.retain(|id, _| !self.faults.contains_key(id));
+            }
             // If only the bootstrap address works, the network is the cause.
             let may_be_restarting =
                 |id| !round.responded.is_empty() && !self.unreachable.contains(&id);
@@ -200,6 +206,7 @@ impl<'a> MetadataReader<'a> {
 
     fn view(&self, cluster: Cluster) -> View {
         let mut view = View::new(cluster);
+        view.unlisted = view.cluster.unlisted_brokers();
         let faulty = self.faults.keys().copied();
         view.just_fenced = faulty.filter(|id| !view.brokers.contains_key(id)).collect();
         for (&id, broker) in &mut view.brokers {

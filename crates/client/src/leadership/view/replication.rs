@@ -2,6 +2,7 @@
 //! in the ISR, but its replicas do not reach the end offsets that their leaders had a moment ago.
 //! It also keeps its leaderships after it has left the other ISRs.
 
+mod followers;
 mod links;
 mod sampler;
 mod throttles;
@@ -12,6 +13,8 @@ use std::time::Duration;
 use klamm_plan::{BrokerState, BrokerStatus, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
+
+pub use self::followers::compare_followers;
 
 use self::links::{Behind, Link, Links};
 use self::sampler::Sampler;

@@ -15,6 +15,7 @@ pub(super) struct Sampler<'a> {
 }
 
 /// The end offsets that each broker has reported.
+#[derive(PartialEq)]
 pub(super) struct Sample {
     ends: BTreeMap<BrokerId, BTreeMap<SmallString, BTreeMap<i32, EndOffset>>>,
     /// The result for a replica that a response lacks.

@@ -1,0 +1,207 @@
+//! Finds a broker that slows down replication although it stays in sync.
+//!
+//! Lag behind the leader proves little: under an even overload, every follower has it. Two followers
+//! of one partition receive the same records from the same leader, though. If one of them keeps
+//! trailing the other, and does so on several leaders, neither a leader nor one link is the cause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Partition, View};
+use klamm_protocol::{BrokerId, SmallString};
+use tokio::time::{Instant, sleep};
+
+use super::{Brokers, Sampler};
+use crate::Admin;
+
+/// A follower trails if it still lacks, after this time, a record that another follower had.
+const DELAY: Duration = Duration::from_millis(100);
+/// How long the followers are compared if none trails on several leaders.
+const SCREENING_TIME: Duration = Duration::from_secs(1);
+/// How long the followers are compared otherwise. This outlasts a garbage collection, and the fetch
+/// backoff after a leader change.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(6);
+/// Fewer comparisons than this prove nothing.
+const MIN_ROUNDS: usize = 4;
+/// The number of leaders on which a follower must trail.
+const MIN_LEADERS: usize = 2;
+/// A follower must trail this many times as often as it is ahead.
+const MIN_RATIO: usize = 4;
+
+/// Compares the end offsets of each partition's in-sync followers, and sets
+/// [`trails_on`](klamm_plan::BrokerState::trails_on) for a broker that slows down replication.
+/// [`View::risks`] then lists it.
+///
+/// This takes 0.1 s in an idle cluster, 1 s in a busy one, and 6 s if a broker is suspected.
+pub async fn compare_followers(admin: &Admin, view: &mut View) {
+    let replicas = comparable(&view.cluster).flat_map(|(name, _, partition)| {
+        followers(partition).map(move |id| (name, partition.index, id))
+    });
+    let replicas = Vec::from_iter(replicas);
+    if replicas.is_empty() {
+        return;
+    }
+    let mut sampler = Sampler {
+        brokers: Brokers::responding(admin, view),
+        failures: BTreeMap::new(),
+    };
+    let mut comparison = Comparison::default();
+    let mut earlier = sampler.read(replicas.clone()).await;
+    let started = Instant::now();
+    while !comparison.is_complete(started.elapsed()) {
+        sleep(DELAY).await;
+        let later = sampler.read(replicas.clone()).await;
+        comparison.add(&view.cluster, |name, index, id| {
+            let earlier = earlier.get(name, index, id)?.as_ref().ok()?;
+            let later = later.get(name, index, id)?.as_ref().ok()?;
+            Some((earlier.offset.0, later.offset.0))
+        });
+        let is_idle = comparison.rounds == 1 && comparison.scores.is_empty() && later == earlier;
+        if is_idle {
+            break;
+        }
+        earlier = later;
+    }
+    for (&id, broker) in &mut view.brokers {
+        broker.trails_on = comparison.trails_on(id).unwrap_or_default();
+    }
+}
+
+/// Iterates over the partitions with at least two in-sync followers, each with its leader.
+fn comparable(cluster: &Cluster) -> impl Iterator<Item = (&SmallString, BrokerId, &Partition)> {
+    let partitions = cluster
+        .partitions()
+        .filter(|(.., it)| followers(it).count() > 1);
+    partitions.filter_map(|(name, _, it)| Some((name, it.leader?, it)))
+}
+
+fn followers(partition: &Partition) -> impl Iterator<Item = BrokerId> {
+    let isr = partition.isr.iter().copied();
+    isr.filter(|&id| Some(id) != partition.leader)
+}
+
+#[derive(Default)]
+struct Comparison {
+    rounds: usize,
+    /// The scores by follower and then by leader.
+    scores: BTreeMap<BrokerId, BTreeMap<BrokerId, Score>>,
+}
+
+/// In how many rounds a follower trailed another, and in how many another trailed it.
+#[derive(Default)]
+struct Score {
+    behind: usize,
+    ahead: usize,
+}
+
+impl Comparison {
+    /// Adds a round. `ends` returns a replica's end offsets before and after [`DELAY`].
+    fn add(
+        &mut self,
+        cluster: &Cluster,
+        ends: impl Fn(&SmallString, i32, BrokerId) -> Option<(i64, i64)>,
+    ) {
+        let (mut behind, mut ahead) = (BTreeSet::new(), BTreeSet::new());
+        for (name, leader, partition) in comparable(cluster) {
+            let read = |id| Some((id, ends(name, partition.index, id)?));
+            let offsets = Vec::from_iter(followers(partition).filter_map(read));
+            for &(slow, (_, later)) in &offsets {
+                for &(fast, (earlier, _)) in &offsets {
+                    if later < earlier {
+                        behind.insert((slow, leader));
+                        ahead.insert((fast, leader));
+                    }
+                }
+            }
+        }
+        self.rounds += 1;
+        for link @ &(follower, leader) in behind.union(&ahead) {
+            let scores = self.scores.entry(follower).or_default();
+            let score = scores.entry(leader).or_default();
+            score.behind += usize::from(behind.contains(link));
+            score.ahead += usize::from(ahead.contains(link));
+        }
+    }
+
+    fn is_complete(&self, elapsed: Duration) -> bool {
+        let mut followers = self.scores.values();
+        let has_suspect =
+            followers.any(|it| it.values().filter(|it| it.behind > 0).count() >= MIN_LEADERS);
+        match has_suspect {
+            true => elapsed >= CONFIRMATION_TIME && self.rounds >= MIN_ROUNDS,
+            false => elapsed >= SCREENING_TIME,
+        }
+    }
+
+    /// Returns the leaders on which a follower trailed in half of the rounds, if that singles it out.
+    fn trails_on(&self, follower: BrokerId) -> Option<BTreeSet<BrokerId>> {
+        let scores = self.scores.get(&follower)?;
+        let trails = |it: &Score| 2 * it.behind >= self.rounds && it.is_one_sided();
+        let leaders = scores.iter().filter(|(_, score)| trails(score));
+        let leaders = BTreeSet::from_iter(leaders.map(|(&leader, _)| leader));
+        // In a stretched cluster, every broker trails on remote leaders, and is ahead on local ones.
+        let total = Score {
+            behind: scores.values().map(|it| it.behind).sum(),
+            ahead: scores.values().map(|it| it.ahead).sum(),
+        };
+        (leaders.len() >= MIN_LEADERS && total.is_one_sided()).then_some(leaders)
+    }
+}
+
+impl Score {
+    fn is_one_sided(&self) -> bool {
+        self.behind >= MIN_RATIO * self.ahead
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::Topic;
+
+    use super::*;
+
+    /// Returns the brokers that 20 rounds single out. Each of four brokers leads a partition that
+    /// the others follow. `is_late` takes the round, the leader and the follower.
+    fn named(is_late: impl Fn(i32, i32, i32) -> bool) -> Vec<i32> {
+        let replicas = |leader| (0..4).map(|it| BrokerId((leader + it) % 4)).collect();
+        let partitions = (0..4).map(|leader| Partition::new(leader, replicas(leader)));
+        let mut cluster = Cluster::new("test");
+        (cluster.topics).insert("t".into(), Topic::new(None, partitions.collect()));
+        let mut comparison = Comparison::default();
+        for round in 0..20 {
+            comparison.add(&cluster, |_, leader, follower| {
+                let end = if is_late(round, leader, follower.0) {
+                    5
+                } else {
+                    9
+                };
+                Some((end, end + 1))
+            });
+        }
+        let is_named = |&id: &i32| comparison.trails_on(BrokerId(id)).is_some();
+        (0..4).filter(is_named).collect()
+    }
+
+    #[test]
+    fn follower_that_trails_on_several_leaders_is_named() {
+        assert_eq!(named(|_, _, id| id == 3), [3]);
+        assert_eq!(
+            named(|round, leader, id| id == 3 && leader < 2 && round < 10),
+            [3]
+        );
+    }
+
+    #[test]
+    fn other_causes_of_lag_name_no_follower() {
+        for (cause, named) in [
+            ("even overload", named(|_, _, _| true)),
+            ("taking turns", named(|round, _, id| (round + id) % 2 == 0)),
+            ("slow leader", named(|_, leader, _| leader == 3)),
+            ("slow link", named(|_, leader, id| (leader, id) == (1, 3))),
+            ("short pause", named(|round, _, id| id == 3 && round < 9)),
+            ("two regions", named(|_, leader, id| leader / 2 != id / 2)),
+        ] {
+            assert_eq!(named, [0; 0], "{cause}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Places new replicas, to raise a replication factor or to replace brokers.
+
+mod spread;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::{BrokerId, SmallString};
+use thiserror::Error;
+
+use self::spread::Spreader;
+use crate::{BrokerStatus, Partition, PartitionId, View};
+
+/// The goal of [`place_replicas`]. The default changes nothing.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct PlacementOptions {
+    /// The minimum number of replicas. A partition that has more keeps its number.
+    pub replication_factor: usize,
+    /// The brokers whose replicas are replaced.
+    pub remove: BTreeSet<BrokerId>,
+}
+
+/// A partition's new replica list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Assignment {
+    /// The partition.
+    pub partition: PartitionId,
+    /// All replicas. A replacement has the position of the replica that it replaces.
+    pub replicas: Vec<BrokerId>,
+    /// The replicas that are new.
+    pub adding: Vec<BrokerId>,
+}
+
+/// Why a partition cannot get new replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+#[non_exhaustive]
+pub enum PlacementObstacle {
+    /// The partition is offline, or its leader is hung or silent.
+    #[error("no working leader to copy from")]
+    NoLeader,
+    /// The partition is being reassigned to replicas that do not meet the goal.
+    #[error("another reassignment is running")]
+    Reassigning,
+    /// A remaining replica's broker is not listed as live. `kafka-reassign-partitions.sh` rejects
+    /// such a list.
+    #[error("a replica would remain on broker {0}, which is down or lacks this listener")]
+    AbsentReplica(BrokerId),
+    /// A remaining replica's broker is cordoned. Apache Kafka's controller rejects such a list.
+    #[error("a replica would remain on broker {0}, which is cordoned")]
+    CordonedReplica(BrokerId),
+    /// Too few brokers [accept replicas](View::accepts_replicas) for this replication factor.
+    #[error("too few usable brokers for {0} replicas")]
+    TooFewBrokers(usize),
+    /// The user may not describe the partition, so its replicas are unknown.
+    #[error("this user may not describe the topic")]
+    Hidden,
+}
+
+/// A replica list in which `None` stands for a replica that has yet to be placed.
+type Slots = Vec<Option<BrokerId>>;
+
+/// Returns the new replica lists of the selected partitions that do not meet the goal, or else all
+/// partitions that cannot meet it, by obstacle.
+///
+/// It adds as few replicas as possible, and keeps the others in their positions. A new replica goes
+/// to the rack with the fewest replicas of its partition, then to the broker with the fewest
+/// replicas of its topic, and then to the broker with the fewest replicas in all.
+pub fn place_replicas(
+    view: &View,
+    options: &PlacementOptions,
+    is_selected: impl Fn(&str, i32) -> bool,
+) -> Result<Vec<Assignment>, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
+    let mut candidates = BTreeSet::from_iter(view.brokers.keys().copied());
+    candidates.retain(|&id| view.accepts_replicas(id) && !options.remove.contains(&id));
+    let mut spreader = Spreader::new(&view.cluster, &candidates);
+    let mut assignments = Vec::new();
+    let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    let mut reject = |obstacle, id| obstacles.entry(obstacle).or_default().insert(id);
+    for id in options
+        .hidden(view)
+        .filter(|(name, index)| is_selected(name, *index))
+    {
+        reject(PlacementObstacle::Hidden, id.clone());
+    }
+    for (name, topic) in &view.cluster.topics {
+        let (mut changed, mut lists) = (Vec::new(), Vec::new());
+        for partition in &topic.partitions {
+            if !is_selected(name, partition.index) || options.is_met(view, name, partition) {
+                continue;
+            }
+            match options.slots(view, partition, &candidates) {
+                Ok(slots) => {
+                    changed.push(partition);
+                    lists.push(slots);
+                }
+                Err(obstacle) => {
+                    reject(obstacle, (name.clone(), partition.index));
+                }
+            }
+        }
+        spreader.fill(topic, &mut lists);
+        assignments.extend(changed.into_iter().zip(lists).map(|(partition, slots)| {
+            let replicas = slots.iter().flatten().copied();
+            Assignment {
+                partition: (name.clone(), partition.index),
+                replicas: replicas.clone().collect(),
+                adding: replicas
+                    .filter(|id| !partition.replicas.contains(id))
+                    .collect(),
+            }
+        }));
+    }
+    match obstacles.is_empty() {
+        true => Ok(assignments),
+        false => Err(obstacles),
+    }
+}
+
+impl View {
+    /// Whether a broker may get new replicas: it responds, has no fault, and is not cordoned.
+    pub fn accepts_replicas(&self, id: BrokerId) -> bool {
+        self.status(id) == Some(BrokerStatus::Responding) && !self.is_cordoned(id)
+    }
+}
+
+impl PlacementOptions {
+    /// Whether a partition meets the goal, or will once its running reassignment completes.
+    fn is_met(&self, view: &View, name: &SmallString, partition: &Partition) -> bool {
+        let running = view.reassignments.get(&(name.clone(), partition.index));
+        let remains = |id: &&BrokerId| running.is_none_or(|it| !it.removing.contains(id));
+        let mut target = partition.replicas.iter().filter(remains);
+        target.clone().count() >= self.replication_factor
+            && !target.any(|id| self.remove.contains(id))
+    }
+
+    fn slots(
+        &self,
+        view: &View,
+        partition: &Partition,
+        candidates: &BTreeSet<BrokerId>,
+    ) -> Result<Slots, PlacementObstacle> {
+        let leader = partition.leader.and_then(|id| view.status(id));
+        if partition.is_offline()
+            || matches!(leader, Some(BrokerStatus::Hung | BrokerStatus::Silent))
+        {
+            return Err(PlacementObstacle::NoLeader);
+        }
+        if partition.reassigning {
+            return Err(PlacementObstacle::Reassigning);
+        }
+        let keep = |&id| (!self.remove.contains(&id)).then_some(id);
+        let mut slots: Slots = partition.replicas.iter().map(keep).collect();
+        let mut available = candidates.len();
+        for &id in slots.iter().flatten().filter(|id| !candidates.contains(id)) {
+            if view.status(id).is_none() {
+                return Err(PlacementObstacle::AbsentReplica(id));
+            }
+            if view.is_cordoned(id) {
+                return Err(PlacementObstacle::CordonedReplica(id));
+            }
+            available += 1;
+        }
+        let factor = slots.len().max(self.replication_factor);
+        if available < factor {
+            return Err(PlacementObstacle::TooFewBrokers(factor));
+        }
+        slots.resize(factor, None);
+        Ok(slots)
+    }
+
+    /// Iterates over the hidden partitions that may not meet the goal.
+    fn hidden<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a PartitionId> {
+        // A broker that did not list its replicas may host any of them.
+        let is_unread = |id| view.brokers.get(id).is_none_or(|it| it.log_dirs.is_none());
+        let all = self.replication_factor > 1 || self.remove.iter().any(is_unread);
+        let brokers = view.brokers.iter();
+        let brokers = brokers.filter(move |(id, _)| all || self.remove.contains(id));
+        brokers.flat_map(|(_, broker)| &broker.hidden)
+    }
+}
