@@ -16,6 +16,7 @@ use klamm_protocol::ApiKey;
 pub(crate) use args::ConnectionArgs;
 
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::output::Output;
 use crate::ui::properties;
 
@@ -248,6 +249,19 @@ pub(crate) fn broker_target(args: &ConnectionArgs, out: &Output) -> Result<Targe
         );
     }
     Ok(target)
+}
+
+/// Returns the flags with which klamm and Apache Kafka's tools connect as this command does.
+pub(crate) fn connection_flags(args: &ConnectionArgs, target: &Target) -> String {
+    let servers = target.client().config.bootstrap.servers().iter();
+    let servers = Vec::from_iter(servers.map(ToString::to_string)).join(",");
+    let mut flags = format!("--bootstrap-server {}", quoted(&servers));
+    let file = args.command_config.clone().or(args.admin_config.clone());
+    let default = std::env::var_os(CONFIG_VARIABLE).filter(|it| !it.is_empty());
+    if let Some(file) = file.or(default.map(Into::into)) {
+        flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
+    }
+    flags
 }
 
 pub(crate) fn read_problem(error: LeadershipError) -> Problem {

@@ -6,3 +6,4 @@ pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod node;
+pub(crate) mod remedy;

@@ -552,11 +552,14 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     f.expect("check --stop 9 --wait 1h", 1, "unknown node 9")
         .await;
     f.create("single", &[&[2]]).await;
+    let report = f.expect("check --stop 1 2", 1, "").await;
     expect![[r#"
         partitions have too few replicas
           PARTITION  PROBLEM AFTER STOPPING
           single-0   offline: replicas [2], ISR []
-          next step: add replicas or lower min.insync.replicas, or accept this with --exclude-topic
+          next step: add replicas as shown below; --exclude-topic accepts an outage during the restart
+          instead
+            klamm reassignments --generate --replication-factor 3 --topic single --bootstrap-server SERVERS > replicas-3.json
 
         these nodes share too many replicas
           PARTITION  PROBLEM AFTER STOPPING
@@ -565,7 +568,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
 
         not safe to stop 1,2: 2 problems (1 offline, 1 under_min_isr)
     "#]]
-    .assert_eq(&f.expect("check --stop 1 2", 1, "").await);
+    .assert_eq(&report.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
     f.expect(
         "drain 2 --topic s* --plan @p",
         1,
@@ -574,7 +577,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     .await;
 
     f.kill(3).await;
-    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3; if it is running, kill it with SIGKILL before you repair its disks or its connection to the controller, because acks=1 writes to it will be lost"]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
+    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3. If it is running, see whether a klamm guard has paused it; if so, leave it to the guard. If not, kill it with SIGKILL before you repair its disks or its connection to the controller, because acks=1 writes to it will be lost","if broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories; it copies the replicas from their leaders"],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
     f.expect(
         "check --stop 1 --output plain",
         1,

@@ -2,18 +2,20 @@
 
 mod causes;
 mod report;
+mod risks;
+mod steps;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use klamm_client::leadership::{Poller, ViewOptions, read_view};
+use klamm_client::leadership::{Poller, ViewOptions, compare_followers, read_view};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::View;
 
 use report::Report;
 
-use crate::connect::{ConnectionArgs, Target, broker_target, read_problem};
+use crate::connect::{ConnectionArgs, Target, broker_target, connection_flags, read_problem};
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -30,8 +32,8 @@ const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// A cluster is healthy if every partition has a leader, every replica is in sync, every broker
 /// responds and replicates, and every controller keeps up with the quorum leader. Problems are
-/// grouped by cause, each with the next step. Standing risks are listed too, but do not fail the
-/// check.
+/// grouped by cause, each with the next step. Risks, such as a slow follower or a topic that would
+/// block a roll, are listed too, but do not fail the check.
 #[derive(Debug, Args)]
 #[command(after_long_help = "\
 Example:
@@ -97,11 +99,12 @@ async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report,
     let mut poller = Poller::new(args.wait.unwrap_or_default());
     let mut unannounced = args.wait;
     let mut admin = None;
+    let flags = connection_flags(&args.connection, target);
     // When the check began to pass, and for how long it must.
     let (mut passing_since, mut settle) = (None, Duration::ZERO);
     loop {
         let result = match read(target, &mut admin).await {
-            Ok(view) => Ok(assess(args, view)?),
+            Ok((admin, view)) => Ok(assess(args, admin, view, &flags).await?),
             Err(problem) => Err(problem),
         };
         if result.as_ref().is_ok_and(|report| report.ok) {
@@ -129,17 +132,26 @@ async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report,
     }
 }
 
-async fn read(target: &Target, admin: &mut Option<Admin>) -> Result<View, Problem> {
+async fn read<'a>(
+    target: &Target,
+    admin: &'a mut Option<Admin>,
+) -> Result<(&'a Admin, View), Problem> {
     let admin = match admin {
         Some(admin) => admin,
         None => admin.insert(target.connect().await?),
     };
     let mut options = ViewOptions::default();
     options.health = true;
-    read_view(admin, options).await.map_err(read_problem)
+    let view = read_view(admin, options).await.map_err(read_problem)?;
+    Ok((admin, view))
 }
 
-fn assess(args: &CheckArgs, mut view: View) -> Result<Report, Problem> {
+async fn assess(
+    args: &CheckArgs,
+    admin: &Admin,
+    mut view: View,
+    flags: &str,
+) -> Result<Report, Problem> {
     // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
     let stop: BTreeSet<_> = args.stop.iter().copied().collect();
     view.require_nodes(&stop).map_err(plan_problem)?;
@@ -149,11 +161,12 @@ fn assess(args: &CheckArgs, mut view: View) -> Result<Report, Problem> {
     let warnings = unmatched.map(|pattern| format!("--exclude-topic {pattern} matches no topic"));
     view.retain_topics(|name| !args.exclude_topic.iter().any(|topic| topic.matches(name)));
     let assessment = if stop.is_empty() {
+        compare_followers(admin, &mut view).await;
         view.check_health()
     } else {
         view.check_stop(&stop)
     };
-    let mut report = Report::new(&view, assessment, &args.stop, args.evidence.strict);
+    let mut report = Report::new(&view, assessment, &args.stop, args.evidence.strict, flags);
     report.warnings.extend(warnings);
     Ok(report)
 }

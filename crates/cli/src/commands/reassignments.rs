@@ -1,34 +1,41 @@
-//! `klamm reassignments`: lists running reassignments, and cancels selected ones.
+//! `klamm reassignments`: lists, awaits and cancels running reassignments, and generates new ones.
 
 mod cancel;
+mod generate;
 mod progress;
 mod report;
 
+use std::time::Duration;
+
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::read_view;
+use klamm_client::leadership::{Poller, read_view};
 use klamm_plan::View;
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
+use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
+use crate::ui::table::plural;
 use crate::ui::unverified::StrictArgs;
 
 use cancel::Outcome;
+use generate::GenerateArgs;
 use progress::Progress;
 use report::Report;
 
 const UNCHANGED: &str = "nothing was cancelled";
 
-/// List running reassignments with their progress, or cancel them.
+/// List, cancel or generate partition reassignments.
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
 /// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
+/// --generate plans a higher replication factor, or the replacement of a broker's replicas.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
@@ -36,10 +43,13 @@ const UNCHANGED: &str = "nothing was cancelled";
 Examples:
   klamm reassignments --bootstrap-server kafka-1:9092
   klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
+  klamm reassignments --generate --replication-factor 3 --topic audit > a.json
+  klamm reassignments --generate --remove-broker 3 > remove-3.json
 
 Exit status:
-  0         listed, or no selected reassignment is running any longer
-  1         a reassignment was not cancelled, or the command failed
+  0         listed, generated, or no selected reassignment is still running
+  1         a reassignment was not cancelled or did not finish within --wait,
+            the placement is impossible, or the command failed
   2         invalid arguments
   128+N     interrupted by signal N
 
@@ -57,7 +67,7 @@ pub(crate) struct ReassignmentsArgs {
     #[arg(long, group = "selection")]
     stuck: bool,
 
-    /// Select every reassignment.
+    /// Select every reassignment, or with --generate every topic.
     #[arg(long, group = "selection", conflicts_with_all = ["topic", "stuck"])]
     all: bool,
 
@@ -73,6 +83,11 @@ pub(crate) struct ReassignmentsArgs {
     #[arg(long, requires = "cancel")]
     yes: bool,
 
+    /// Wait up to this long for the selected reassignments to finish: 10m, 24h.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(conflicts_with_all = ["cancel", "stuck", "dry_run", "yes"])]
+    wait: Option<Duration>,
+
     /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     output: Format,
@@ -81,10 +96,23 @@ pub(crate) struct ReassignmentsArgs {
     strict: StrictArgs,
 
     #[command(flatten)]
+    placement: GenerateArgs,
+
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
+impl ReassignmentsArgs {
+    fn selects(&self, topic: &str, index: i32) -> bool {
+        any_matches(&self.topic, topic)
+            && self.partition.as_ref().is_none_or(|it| it.contains(index))
+    }
+}
+
 pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
+    if args.placement.generate {
+        return generate::run(args, out);
+    }
     let is_changing = args.cancel && !args.dry_run;
     if is_changing && !args.yes && !out.can_ask() {
         return Err(
@@ -97,13 +125,26 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let mut interrupt = Interrupt::new();
         let prepared = interrupt.race(async {
             let admin = target.connect().await?;
+            if let Some(timeout) = args.wait {
+                wait(&admin, args, timeout, out).await?;
+            }
             let report = prepare(&admin, args, out).await?;
             Ok((admin, report))
         });
         let interrupted = |by| Problem::interrupted(by, UNCHANGED);
         let (admin, mut report) = prepared.await.map_err(interrupted)??;
         if !is_changing {
-            return report.show(args.output, out).map(|()| Exit::Done);
+            report.show(args.output, out)?;
+            return match args.wait.filter(|_| !report.rows.is_empty()) {
+                Some(wait) => Err(Problem::failure(format!(
+                    "reassignments are still running after {}",
+                    Shown(wait)
+                ))
+                .next(
+                    "repeat this command; if they do not advance, raise the replication throttle",
+                )),
+                None => Ok(Exit::Done),
+            };
         }
         report.dry_run = false;
         let cancelled = cancel::execute(&admin, &mut report.rows, target.timeout());
@@ -120,6 +161,31 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
             Exit::Failed
         })
     })
+}
+
+/// Waits until no selected reassignment is running, or `timeout` expires.
+async fn wait(
+    admin: &Admin,
+    args: &ReassignmentsArgs,
+    timeout: Duration,
+    out: &Output,
+) -> Result<(), Problem> {
+    let (mut poller, mut reported) = (Poller::new(timeout), 0);
+    while poller.tick().await {
+        let running = admin.list_partition_reassignments(None, Default::default());
+        let running = running.await.map_err(|error| read_problem(error.into()))?;
+        let selected = running
+            .keys()
+            .filter(|id| args.selects(&id.topic, id.partition.0));
+        let count = selected.count();
+        if count == 0 {
+            break;
+        }
+        if std::mem::replace(&mut reported, count) != count {
+            out.talk(&format!("waiting for {}", plural(count, "reassignment")));
+        }
+    }
+    Ok(())
 }
 
 /// Reads the selected reassignments and, for `--cancel`, has the user confirm them.
@@ -169,10 +235,8 @@ fn select(view: &View, args: &ReassignmentsArgs) -> Result<Vec<Progress>, Proble
     if let Some(arg) = args.topic.iter().find(is_unmatched) {
         return Err(no_topic_matches(arg));
     }
-    let selected = view.reassignments.iter().filter(|((topic, index), _)| {
-        any_matches(&args.topic, topic)
-            && args.partition.as_ref().is_none_or(|p| p.contains(*index))
-    });
+    let selected =
+        (view.reassignments.iter()).filter(|((name, index), _)| args.selects(name, *index));
     let rows = selected.map(|(id, reassignment)| Progress::new(view, id, reassignment));
     Ok(rows
         .filter(|row| !args.stuck || row.stuck.is_some())

@@ -13,6 +13,7 @@ pub(crate) struct Problem {
     what: String,
     cause: Option<String>,
     next: Option<String>,
+    pub(super) commands: Vec<String>,
 }
 
 impl Problem {
@@ -23,6 +24,7 @@ impl Problem {
             what: what.into(),
             cause: None,
             next: None,
+            commands: Vec::new(),
         }
     }
 
@@ -49,6 +51,12 @@ impl Problem {
 
     pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
         self.next = Some(step.into());
+        self
+    }
+
+    /// Adds the shell commands of the next step. They are printed unwrapped, for copying.
+    pub(crate) fn commands(mut self, commands: Vec<String>) -> Self {
+        self.commands = commands;
         self
     }
 

@@ -1,4 +1,4 @@
-//! Escaping of untrusted text for terminals, logs and JSON.
+//! Escaping of untrusted text for terminals, shells, logs and JSON.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -17,6 +17,15 @@ pub(crate) fn word(text: &str) -> String {
         out.extend(c.escape_unicode())
     })
     .into_owned()
+}
+
+/// Quotes a word for a POSIX shell.
+pub(crate) fn quoted(word: &str) -> Cow<'_, str> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,:/".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.into();
+    }
+    format!("'{}'", word.replace('\'', r"'\''")).into()
 }
 
 /// Serializes one line of JSON that is safe to print. Parsing it yields the original strings.
@@ -58,6 +67,26 @@ fn replace(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn quoted_argument_round_trips_through_the_shell() {
+        for word in [
+            "orders",
+            "",
+            "a b",
+            "it's",
+            "$(echo x)",
+            "`x`;*",
+            "[::1]:9092",
+        ] {
+            let script = format!("printf %s. {}", quoted(word));
+            let output = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output();
+            assert_eq!(output.unwrap().stdout, format!("{word}.").as_bytes());
+        }
+    }
 
     #[test]
     fn control_and_bidirectional_characters_are_escaped_in_every_format() {

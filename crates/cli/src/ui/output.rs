@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use terminal_size::{Height, Width};
 
 use crate::ui::errors::Problem;
-use crate::ui::table::{Look, Style, printable, reflowed};
+use crate::ui::table::{Look, Style, command_lines, printable, reflowed};
 
 /// Size of the standard output buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -124,6 +124,7 @@ impl Output {
     /// Prints an error.
     pub(crate) fn problem(&self, problem: &Problem) {
         self.prose(&problem.to_string(), Style::Bad);
+        self.draw(&command_lines(&problem.commands));
     }
 
     /// Prints word-wrapped text, styling the label before the first colon.

@@ -24,6 +24,22 @@ pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String 
     lines.iter().flat_map(|line| [indent, line, "\n"]).collect()
 }
 
+/// Indents shell commands, one per line. They are not wrapped, so that they can be copied.
+pub(crate) fn command_lines(commands: &[String]) -> String {
+    let line = |command: &String| ["    ", &printable(command), "\n"].concat();
+    commands.iter().map(line).collect()
+}
+
+/// Joins items with commas, and replaces those after the first `limit` with their number.
+pub(crate) fn abridged(items: impl IntoIterator<Item = impl ToString>, limit: usize) -> String {
+    let mut items = items.into_iter();
+    let shown = Vec::from_iter(items.by_ref().take(limit).map(|it| it.to_string())).join(", ");
+    match items.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
 /// Cuts a rendered table to its first rows on a terminal, so that the totals stay near them.
 pub(crate) fn first_rows(table: String, look: Look) -> String {
     const MAX_ROWS: usize = 30;

@@ -67,3 +67,91 @@ async fn reassignment_is_not_cancelled_if_the_isr_would_drop_below_min_isr() {
         .await;
     assert!(f.partitions().await[0].reassigning);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn generated_file_unblocks_a_stop() {
+    let f = Fixture::new(&[&[1]]).await;
+    let command = "reassignments --generate --replication-factor 3 --topic t";
+    f.expect("check", 0, command).await;
+    f.expect("check --stop 1", 1, command).await;
+    let generated = klamm(&f.line(command)).await;
+    expect![[r#"
+        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}
+    "#]]
+    .assert_eq(&generated.stdout);
+    let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
+    expect![[r#"
+        1 partition to reassign; the cluster is unchanged. Next steps:
+        1. Save the JSON as reassignment.json.
+        2. Keep the min ISR that is in effect now. New replicas raise it at once, so writes with acks=all
+        would otherwise fail until they are in sync:
+            kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --add-config min.insync.replicas=1
+        3. Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:
+            kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --execute --throttle 50000000
+        4. Wait for the copy. Continue only once this command succeeds:
+            klamm reassignments --wait 24h --bootstrap-server SERVERS
+        5. Remove the throttle:
+            kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --verify
+        6. Restore the min ISR:
+            kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --delete-config min.insync.replicas
+    "#]].assert_eq(&steps.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
+    f.reassign(0, &[1, 2, 3]).await;
+    f.run("reassignments --wait 2m").await;
+    f.run("check --stop 1").await;
+    f.expect(command, 0, "nothing to execute").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn impossible_or_invalid_request_prints_no_file() {
+    let mut f = Fixture::new(&[&[1, 3]]).await;
+    f.create("lost", &[&[3], &[1]]).await;
+    f.create("wide", &[&[1, 2]]).await;
+    f.kill(3).await;
+    for (flags, status, text) in [
+        ("--remove-broker 3", 1, "leader to copy from: lost-0"),
+        ("--remove-broker 9", 1, "unknown node 9"),
+        (
+            "--replication-factor 3 --topic wide",
+            1,
+            "3 replicas: wide-0",
+        ),
+        ("--replication-factor 3 --topic t", 1, "start broker 3"),
+        ("--replication-factor 1 --topic t", 1, "never lowers"),
+        ("--remove-broker 1 --topic lost", 1, "eligible leader"),
+        ("--remove-broker 3 --topic x", 1, "no topic matches"),
+        (
+            "--remove-broker 3 --topic t --partition 1",
+            1,
+            "t-1 does not",
+        ),
+        ("--replication-factor 2", 2, "--topic or --all"),
+        ("--replication-factor 0 --all", 2, "from 1"),
+        ("--all", 2, "--remove-broker"),
+        ("--remove-broker 3 --all --cancel", 2, "cannot be used"),
+    ] {
+        let command = format!("reassignments --generate {flags}");
+        assert_eq!(f.expect(&command, status, text).await, "");
+    }
+    let command = "reassignments --cancel --all --yes --exclude-topic t";
+    f.expect(command, 2, "cannot be used").await;
+    let command = "reassignments --generate --remove-broker 3 --exclude-topic lost";
+    let file = f.expect(command, 0, "throttled.replicas=[0:2]").await;
+    assert!(
+        file.contains(r#"[{"topic":"t","partition":0,"replicas":[1,2]}]"#),
+        "{file}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wait_succeeds_only_once_the_reassignment_has_finished() {
+    let mut f = Fixture::new(&[&[1, 2]]).await;
+    f.kill(3).await;
+    f.reassign(0, &[1, 2, 3]).await;
+    f.expect("reassignments --wait 100ms", 1, "still running")
+        .await;
+    let waiting = f
+        .start_until("reassignments --wait 2m", "waiting for 1")
+        .await;
+    f.revive(3).await;
+    assert_eq!(finish(waiting).await.code, Some(0));
+}

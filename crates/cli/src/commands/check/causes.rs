@@ -3,6 +3,11 @@
 use klamm_plan::{BrokerId, BrokerStatus, Cause, Finding, FindingKind, Partition, Topic, View};
 use serde::Serialize;
 
+use super::steps::Steps;
+use crate::engines::remedy::{add_replicas, remove_broker};
+
+const GUARD_HINT: &str = "see whether a klamm guard has paused it; if so, leave it to the guard";
+
 /// A cause, as the report presents it.
 #[derive(Serialize)]
 pub(super) struct Diagnosis {
@@ -10,30 +15,40 @@ pub(super) struct Diagnosis {
     /// The broker or controller at fault.
     node: Option<i32>,
     pub(super) summary: String,
-    pub(super) next_steps: Vec<String>,
+    #[serde(flatten)]
+    pub(super) steps: Steps,
 }
 
 impl Diagnosis {
-    /// `kinds` are those of the cause's problems. With `is_forecast`, they exist only after a stop.
+    /// `kinds` are those of the cause's problems. With nodes to `stop`, they exist only afterwards.
     pub(super) fn new(
         view: &View,
         cause: &Cause,
         kinds: &[FindingKind],
-        is_forecast: bool,
+        stop: &[BrokerId],
+        flags: &str,
     ) -> Self {
         let (name, node, summary, next) = describe(view, cause);
-        let mut next_steps = vec![next];
+        let mut steps = vec![match cause {
+            Cause::TooFewReplicas if !stop.is_empty() => {
+                add_replicas(view, &stop.iter().copied().collect(), flags)
+            }
+            _ => next.into(),
+        }];
         let will_return = matches!(cause, Cause::MissingListener | Cause::BrokerStarting(_));
-        if kinds.contains(&FindingKind::Offline) && !is_forecast && !will_return {
+        if kinds.contains(&FindingKind::Offline) && stop.is_empty() && !will_return {
             let recover = "run 'klamm recover --dry-run' to see which replicas could bring the \
                            offline partitions back";
-            next_steps.push(recover.into());
+            steps.push(recover.to_owned().into());
+        }
+        if let Cause::BrokerDown(id) = *cause {
+            steps.extend(remove_broker(view, id, flags));
         }
         Self {
             cause: name,
             node: node.map(|id| id.0),
             summary,
-            next_steps,
+            steps: Steps(steps),
         }
     }
 }
@@ -57,13 +72,7 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             "broker_down",
             Some(id),
             format!("broker {id} is down"),
-            // A broker that is frozen or cut off does not know that it was fenced, and acknowledges
-            // writes during a graceful shutdown.
-            format!(
-                "start broker {id}; if it is running, kill it with SIGKILL before you repair its \
-                 disks or its connection to the controller, because acks=1 writes to it will be \
-                 lost"
-            ),
+            restart(view, id),
         ),
         Cause::BrokerStarting(id) => (
             "broker_starting",
@@ -72,6 +81,16 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             format!(
                 "run 'klamm check --wait 10m'; if broker {id} stays fenced, read its log and the \
                  controller's, which may have fenced it as hung"
+            ),
+        ),
+        Cause::BrokerFaulty(id, BrokerStatus::TlsFailed) => (
+            "broker_tls_failed",
+            Some(id),
+            format!("broker {id} cannot be reached over TLS"),
+            format!(
+                "other brokers pass the same handshake, so correct the certificate or the TLS \
+                 settings of broker {id}; {}",
+                if_safe(id, "restart it gracefully")
             ),
         ),
         Cause::BrokerFaulty(id, status) => {
@@ -93,7 +112,10 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
                 // If it is only paused, it acknowledges its queued acks=1 writes when it resumes.
                 _ => (
                     "broker_silent",
-                    removal(view, id, "kill", "its process and its host"),
+                    format!(
+                        "{GUARD_HINT}. If not, {}",
+                        removal(view, id, "kill", "its process and its host")
+                    ),
                 ),
             };
             let summary = format!("broker {id} is {}", status.name());
@@ -142,8 +164,9 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
         ),
         Cause::MissingListener => general(
             "missing_listener",
-            "leaders lack the listener to which klamm is connected",
-            "connect to a listener that every broker has",
+            "brokers lack the listener to which klamm is connected",
+            "connect to a listener that every broker has; if applications still use this one, \
+             restore it in listeners and advertised.listeners",
         ),
         Cause::NoEligibleLeader => general(
             "no_eligible_leader",
@@ -166,6 +189,21 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             "grant DESCRIBE and DESCRIBE_CONFIGS on the topics, or skip them with --exclude-topic",
         ),
     }
+}
+
+/// Advises starting a broker that is down. Its process may still run, frozen or cut off.
+fn restart(view: &View, id: BrokerId) -> String {
+    let mut partitions = view.cluster.partitions();
+    let otherwise = if partitions.any(|(.., it)| it.is_offline() && it.replicas.contains(&id)) {
+        // After an unclean shutdown, the broker would no longer be an eligible leader replica.
+        "repair its disks or its connection to the controller, and avoid killing it: it may be \
+         the last in-sync replica of the offline partitions"
+    } else {
+        // It does not know that it was fenced, and acknowledges writes during a graceful shutdown.
+        "kill it with SIGKILL before you repair its disks or its connection to the controller, \
+         because acks=1 writes to it will be lost"
+    };
+    format!("start broker {id}. If it is running, {GUARD_HINT}. If not, {otherwise}")
 }
 
 fn drain(id: BrokerId) -> String {
@@ -227,6 +265,29 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
 mod tests {
     use super::*;
     use crate::connect::testing::cluster;
+
+    #[test]
+    fn sigkill_is_not_advised_for_an_in_sync_broker() {
+        for (leader, isr, advice, is_killed) in [
+            (1, &[1][..], "guard", true),
+            (1, &[1, 3], "listener", false),
+            (-1, &[3], "guard", false),
+        ] {
+            let partitions = [
+                ("t", 0, leader, &[1, 3][..], isr),
+                ("t", 1, 1, &[1, 3], &[1]),
+            ];
+            let mut view = View::new(cluster(&[1], &partitions));
+            view.unlisted = view.cluster.unlisted_brokers();
+            let problems = view.check_health().problems;
+            assert_eq!(problems.len(), 3);
+            for (cause, _) in problems {
+                let (.., text) = describe(&view, &cause);
+                assert!(text.contains(advice), "{text}");
+                assert_eq!(text.contains("SIGKILL"), is_killed, "{text}");
+            }
+        }
+    }
 
     #[test]
     fn check_advises_killing_a_faulty_broker_only_if_its_partitions_keep_their_min_isr() {

@@ -6,6 +6,7 @@ use klamm_plan::{Assessment, BrokerId, Cause, Controllers, Finding, Unverified, 
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
+use super::risks::Risks;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{
@@ -14,8 +15,6 @@ use crate::ui::table::{
 
 /// The number of problems that the table shows for one cause, so that all causes fit on a screen.
 const MAX_ROWS: usize = 10;
-/// The number of risks of one kind that the table shows.
-const MAX_RISKS: usize = 3;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -32,7 +31,8 @@ pub(super) struct Report {
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
     counts: BTreeMap<&'static str, usize>,
-    risks: Vec<RiskRow>,
+    #[serde(flatten)]
+    risks: Risks,
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
 }
@@ -49,18 +49,15 @@ struct ProblemRow {
 }
 
 #[derive(Serialize)]
-struct RiskRow {
-    kind: &'static str,
-    detail: String,
-}
-
-#[derive(Serialize)]
 struct BrokerRow {
     broker: i32,
     state: &'static str,
     leaders: usize,
     out_of_sync: usize,
     lag: Option<u64>,
+    /// The observation behind the state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     #[serde(skip)]
     is_usable: bool,
 }
@@ -71,6 +68,7 @@ impl Report {
         assessment: Assessment,
         stop: &[BrokerId],
         strict: bool,
+        flags: &str,
     ) -> Self {
         let verdict = assessment.verdict();
         let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
@@ -80,13 +78,8 @@ impl Report {
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
         let causes = kinds.iter();
-        let causes = causes.map(|(cause, it)| Diagnosis::new(view, cause, it, !stop.is_empty()));
+        let causes = causes.map(|(cause, it)| Diagnosis::new(view, cause, it, stop, flags));
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
-        let risks = stop.is_empty().then(|| view.risks()).into_iter().flatten();
-        let risks = risks.map(|risk| RiskRow {
-            kind: risk.kind.name(),
-            detail: risk.detail,
-        });
         let quorum_checked = view.controllers != Controllers::Unknown;
         let warning =
             "the brokers do not support DescribeQuorum, so the controllers were not checked";
@@ -101,7 +94,10 @@ impl Report {
             causes: causes.collect(),
             brokers: broker_rows(view),
             counts,
-            risks: risks.collect(),
+            risks: match stop {
+                [] => Risks::new(view, flags),
+                _ => Risks::default(),
+            },
             warnings: Vec::from_iter((!quorum_checked).then(|| warning.to_owned())),
         }
     }
@@ -112,17 +108,19 @@ impl Report {
             Format::Plain => self.problems.iter().map(ProblemRow::plain).collect(),
             Format::Table => {
                 let causes = self.causes.iter().enumerate();
-                let mut sections = Vec::from_iter(self.risk_section(look));
+                let mut sections = Vec::from_iter(self.risks.render(look));
                 sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
                 if self.stop.is_empty() {
                     sections.push(self.broker_table(look));
                 }
-                let style = match (self.ok, self.unverified.is_empty()) {
+                let is_clean = self.unverified.is_empty() && self.risks.caveat.is_empty();
+                let style = match (self.ok, is_clean) {
                     (true, true) => Style::Good,
                     (true, false) => Style::Warn,
                     (false, _) => Style::Bad,
                 };
-                sections.push(closing(&self.summary(), style, look));
+                let summary = self.summary() + &self.risks.caveat;
+                sections.push(closing(&summary, style, look));
                 sections.join("\n")
             }
         }
@@ -150,18 +148,6 @@ impl Report {
             let missing = plural(self.unverified.len(), "item");
             format!("unverified: no problem found{subject} in {partitions}, {missing} not verified")
         }
-    }
-
-    fn risk_section(&self, look: Look) -> Option<String> {
-        let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
-        let mut text = closing("risks, which do not fail the check", Style::Warn, look);
-        for risks in self.risks.chunk_by(|a, b| a.kind == b.kind) {
-            text.extend(risks.iter().take(MAX_RISKS).map(|risk| prose(&risk.detail)));
-            if let more @ 1.. = risks.len().saturating_sub(MAX_RISKS) {
-                text += &prose(&format!("and {more} more; --output json lists all"));
-            }
-        }
-        (!self.risks.is_empty()).then_some(text)
     }
 
     fn cause_section(&self, index: usize, cause: &Diagnosis, look: Look) -> String {
@@ -199,9 +185,7 @@ impl Report {
             text.extend(table.lines().flat_map(|line| ["  ", line, "\n"]));
             text += &omitted(&partitions);
         }
-        let steps = cause.next_steps.iter();
-        text.extend(steps.map(|step| prose(&format!("next step: {step}"))));
-        text
+        text + &cause.steps.render(look)
     }
 
     fn broker_table(&self, look: Look) -> String {
@@ -270,6 +254,7 @@ fn broker_rows(view: &View) -> Vec<BrokerRow> {
             .replicas
             .iter()
             .filter(|id| !partition.isr.contains(id))
+            .filter(|id| !(view.unlisted.contains(id) && partition.reported_isr.contains(id)))
         {
             *out_of_sync.entry(id).or_default() += 1;
         }
@@ -279,11 +264,13 @@ fn broker_rows(view: &View) -> Vec<BrokerRow> {
         state: match view.status(id) {
             Some(status) => status.name(),
             None if view.starting.contains(&id) => "starting",
+            None if view.unlisted.contains(&id) => "missing_listener",
             None => "down",
         },
         leaders: leaders.get(&id).copied().unwrap_or_default(),
         out_of_sync: out_of_sync.get(&id).copied().unwrap_or_default(),
         lag: view.brokers.get(&id).and_then(|broker| broker.lag),
+        reason: (view.brokers.get(&id).map(|it| it.reason.clone())).filter(|it| !it.is_empty()),
         is_usable: view.is_usable(id),
     };
     view.cluster.broker_ids().into_iter().map(row).collect()

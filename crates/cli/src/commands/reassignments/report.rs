@@ -124,7 +124,7 @@ fn copied(new: &NewReplica, leader_bytes: Option<u64>) -> String {
     format!("{}: {amount}", new.broker)
 }
 
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
         Some((shift, unit)) => {

@@ -1,12 +1,10 @@
 //! What an operator must know about a partition of a recovery, and the commands that come next.
 
-use std::borrow::Cow;
-
 use klamm_client::leadership::PartitionAftermath;
 use klamm_plan::RecoveryObstacle;
 
 use super::report::{Replica, Row, RowResult};
-use crate::connect::{CONFIG_VARIABLE, ConnectionArgs, Target};
+use crate::ui::escape::quoted;
 
 /// A note on one partition. The report groups the notes with the same [`Heading`].
 pub(super) struct Note {
@@ -31,19 +29,6 @@ pub(super) enum Section {
     MinIsr,
     Consumers,
     Failures,
-}
-
-/// Returns the flags with which klamm and Apache Kafka's tools connect as this command does.
-pub(super) fn connection_flags(args: &ConnectionArgs, target: &Target) -> String {
-    let servers = target.client().config.bootstrap.servers().iter();
-    let servers = Vec::from_iter(servers.map(ToString::to_string)).join(",");
-    let mut flags = format!("--bootstrap-server {}", quoted(&servers));
-    let file = args.command_config.clone().or(args.admin_config.clone());
-    let default = std::env::var_os(CONFIG_VARIABLE).filter(|it| !it.is_empty());
-    if let Some(file) = file.or(default.map(Into::into)) {
-        flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
-    }
-    flags
 }
 
 pub(super) fn notes_on(
@@ -216,37 +201,4 @@ fn brokers<'a>(replicas: impl Iterator<Item = &'a Replica>, separator: &str) -> 
     let mut ids: Vec<_> = replicas.map(|it| it.broker).collect();
     ids.sort_unstable();
     Vec::from_iter(ids.iter().map(i32::to_string)).join(separator)
-}
-
-/// Quotes a word for a POSIX shell. Any client can choose a group id.
-fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,:/".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.into();
-    }
-    format!("'{}'", word.replace('\'', r"'\''")).into()
-}
-
-#[cfg(all(test, unix))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quoted_argument_round_trips_through_the_shell() {
-        for word in [
-            "orders",
-            "",
-            "a b",
-            "it's",
-            "$(echo x)",
-            "`x`;*",
-            "[::1]:9092",
-        ] {
-            let script = format!("printf %s. {}", quoted(word));
-            let output = std::process::Command::new("sh")
-                .args(["-c", &script])
-                .output();
-            assert_eq!(output.unwrap().stdout, format!("{word}.").as_bytes());
-        }
-    }
 }

@@ -10,10 +10,9 @@ use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions};
 use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, View};
 
 use super::args::RecoverArgs;
-use super::notes::connection_flags;
 use super::render;
 use super::report::Report;
-use crate::connect::{Target, block_on, broker_target, read_problem};
+use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
 use crate::engines::leadership::{conclude, execution_problem, select};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;

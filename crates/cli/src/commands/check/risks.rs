@@ -1,0 +1,105 @@
+//! The risks in the report, and their next steps.
+
+use klamm_plan::{BrokerId, View};
+use serde::Serialize;
+
+use super::steps::Steps;
+use crate::engines::remedy::add_replicas;
+use crate::ui::table::{Look, Style, closing, printable, wrapped};
+
+/// The number of risks of one kind that the table shows.
+const MAX_ROWS: usize = 10;
+
+#[derive(Default, Serialize)]
+pub(super) struct Risks {
+    #[serde(rename = "risks")]
+    rows: Vec<Row>,
+    #[serde(rename = "risk_advice")]
+    steps: Steps,
+    /// A suffix for the closing line, because a slow follower affects clients already.
+    #[serde(skip)]
+    pub(super) caveat: String,
+}
+
+#[derive(Serialize)]
+struct Row {
+    kind: &'static str,
+    detail: String,
+}
+
+impl Risks {
+    pub(super) fn new(view: &View, flags: &str) -> Self {
+        let rows = view.risks().into_iter().map(|risk| Row {
+            kind: risk.kind.name(),
+            detail: risk.detail,
+        });
+        let (mut steps, mut caveat) = (Vec::new(), String::new());
+        for (&id, _) in view
+            .brokers
+            .iter()
+            .filter(|(_, it)| !it.trails_on.is_empty())
+        {
+            steps.push(slow_follower_advice(view, id).into());
+            caveat += &format!("; broker {id} slows down replication");
+        }
+        let brokers = view.cluster.broker_ids();
+        if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
+            let mut remedy = add_replicas(view, &brokers, flags);
+            remedy.advice.insert_str(0, "before a roll, ");
+            steps.push(remedy);
+        }
+        Self {
+            rows: rows.collect(),
+            steps: Steps(steps),
+            caveat,
+        }
+    }
+
+    pub(super) fn render(&self, look: Look) -> Option<String> {
+        let prose = |text: &str| wrapped(&printable(text), "  ", look.width);
+        let mut text = closing("risks, which do not fail the check", Style::Warn, look);
+        for rows in self.rows.chunk_by(|a, b| a.kind == b.kind) {
+            text.extend(rows.iter().take(MAX_ROWS).map(|row| prose(&row.detail)));
+            if let more @ 1.. = rows.len().saturating_sub(MAX_ROWS) {
+                text += &prose(&format!("and {more} more; --output json lists all"));
+            }
+        }
+        (!self.rows.is_empty()).then(|| text + &self.steps.render(look))
+    }
+}
+
+/// The comparison cannot tell a bad disk from uneven load, which a stop would only move.
+fn slow_follower_advice(view: &View, id: BrokerId) -> String {
+    let stop = match view.check_stop(&[id].into()).problems.first() {
+        None => format!(
+            "If its disk or host is at fault, the other brokers can take its load, and 'klamm check \
+             --stop {id}' passes, stop it gracefully"
+        ),
+        Some((_, problem)) => format!("A graceful stop would, but is not safe now: {problem}"),
+    };
+    format!(
+        "check the disks, network and load of broker {id}. A drain will not help, because writes \
+         with acks=all also wait for followers. {stop}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::testing::cluster;
+
+    #[test]
+    fn stopping_a_slow_follower_is_advised_only_if_safe() {
+        for (replicas, advice) in [
+            (&[3, 1][..], "stop it gracefully"),
+            (&[3], "t-0 would be offline"),
+        ] {
+            let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 3, replicas, replicas)]));
+            view.brokers.get_mut(&BrokerId(3)).unwrap().trails_on = [1, 2].map(BrokerId).into();
+            let risks = Risks::new(&view, "");
+            assert_eq!(risks.rows.last().unwrap().kind, "slow_follower");
+            let step = &risks.steps.0[0];
+            assert!(step.advice.contains(advice), "{step:?}");
+        }
+    }
+}

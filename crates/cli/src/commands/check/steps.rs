@@ -1,0 +1,32 @@
+//! The next steps in the report.
+
+use serde::ser::SerializeStruct;
+use serde::{Serialize, Serializer};
+
+use crate::engines::remedy::Remedy;
+use crate::ui::table::{Look, command_lines, printable, wrapped};
+
+/// In JSON, the advice is under `next_steps`, and the shell commands are under `commands`.
+#[derive(Default)]
+pub(super) struct Steps(pub(super) Vec<Remedy>);
+
+impl Steps {
+    pub(super) fn render(&self, look: Look) -> String {
+        let step = |step: &Remedy| {
+            let advice = format!("next step: {}", printable(&step.advice));
+            wrapped(&advice, "  ", look.width) + &command_lines(&step.commands)
+        };
+        self.0.iter().map(step).collect()
+    }
+}
+
+impl Serialize for Steps {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let advice = Vec::from_iter(self.0.iter().map(|it| &it.advice));
+        let commands = Vec::from_iter(self.0.iter().flat_map(|it| &it.commands));
+        let mut fields = serializer.serialize_struct("Steps", 2)?;
+        fields.serialize_field("next_steps", &advice)?;
+        fields.serialize_field("commands", &commands)?;
+        fields.end()
+    }
+}

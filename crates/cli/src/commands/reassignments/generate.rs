@@ -1,0 +1,236 @@
+//! `klamm reassignments --generate`: prints a file for `kafka-reassign-partitions.sh`.
+
+mod min_isr;
+mod steps;
+mod volume;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{ArgGroup, Args};
+use klamm_client::leadership::read_view;
+use klamm_plan::{
+    Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
+};
+use serde::Serialize;
+
+use self::steps::Procedure;
+use self::volume::Volume;
+use super::ReassignmentsArgs;
+use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
+use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
+use crate::ui::errors::{Problem, plan_problem};
+use crate::ui::escape::json_line;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::number::{between, node_id};
+use crate::ui::output::{Output, show};
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::TopicArg;
+use crate::ui::table::{abridged, plural};
+
+const NO_FILE: &str = "no reassignment was generated";
+/// The number of partitions that an error names for each obstacle.
+const MAX_NAMED: usize = 50;
+/// The number of metadata records that Apache Kafka's controller allows for one request.
+const MAX_CHANGES: usize = 10_000;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Generating")]
+#[command(group = ArgGroup::new("goal").multiple(true))]
+#[group(conflicts_with_all = ["cancel", "stuck", "dry_run", "yes", "wait", "output"])]
+pub(super) struct GenerateArgs {
+    /// Print a file for kafka-reassign-partitions.sh, without changing the cluster.
+    ///
+    /// Standard error shows the bytes that each broker will receive, and the commands that execute
+    /// the file under a throttle.
+    #[arg(long, requires = "goal")]
+    pub(super) generate: bool,
+
+    /// Add replicas to the partitions that have fewer than this; requires --topic or --all.
+    #[arg(long, value_name = "N", value_parser = between(1, i16::MAX as usize))]
+    #[arg(group = "goal", requires = "generate")]
+    replication_factor: Option<usize>,
+
+    /// Replace the replicas of this broker; may be repeated.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    #[arg(group = "goal", requires = "generate")]
+    remove_broker: Vec<BrokerId>,
+
+    /// Leave out topics that match this name or pattern; may be repeated.
+    #[arg(long, value_name = "PATTERN", requires = "generate")]
+    exclude_topic: Vec<TopicArg>,
+
+    /// The replication throttle in the printed commands, in bytes per second for each broker.
+    #[arg(long, value_name = "BYTES", value_parser = between(1, i64::MAX))]
+    #[arg(default_value = "50000000", requires = "generate")]
+    throttle: i64,
+}
+
+/// Apache Kafka's reassignment file.
+#[derive(Serialize)]
+struct File<'a> {
+    version: u8,
+    partitions: Vec<Entry<'a>>,
+}
+
+#[derive(Serialize)]
+struct Entry<'a> {
+    topic: &'a str,
+    partition: i32,
+    replicas: Vec<i32>,
+}
+
+pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
+    if args.placement.replication_factor.is_some() && args.topic.is_empty() && !args.all {
+        return Err(
+            Problem::misuse("--replication-factor requires --topic or --all")
+                .next("run 'klamm check' to list the topics with too few replicas"),
+        );
+    }
+    let target = broker_target(&args.connection, out)?;
+    let (assignments, instructions) = block_on(async {
+        let result = Interrupt::new().race(generate(args, &target, out)).await;
+        result.map_err(|by| Problem::interrupted(by, NO_FILE))?
+    })?;
+    let entries = assignments.iter().map(|it| Entry {
+        topic: &it.partition.0,
+        partition: it.partition.1,
+        replicas: it.replicas.iter().map(|id| id.0).collect(),
+    });
+    let file = File {
+        version: 1,
+        partitions: entries.collect(),
+    };
+    show(&json_line(&file), out)?;
+    out.talk(instructions.trim_end());
+    Ok(Exit::Done)
+}
+
+/// Returns the new replica lists, and the text for standard error.
+async fn generate(
+    args: &ReassignmentsArgs,
+    target: &Target,
+    out: &Output,
+) -> Result<(Vec<Assignment>, String), Problem> {
+    let admin = target.connect().await?;
+    let view = read_view(&admin, Default::default()).await;
+    let mut view = view.map_err(read_problem)?;
+    let assignments = place(args, &view, out)?;
+    let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
+    args.strict.enforce(&view.unverified, out)?;
+    if assignments.is_empty() {
+        let text = "nothing to execute: the selected partitions already have the requested \
+                    replicas, or are being reassigned to them";
+        return Ok((assignments, text.to_owned()));
+    }
+    let volume = Volume::new(&view, &assignments);
+    volume.require_space()?;
+    if assignments.len() > MAX_CHANGES {
+        out.warn(&format!(
+            "Apache Kafka's controller accepts at most {MAX_CHANGES} partitions in one request; \
+             generate and execute smaller files in turn, with --topic"
+        ));
+    }
+    let procedure = Procedure {
+        view: &view,
+        assignments: &assignments,
+        overrides: &overrides,
+        throttle: args.placement.throttle,
+        flags: &connection_flags(&args.connection, target),
+    };
+    let (look, partitions) = (out.talk_look(), plural(assignments.len(), "partition"));
+    let text = format!(
+        "{}\n{partitions} to reassign; the cluster is unchanged. Next steps:\n{}",
+        volume.table(look),
+        procedure.render(look)
+    );
+    Ok((assignments, text))
+}
+
+fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assignment>, Problem> {
+    let mut options = PlacementOptions::default();
+    options.replication_factor = args.placement.replication_factor.unwrap_or_default();
+    options.remove.extend(&args.placement.remove_broker);
+    view.require_nodes(&options.remove).map_err(plan_problem)?;
+    validate_selection(args, view)?;
+    let excluded = &args.placement.exclude_topic;
+    warn_if_unmatched(view, excluded, out);
+    for (&id, broker) in &view.brokers {
+        if !view.accepts_replicas(id) && !options.remove.contains(&id) {
+            let state = if view.is_cordoned(id) {
+                "cordoned"
+            } else {
+                broker.status.name()
+            };
+            out.warn(&format!("broker {id} gets no new replicas: it is {state}"));
+        }
+    }
+    let is_selected = |name: &str, index| {
+        args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))
+    };
+    place_replicas(view, &options, is_selected).map_err(refusal)
+}
+
+/// Fails if a selected topic or partition does not exist, or if a topic that is selected by name
+/// could only reach the replication factor by losing replicas.
+fn validate_selection(args: &ReassignmentsArgs, view: &View) -> Result<(), Problem> {
+    for arg in &args.topic {
+        if !view.topic_names().any(|name| arg.matches(name)) {
+            return Err(no_topic_matches(arg));
+        }
+    }
+    for (name, topic) in &view.cluster.topics {
+        let Some(arg) = args.topic.iter().find(|it| it.matches(name)) else {
+            continue;
+        };
+        if let Some(PartitionSet::Numbers(numbers)) = &args.partition
+            && let Some(index) =
+                (numbers.iter()).find(|&&it| view.cluster.partition(name, it).is_none())
+        {
+            return Err(
+                Problem::failure(format!("partition {name}-{index} does not exist"))
+                    .next("list partitions with 'klamm leaders --partitions'"),
+            );
+        }
+        let selected =
+            (topic.partitions.iter()).filter(|it| args.selects(name, it.index) && !it.reassigning);
+        if let (TopicArg::Name(_), Some(factor)) = (arg, args.placement.replication_factor)
+            && let Some(current) = selected.map(|it| it.replicas.len()).min()
+            && current > factor
+        {
+            return Err(Problem::failure(NO_FILE)
+                .because(format!("topic {name} has {current} replicas, and klamm never lowers a replication factor"))
+                .next("leave the topic out, or choose a higher factor"));
+        }
+    }
+    Ok(())
+}
+
+fn refusal(obstacles: BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> Problem {
+    let causes = obstacles.iter().map(|(obstacle, partitions)| {
+        let names = partitions
+            .iter()
+            .map(|(name, index)| format!("{name}-{index}"));
+        format!("{obstacle}: {}", abridged(names, MAX_NAMED))
+    });
+    let steps = obstacles.keys().map(|obstacle| match obstacle {
+        PlacementObstacle::NoLeader => "bring the leaders back as 'klamm check' advises".to_owned(),
+        PlacementObstacle::Reassigning => {
+            "run 'klamm reassignments', and wait for those reassignments or cancel them".to_owned()
+        }
+        PlacementObstacle::AbsentReplica(id) => {
+            format!("start broker {id}, or add --remove-broker {id} if it is lost for good")
+        }
+        PlacementObstacle::CordonedReplica(id) => {
+            format!("uncordon broker {id}, or add --remove-broker {id}")
+        }
+        PlacementObstacle::TooFewBrokers(_) => "add or repair brokers".to_owned(),
+        _ => "grant DESCRIBE on the topics".to_owned(),
+    });
+    let mut steps = Vec::from_iter(steps);
+    steps.dedup();
+    steps.push("--exclude-topic leaves a topic out instead".to_owned());
+    Problem::failure(NO_FILE)
+        .because(Vec::from_iter(causes).join("\n"))
+        .next(steps.join("; "))
+}
