@@ -1,0 +1,102 @@
+//! Follows the printed commands that add replicas, while a producer writes.
+
+use std::fs::{self, File};
+use std::time::Instant;
+
+use klamm_harness::{Cluster, Process};
+
+use crate::{check, klamm, start_producer, stop_producer};
+
+const CONFIGS: &str = "kafka.admin.ConfigCommand";
+const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
+
+pub(crate) fn single_replica(cluster: &mut Cluster) {
+    // The first topic inherits a min ISR of 2.
+    cluster.create_topic("audit", &[&[1], &[2], &[3]], &[]);
+    cluster.create_topic("own", &[&[1]], &[("min.insync.replicas", "2")]);
+    start_producer(cluster, "audit", 10, 1_000);
+    let refused = klamm(cluster, &["roll", "--dry-run"]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    follow_advice(cluster);
+    roll(cluster);
+    stop_producer(cluster, "audit");
+}
+
+pub(crate) fn destroyed_broker(cluster: &mut Cluster) {
+    cluster.join(4);
+    cluster.create_topic("orders", &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[]);
+    start_producer(cluster, "orders", 10, 1_000);
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+    cluster.wait_for_brokers(&[1, 2, 4]);
+    follow_advice(cluster);
+    let report = check(cluster, &["--strict"]);
+    assert_eq!(report["verdict"], "safe", "{report}");
+    stop_producer(cluster, "orders");
+}
+
+/// Runs the commands that `klamm check` prints. They must leave no configuration behind.
+fn follow_advice(cluster: &Cluster) {
+    let before = dynamic_configs(cluster);
+    let report = klamm(cluster, &["check"]).output().unwrap();
+    follow(cluster, &report.stdout);
+    cluster.wait("the original configs", || {
+        dynamic_configs(cluster) == before
+    });
+}
+
+/// Runs the commands in `output`, and those that they print in turn.
+fn follow(cluster: &Cluster, output: &[u8]) {
+    let tool = |class, args: &[&str]| {
+        let (status, output) = cluster.offline_tool(class, args);
+        assert_eq!(status, 0, "{args:?}: {output}");
+    };
+    for line in str::from_utf8(output).unwrap().lines() {
+        let words = Vec::from_iter(line.split(' ').map(|word| word.trim_matches('\'')));
+        let started = Instant::now();
+        match words.strip_prefix(&[""; 4]).unwrap_or_default() {
+            ["kafka-configs.sh", args @ ..] => tool(CONFIGS, args),
+            ["kafka-reassign-partitions.sh", args @ ..] => tool(REASSIGN, args),
+            ["klamm", args @ .., ">", file] => {
+                let file = File::create(cluster.dir().join(file)).unwrap();
+                let output = klamm(cluster, args).stdout(file).output().unwrap();
+                assert!(output.status.success(), "{line}: {output:?}");
+                follow(cluster, &output.stderr);
+            }
+            ["klamm", args @ ..] => assert!(klamm(cluster, args).status().unwrap().success()),
+            _ => continue,
+        }
+        println!("{line} ({:.1?})", started.elapsed());
+    }
+}
+
+fn dynamic_configs(cluster: &Cluster) -> Vec<String> {
+    let mut lines = Vec::new();
+    for kind in ["topics", "brokers"] {
+        let (status, output) = cluster.tool(CONFIGS, &["--describe", "--entity-type", kind]);
+        assert!(
+            status == 0 && output.contains("Dynamic configs"),
+            "{output}"
+        );
+        let settings = output.lines().filter(|line| line.contains("sensitive="));
+        lines.extend(settings.map(str::to_owned));
+    }
+    lines.sort();
+    lines
+}
+
+/// Rolls the brokers. The restart command creates a file, which this thread deletes once it has
+/// restarted the node.
+fn roll(cluster: &Cluster) {
+    let restart = "f=restart-$KLAMM_NODE_ID; touch $f; while [ -e $f ]; do sleep 0.1; done";
+    let mut command = klamm(cluster, &["roll", "--yes", "--plan", "roll.json"]);
+    let mut roll = Process::spawn(command.args(["--settle", "1s", "--restart", restart]));
+    for id in 1..=3 {
+        let request = cluster.dir().join(format!("restart-{id}"));
+        cluster.wait("a restart request", || request.exists());
+        cluster.stop(id);
+        cluster.restart(id);
+        fs::remove_file(request).unwrap();
+    }
+    assert!(roll.0.wait().unwrap().success());
+}
