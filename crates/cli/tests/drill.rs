@@ -81,6 +81,7 @@ async fn drill_fails_over_without_losing_records_for_every_fault_type() {
         );
         let page = std::fs::read_to_string(page).expect("HTML report should be readable");
         assert!(page.contains(description), "{page}");
+        assert_eq!(page.contains("shortened for tests"), fault != "controller");
     };
     tokio::join!(
         drill("freeze", "was frozen"),

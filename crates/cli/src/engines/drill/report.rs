@@ -182,6 +182,11 @@ impl Report {
                 in_sync_again.as_millis()
             );
             lines.push(("new leaders", known));
+            if outage.fault.hangs_requests() {
+                let note =
+                    "shortened for tests; by default, a controller waits for the 9 s session";
+                lines.push(("timeouts", note.to_owned()));
+            }
         }
         lines
     }
