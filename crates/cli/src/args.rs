@@ -1,6 +1,8 @@
 //! The command table.
 
-use clap::{Parser, Subcommand};
+mod help;
+
+use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::apply::ApplyArgs;
 use crate::commands::balance::BalanceArgs;
@@ -28,6 +30,11 @@ use crate::commands::up::UpArgs;
 /// Maximum width of help text.
 const HELP_WIDTH: usize = 100;
 
+/// Returns the definition of the command line, with its complete help.
+pub(crate) fn command() -> clap::Command {
+    help::annotate(Cli::command())
+}
+
 /// Inspect and move partition leadership in Kafka clusters.
 #[derive(Debug, Parser)]
 #[command(
@@ -40,6 +47,9 @@ Examples:
   klamm leaders --bootstrap-server kafka-1:9092
   klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
       --all-topic-partitions
+
+'klamm help COMMAND' describes a command. Paths that begin with docs/ refer to
+the manual, which the archive installs in share/doc/klamm.
 
 Exit status: 0 success, 1 failure, 2 invalid usage, 130 interrupted."
 )]

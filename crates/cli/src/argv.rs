@@ -2,13 +2,13 @@
 
 use std::ffi::OsString;
 
-use clap::{Command, CommandFactory, FromArgMatches};
+use clap::{Command, FromArgMatches};
 
-use crate::args::Cli;
+use crate::args::{self, Cli};
 
 /// Parses the process's arguments, which start with the program name.
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let root = Cli::command();
+    let root = args::command();
     let args = normalize(&root, args);
     Cli::from_arg_matches_mut(&mut root.try_get_matches_from(args)?)
 }
@@ -71,7 +71,7 @@ mod tests {
             ("k format -sg -c -", "k format -sg -c -"),
             ("k server -- -config", "k server -- -config"),
         ] {
-            let args = normalize(&Cli::command(), input.split(' ').map(OsString::from));
+            let args = normalize(&args::command(), input.split(' ').map(OsString::from));
             assert_eq!(args, Vec::from_iter(expected.split(' ')));
         }
     }

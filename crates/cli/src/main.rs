@@ -10,9 +10,7 @@ mod ui;
 
 use std::process::ExitCode;
 
-use clap::CommandFactory;
-
-use crate::args::{Cli, Command};
+use crate::args::Command;
 use crate::ui::exit::Exit;
 use crate::ui::logging;
 use crate::ui::output::Output;
@@ -57,8 +55,8 @@ fn main() -> ExitCode {
         Command::Drill(args) => commands::drill::run(args, &out),
         Command::History(args) => commands::history::run(args, &out),
         Command::Quorum(args) => commands::quorum::run(args, &out),
-        Command::Completions(args) => commands::pages::completions(args, Cli::command(), &out),
-        Command::Man(args) => commands::pages::man(args, Cli::command(), &out),
+        Command::Completions(args) => commands::pages::completions(args, args::command(), &out),
+        Command::Man(args) => commands::pages::man(args, args::command(), &out),
     };
     logging::flush();
     match result {

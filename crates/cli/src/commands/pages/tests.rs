@@ -1,15 +1,15 @@
+use clap::ValueEnum;
 use clap::builder::StyledStr;
-use clap::{CommandFactory, ValueEnum};
 use expect_test::expect_file;
 
 use super::*;
-use crate::args::Cli;
+use crate::args;
 
 /// A fixed help width, so that snapshots do not depend on the terminal.
 const WIDTH: usize = 80;
 
 fn help(path: &[&str]) -> String {
-    let mut command = Cli::command().term_width(WIDTH);
+    let mut command = args::command().term_width(WIDTH);
     command.build();
     let mut found = &mut command;
     for name in path {
@@ -56,7 +56,7 @@ fn help_texts_match_the_golden_files() {
 
 #[test]
 fn man_pages_cover_every_command_and_match_the_golden_files() {
-    let pages = pages(Cli::command());
+    let pages = pages(args::command());
     let names: Vec<_> = pages.iter().map(|page| page.name.as_str()).collect();
     let commands = [
         "klamm",
@@ -114,14 +114,14 @@ fn subcommands_are_described_in_help_and_completions() {
         assert!(help.to_string().contains(description), "{line}: {help}");
     }
     // Once for `klamm man`, and once for `klamm help man`.
-    let script = super::completion_script(clap_complete::Shell::Fish, Cli::command());
+    let script = super::completion_script(clap_complete::Shell::Fish, args::command());
     assert_eq!(script.matches(description).count(), 2);
 }
 
 #[test]
 fn shell_completions_include_subcommand_flags() {
     for shell in clap_complete::Shell::value_variants() {
-        let text = super::completion_script(*shell, Cli::command());
+        let text = super::completion_script(*shell, args::command());
         for flag in [
             "path-to-json-file",
             "admin.config",
@@ -138,5 +138,5 @@ fn shell_completions_include_subcommand_flags() {
 
 #[test]
 fn clap_command_definition_is_valid() {
-    Cli::command().debug_assert();
+    args::command().debug_assert();
 }
