@@ -25,6 +25,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),
     ("klamm-net", &["klamm-protocol", "klamm-security"]),
     ("klamm-client", &["klamm-net", "klamm-config", "klamm-plan"]),
+    ("klamm-test-features", &["klamm-net", "klamm-log"]),
     ("klamm-testkit", &["klamm-net", "klamm-metadata"]),
     (
         "klamm-server",
@@ -68,6 +69,7 @@ const ASYNC: &[&str] = &[
     "klamm-server",
     "klamm-client",
     "klamm-cli",
+    "klamm-test-features",
     "klamm-testkit",
 ];
 
