@@ -28,6 +28,17 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
+  # The README's two commands. The other suites need Linux.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: brew install openssl@3
+      - run: cargo run --locked -- drill
+      - run: ulimit -n 10240 && cargo test --workspace --locked --no-fail-fast
+
   checks:
     runs-on: ubuntu-latest
     container: rust:1.95-trixie

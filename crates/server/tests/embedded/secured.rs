@@ -63,6 +63,10 @@ async fn embedded_cluster_with_tls_and_sasl_keeps_its_credentials_across_a_resta
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "needs the loopback address 127.0.0.2"
+)]
 async fn embedded_cluster_fails_to_start_if_its_certificate_does_not_cover_the_advertised_host() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder()
