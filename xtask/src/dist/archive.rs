@@ -13,6 +13,16 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/site-functions/_klamm"),
 ];
 const MANUAL: &str = "share/man/man1";
+/// The manual and the alert rules. They keep their paths, so that the links between them work.
+const DOCUMENTS: [&str; 7] = [
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "README.md",
+    "SECURITY.md",
+    "docs",
+    "monitoring",
+];
 const UNITS: [&str; 2] = ["klamm-controller.service", "klamm-guard.service"];
 
 /// The sources of an archive's files.
@@ -45,7 +55,12 @@ pub(super) fn build(contents: &Contents, staging: &Path, name: &str) -> Result<S
         let source = root.join("release").join(unit);
         copy(&source, &add(&format!("lib/systemd/system/{unit}"))?)?;
     }
-    for file in contents.licenses {
+    let documents = documents(root)?;
+    for file in documents
+        .iter()
+        .map(String::as_str)
+        .chain(contents.licenses.iter().copied())
+    {
         copy(&root.join(file), &add(&format!("share/doc/klamm/{file}"))?)?;
     }
     for (shell, path) in COMPLETIONS {
@@ -67,4 +82,33 @@ pub(super) fn build(contents: &Contents, staging: &Path, name: &str) -> Result<S
             .current_dir(staging),
     )?;
     Ok(archive)
+}
+
+/// Lists the files of [`DOCUMENTS`], relative to `root`, without the tests of the alert rules.
+fn documents(root: &Path) -> Result<Vec<String>, String> {
+    let (mut pending, mut files) = (Vec::from(DOCUMENTS.map(String::from)), Vec::new());
+    while let Some(path) = pending.pop() {
+        if root.join(&path).is_dir() {
+            let names = file_names(&root.join(&path))?;
+            pending.extend(names.iter().map(|name| format!("{path}/{name}")));
+        } else if !path.ends_with(".test.yml") {
+            files.push(path);
+        }
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_include_manual_and_alert_rules() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let files = documents(&root).unwrap();
+        assert!(files.iter().all(|file| root.join(file).is_file()));
+        let has = |path: &str| files.iter().any(|file| file == path);
+        assert!(has("docs/guides/guard.md") && has("monitoring/alerts.yml"));
+        assert!(!has("monitoring/alerts.test.yml"));
+    }
 }
