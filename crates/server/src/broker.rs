@@ -28,7 +28,9 @@ pub(crate) mod status;
 mod transactions;
 
 pub(crate) use apis::{ApiContext, AutoCreation, BrokerService, ClientFaults};
-pub use apis::{ClientFault, ClientFaultError, InjectedFault};
+pub use apis::{
+    ClientFault, ClientFaultError, FaultHit, FaultSelector, FaultTarget, InjectedFault,
+};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use groups::{Groups, start_groups};
 pub(crate) use lifecycle::Signals;

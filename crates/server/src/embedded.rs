@@ -11,6 +11,8 @@ mod faults;
 mod hosts;
 mod links;
 mod metadata;
+mod ports;
+mod records;
 mod security;
 mod topics;
 mod warnings;
@@ -26,6 +28,7 @@ use std::task::Poll;
 use klamm_config::Properties;
 use klamm_log::Fsync;
 use klamm_protocol::BrokerId;
+use tokio::net::TcpSocket;
 use tokio::sync::watch;
 
 use crate::broker::ClientFaults;
@@ -43,6 +46,7 @@ pub use coordinators::CoordinatorLocation;
 pub use elections::ElectionError;
 pub use error::EmbeddedError;
 pub use metadata::MetadataView;
+pub use records::{CommittedRecord, ReadTopicError, TopicReader};
 pub use topics::CreateTopicError;
 
 /// The node ID of the first controller. Further controllers get consecutive IDs. Broker IDs start
@@ -124,6 +128,7 @@ pub struct EmbeddedCluster {
     properties: String,
     warnings: Warnings,
     has_kafka_failover: bool,
+    has_startup_errors: bool,
     fsync: Fsync,
     /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,
@@ -142,6 +147,8 @@ struct Broker {
     /// The broker's listener port. If 0, a free port is chosen at the first start and kept across
     /// restarts.
     port: u16,
+    /// Holds the port while the broker is stopped.
+    reservation: Option<TcpSocket>,
     rack: Option<String>,
     is_paused: watch::Sender<bool>,
     client_faults: Arc<ClientFaults>,
@@ -191,9 +198,7 @@ impl EmbeddedCluster {
 
     /// Restarts a stopped broker on its previous port and waits until it serves requests.
     pub async fn start_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
-        if self.has_kafka_failover {
-            self.wait_for_session_expiry(id).await?;
-        }
+        self.wait_for_session_expiry(id).await?;
         self.spawn_broker(id).await?;
         self.ready(id).await
     }
@@ -203,6 +208,7 @@ impl EmbeddedCluster {
     pub async fn stop_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.set_paused(id, false)?;
         let stopped = self.take_broker(id)?.stop().await;
+        self.reserve_broker_port(id);
         stopped.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
@@ -210,6 +216,7 @@ impl EmbeddedCluster {
     /// logs. A paused broker never handles the requests that arrived during the pause.
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
+        self.reserve_broker_port(id);
         self.mark_paused(id, false);
         Ok(())
     }
@@ -301,6 +308,13 @@ impl EmbeddedCluster {
         broker.node.take().ok_or(EmbeddedError::RunsNot(id))
     }
 
+    /// If another process has taken the port, the broker's next start reports it.
+    fn reserve_broker_port(&mut self, id: BrokerId) {
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            broker.reservation = ports::reserve(self.hosts.bind_address(broker.port)).ok();
+        }
+    }
+
     /// Starts a broker without waiting until it is ready.
     async fn spawn_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let properties = self.broker_properties(id)?;
@@ -319,7 +333,9 @@ impl EmbeddedCluster {
             connector: self.links.connector(id, Network::TCP),
             is_paused: Some(broker.is_paused.subscribe()),
             client_faults: Some(Arc::clone(&broker.client_faults)),
+            has_startup_errors: self.has_startup_errors,
         };
+        let _reservation = ports::take_for_start(&mut broker.reservation);
         let started = BrokerNode::start_on(settings, network, workers, self.fsync).await;
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
         broker.port = node.addresses()[0].port();
@@ -403,6 +419,7 @@ impl Broker {
     fn new(port: u16, rack: Option<String>) -> Self {
         Self {
             port,
+            reservation: None,
             rack,
             client_faults: Arc::default(),
             is_paused: watch::Sender::new(false),

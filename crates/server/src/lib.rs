@@ -39,12 +39,13 @@ pub mod settings;
 
 pub use broker::replicas::OpenError;
 pub use broker::{
-    ClientFault, ClientFaultError, InjectedFault, LifecycleError, UnsupportedFeature,
+    ClientFault, ClientFaultError, FaultHit, FaultSelector, FaultTarget, InjectedFault,
+    LifecycleError, UnsupportedFeature,
 };
 pub use controller::Fatal;
 pub use embedded::{
-    CoordinatorLocation, CreateTopicError, ElectionError, EmbeddedCluster, EmbeddedClusterBuilder,
-    EmbeddedError, MetadataView,
+    CommittedRecord, CoordinatorLocation, CreateTopicError, ElectionError, EmbeddedCluster,
+    EmbeddedClusterBuilder, EmbeddedError, MetadataView, ReadTopicError, TopicReader,
 };
 pub use metrics::count_dropped_log_line;
 pub use node::{BrokerFatal, BrokerNode, ControllerNode, ServerFatal, ServerNode, StartError};

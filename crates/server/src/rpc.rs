@@ -24,8 +24,8 @@ pub(crate) use accounts::{Account, AccountQuery};
 pub(crate) use authorizer::{Access, Authorizer};
 pub(crate) use client::Client;
 pub(crate) use dispatch::{
-    Authorization, RequestError, RequestResult, ResponseFuture, Route, decode, dispatch, encode,
-    encode_around, is_forwardable, respond,
+    Authorization, RequestError, RequestLabel, RequestResult, ResponseFuture, Route, decode,
+    dispatch, encode, encode_around, is_forwardable, respond,
 };
 pub(crate) use error_response::ErrorResponse;
 pub(crate) use handshake::{NodeVersions, reject_sasl};

@@ -24,8 +24,8 @@ mod tokens;
 mod transactions;
 mod versions;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use klamm_controller::DelegationTokenConfig;
@@ -37,15 +37,17 @@ use super::replicas::Replicas;
 use super::{ControllerChannel, Groups, Published, Transactions};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
-    Account, AccountQuery, Authorization, Authorizer, Origin, RequestResult, Route, Service,
-    dispatch, reject_sasl,
+    Account, AccountQuery, Authorization, Authorizer, Origin, RequestLabel, RequestResult, Route,
+    Service, dispatch, reject_sasl,
 };
 use crate::settings::{BrokerSettings, StoreValidator};
 use alter_configs::validated;
 pub(crate) use auto_creation::AutoCreation;
 use call::{Call, local, on_cluster};
 pub(crate) use client_faults::ClientFaults;
-pub use client_faults::{ClientFault, ClientFaultError, InjectedFault};
+pub use client_faults::{
+    ClientFault, ClientFaultError, FaultHit, FaultSelector, FaultTarget, InjectedFault,
+};
 use forward::{forwarded, forwarded_and_awaited};
 
 /// Every API of a broker listener, sorted by key.
@@ -135,6 +137,8 @@ pub(crate) struct ApiContext {
     pub(crate) forwarding: ControllerChannel,
     /// `None` outside an embedded cluster.
     pub(crate) client_faults: Option<Arc<ClientFaults>>,
+    /// Whether requests fail instead of waiting for an auto-created topic or a new coordinator.
+    pub(crate) has_startup_errors: bool,
 }
 
 impl ApiContext {
@@ -159,32 +163,19 @@ impl BrokerService {
         }
     }
 
-    /// The client faults, if any is active for the connection with this source address.
-    fn faults(&self, source: SocketAddr) -> Option<&ClientFaults> {
-        let faults = self.0.client_faults.as_deref();
-        faults.filter(|it| it.affect(source))
+    async fn dispatch(&self, origin: Origin, frame: Bytes) -> RequestResult {
+        let call = |version, authorization| self.call(origin, version, authorization);
+        dispatch(ROUTES, frame, call).await
     }
 }
 
 impl Service for BrokerService {
     async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
-        // Faults are boxed, to keep the future of an ordinary request small.
-        let peer = origin.peer.address;
-        let faults = || self.faults(peer);
-        if let Some(faults) = faults()
-            && let Some(result) = Box::pin(faults.on_request(self, &origin, &frame)).await
-        {
-            return result;
+        match &self.0.client_faults {
+            // Boxed, to keep the future small outside an embedded cluster.
+            Some(faults) => Box::pin(faults.serve(self, origin, frame)).await,
+            None => self.dispatch(origin, frame).await,
         }
-        let api = frame
-            .first_chunk()
-            .map(|key| ApiKey(i16::from_be_bytes(*key)));
-        let call = |version, authorization| self.call(origin, version, authorization);
-        let response = dispatch(ROUTES, frame, call).await?;
-        if let (Some(faults), Some(api), Some(_)) = (faults(), api, &response) {
-            Box::pin(faults.on_response(api)).await?;
-        }
-        Ok(response)
     }
 
     /// As in Apache Kafka, a write takes effect even if its client has timed out. A long poll has
@@ -193,10 +184,17 @@ impl Service for BrokerService {
         !frame.starts_with(&ApiKey::FETCH.0.to_be_bytes())
     }
 
-    async fn wait_while_cut(&self, origin: &Origin) -> bool {
-        match self.faults(origin.peer.address) {
-            Some(faults) => Box::pin(faults.wait_while_cut()).await,
+    async fn wait_while_cut(&self, origin: &Origin, request: &RequestLabel) -> bool {
+        let faults = self.0.client_faults.as_deref();
+        match faults.filter(|it| it.affect(origin.peer.address)) {
+            Some(faults) => Box::pin(faults.wait_while_cut(request)).await,
             None => false,
+        }
+    }
+
+    fn held_by_pause(&self) {
+        if let Some(faults) = &self.0.client_faults {
+            faults.held_by_pause.fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -48,6 +48,7 @@ pub struct EmbeddedClusterBuilder {
     dir: Option<PathBuf>,
     fsync: Fsync,
     has_kafka_failover: bool,
+    has_startup_errors: bool,
     racks: Vec<String>,
     properties: Vec<(String, String)>,
 }
@@ -63,6 +64,7 @@ impl Default for EmbeddedClusterBuilder {
             dir: None,
             fsync: Fsync::Enabled,
             has_kafka_failover: false,
+            has_startup_errors: false,
             racks: Vec::new(),
             properties: Vec::new(),
         }
@@ -142,6 +144,15 @@ impl EmbeddedClusterBuilder {
         self
     }
 
+    /// Makes the brokers return Apache Kafka's first errors instead of waiting:
+    /// `UNKNOWN_TOPIC_OR_PARTITION` for the Metadata request that auto-creates a topic, and
+    /// `COORDINATOR_NOT_AVAILABLE` until a coordinator's internal topic exists.
+    #[must_use]
+    pub fn startup_errors(mut self) -> Self {
+        self.has_startup_errors = true;
+        self
+    }
+
     /// Sets `broker.rack` of each broker, in the order of their IDs.
     #[must_use]
     pub fn racks(mut self, racks: impl IntoIterator<Item = impl Into<String>>) -> Self {
@@ -185,6 +196,7 @@ impl EmbeddedClusterBuilder {
             properties: lines(&self.properties_with_defaults())?,
             warnings: Warnings::default(),
             has_kafka_failover: self.has_kafka_failover,
+            has_startup_errors: self.has_startup_errors,
             controllers: BTreeMap::new(),
             brokers,
             hosts: self.hosts.clone(),

@@ -12,15 +12,14 @@ use klamm_net::ServerAddress;
 use klamm_protocol::{BrokerId, Offset};
 use tokio::net::TcpSocket;
 
-use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, failover};
+use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, failover, ports};
 use crate::node::{ControllerNode, Network};
 use crate::settings::ControllerSettings;
 
 #[derive(Debug)]
 pub(super) struct Controller {
     port: u16,
-    /// A socket that reserves the controller's port while the controller is stopped. The socket is
-    /// bound but not listening, so connections are refused.
+    /// Holds the port while the controller is stopped.
     reservation: Option<TcpSocket>,
     pub(super) node: Option<ControllerNode>,
 }
@@ -48,10 +47,7 @@ impl Controller {
 }
 
 fn reserve_port(port: u16) -> io::Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
-    Ok(socket)
+    ports::reserve((Ipv4Addr::LOCALHOST, port).into())
 }
 
 impl EmbeddedCluster {
@@ -111,9 +107,7 @@ impl EmbeddedCluster {
         self.warnings.of_controllers.get_or_insert(warnings);
         let fsync = self.fsync;
         let controller = self.controller(id)?;
-        // Only Linux lets the listener bind a port that is still reserved.
-        let reservation = controller.reservation.take();
-        let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
+        let _reservation = ports::take_for_start(&mut controller.reservation);
         let started = ControllerNode::start_with_connector(settings, connector, fsync).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
         Ok(())

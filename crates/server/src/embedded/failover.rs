@@ -26,18 +26,25 @@ const MIN_STALL_MS: i32 = 4_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl EmbeddedCluster {
+    /// Whether [`start_broker`](Self::start_broker) would now wait for the broker's old session to
+    /// expire, as it does with [Kafka's failover](super::EmbeddedClusterBuilder::kafka_failover).
+    pub async fn is_restart_delayed(&self, id: BrokerId) -> bool {
+        let is_stopped = self.brokers.get(&id).is_some_and(|it| it.node.is_none());
+        // Without a quorum, the start fails anyway.
+        self.has_kafka_failover
+            && is_stopped
+            && self.reaches_quorum(id)
+            && !self.is_fenced_by_controller(id).await
+    }
+
     /// Delays the restart of a broker until it is fenced. Apache Kafka rejects its registration
     /// until the old session expires, whereas klamm's controller would accept it at once.
     ///
     /// Only the active controller knows when that is, because each new one renews all sessions.
     pub(super) async fn wait_for_session_expiry(&self, id: BrokerId) -> Result<(), EmbeddedError> {
         let session = session_ms(&self.broker_properties(id)?);
-        // The start then fails anyway.
-        if self.is_running_broker(id) || !self.reaches_quorum(id) {
-            return Ok(());
-        }
         let fenced = async {
-            while !self.is_fenced_by_controller(id).await {
+            while self.is_restart_delayed(id).await {
                 sleep(POLL_INTERVAL).await;
             }
         };

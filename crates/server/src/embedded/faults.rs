@@ -1,11 +1,13 @@
 //! The faults that leave a node running: pauses, network partitions, stalled disks, and faults
 //! between a broker and its clients.
 
+use std::sync::atomic::Ordering;
+
 use klamm_protocol::BrokerId;
 
 use super::{EmbeddedCluster, EmbeddedError};
 use crate::broker::replicas::DiskStall;
-use crate::broker::{ClientFault, ClientFaultError, InjectedFault};
+use crate::broker::{ClientFault, ClientFaultError, FaultSelector, InjectedFault};
 use crate::node::BrokerNode;
 
 impl EmbeddedCluster {
@@ -44,6 +46,15 @@ impl EmbeddedCluster {
     /// Whether `id` is a broker whose data disk is stalled.
     pub fn is_disk_stalled(&self, id: BrokerId) -> bool {
         self.disk_stall(id).is_ok_and(DiskStall::is_active)
+    }
+
+    /// How many times a pause or a disk stall has held up a running broker's work. For klamm's own
+    /// tests; not a stable API.
+    #[doc(hidden)]
+    pub fn hold_count(&self, id: BrokerId) -> Result<u64, EmbeddedError> {
+        let stalled = &self.disk_stall(id)?.held;
+        let paused = &self.brokers[&id].client_faults.held_by_pause;
+        Ok(stalled.load(Ordering::Relaxed) + paused.load(Ordering::Relaxed))
     }
 
     /// Partitions the network between two nodes, brokers or controllers. Clients still reach both.
@@ -86,11 +97,22 @@ impl EmbeddedCluster {
         id: BrokerId,
         fault: ClientFault,
     ) -> Result<InjectedFault, ClientFaultError> {
+        self.inject_client_fault_for(id, fault, FaultSelector::default())
+    }
+
+    /// Like [`inject_client_fault`](Self::inject_client_fault), for the selected requests only. A
+    /// delay replaces the previous delay with the same selector.
+    pub fn inject_client_fault_for(
+        &mut self,
+        id: BrokerId,
+        fault: ClientFault,
+        selector: FaultSelector,
+    ) -> Result<InjectedFault, ClientFaultError> {
         let broker = self
             .brokers
             .get(&id)
             .ok_or(ClientFaultError::UnknownBroker(id))?;
-        broker.client_faults.inject(fault)
+        broker.client_faults.inject(id, fault, selector)
     }
 
     /// Ends all faults between a broker and its clients. Pending requests and responses are
@@ -125,7 +147,7 @@ impl EmbeddedCluster {
         self.running_broker(id).map(BrokerNode::disk_stall)
     }
 
-    fn running_broker(&self, id: BrokerId) -> Result<&BrokerNode, EmbeddedError> {
+    pub(super) fn running_broker(&self, id: BrokerId) -> Result<&BrokerNode, EmbeddedError> {
         let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
         broker.node.as_ref().ok_or(EmbeddedError::RunsNot(id))
     }

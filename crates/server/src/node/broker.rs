@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use super::StartError;
 use super::dirs::LockedDirs;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
-use crate::broker::replicas::DiskStall;
+use crate::broker::replicas::{DiskStall, Replicas};
 use crate::broker::{ControllerChannel, Published};
 use crate::node::setup::unusable_configs;
 use crate::os::joined;
@@ -203,6 +203,10 @@ impl BrokerNode {
     /// Subscribes to this broker's metadata.
     pub(crate) fn published(&self) -> watch::Receiver<Published> {
         self.components.published.clone()
+    }
+
+    pub(crate) fn replicas(&self) -> &Replicas {
+        &self.components.replicas
     }
 
     pub(crate) fn disk_stall(&self) -> &DiskStall {

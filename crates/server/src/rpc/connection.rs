@@ -25,7 +25,7 @@ use super::memory::{Account, HOLD_TIMEOUT, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, WriteError};
 use super::sasl::{Authenticator, Failure};
 use super::write_timeout::WriteTimeout;
-use super::{Origin, RequestError, Service};
+use super::{Origin, RequestError, RequestLabel, Service};
 use crate::os::or_pending;
 use crate::settings::ConnectionSettings;
 
@@ -159,23 +159,24 @@ impl<S: Service> Connection<S> {
                         Err(reason) => return reason,
                     }
                 }
-                self.wait_until_reachable().await;
+                let label = RequestLabel::of(&request.frame);
+                self.wait_until_reachable(&label).await;
                 must_finish = self.service.finishes_after_disconnect(&request.frame);
                 let origin = origin.clone();
                 in_progress = Some(Box::pin(async move {
                     let _reservation = request.reservation;
-                    self.service.serve(origin, request.frame).await
+                    (self.service.serve(origin, request.frame).await, label)
                 }));
             }
             let (is_idle, is_throttled) = (in_progress.is_none(), throttle.is_some());
             tokio::select! {
                 biased;
-                result = or_pending(in_progress.as_mut()) => {
+                (result, label) = or_pending(in_progress.as_mut()) => {
                     in_progress = None;
                     let Some(result) = result.transpose() else {
                         continue;
                     };
-                    self.wait_until_reachable().await;
+                    self.wait_until_reachable(&label).await;
                     let response = match result {
                         Ok(response) => response,
                         Err(RequestError::Close) => return CloseReason::Disconnected,
@@ -251,7 +252,7 @@ impl<S: Service> Connection<S> {
         frame: Bytes,
         write: &mut WriteTimeout<Writer>,
     ) -> Result<(), CloseReason> {
-        self.wait_until_reachable().await;
+        self.wait_until_reachable(&RequestLabel::of(&frame)).await;
         let (response, result) = match sasl.handle(&self.service, origin, frame).await {
             Ok(response) => (response, Ok(())),
             Err(Failure { reason, response }) => (
@@ -312,9 +313,11 @@ impl<S: Service> Connection<S> {
 
     /// Holds the connection while an embedded cluster cuts it off or pauses the node. The
     /// connection reads nothing meanwhile, so it does not notice a disconnect either.
-    async fn wait_until_reachable(&self) {
+    async fn wait_until_reachable(&self, request: &RequestLabel) {
         // Either fault can begin during the wait for the other.
-        while self.service.wait_while_cut(&self.origin).await || self.wait_while_paused().await {}
+        while self.service.wait_while_cut(&self.origin, request).await
+            || self.wait_while_paused().await
+        {}
     }
 
     /// Returns whether the node was paused and has been resumed.
@@ -322,6 +325,7 @@ impl<S: Service> Connection<S> {
         let Some(is_paused) = self.is_paused.as_ref().filter(|it| *it.borrow()) else {
             return false;
         };
+        self.service.held_by_pause();
         // Dropping the sender resumes the node too.
         let mut is_paused = is_paused.clone();
         is_paused.wait_for(|is_paused| !is_paused).await.is_ok()

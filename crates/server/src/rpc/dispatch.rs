@@ -10,7 +10,8 @@ use klamm_metadata::Operation;
 use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::wire::Gapped;
 use klamm_protocol::{
-    ApiKey, ApiVersion, DecodeError, EncodeError, ErrorCode, Request, Segments, VersionRange, frame,
+    ApiKey, ApiVersion, DecodeError, EncodeError, ErrorCode, Request, Segments, SmallString,
+    VersionRange, frame,
 };
 use thiserror::Error;
 
@@ -44,6 +45,28 @@ pub(crate) enum RequestError {
     /// The node is shutting down, or closing the connection is the only way to report a failure.
     #[error("the server closed the connection")]
     Close,
+}
+
+/// The header fields by which an injected fault selects and records a request.
+#[derive(Debug)]
+pub(crate) struct RequestLabel {
+    pub(crate) api: ApiKey,
+    /// Empty if the client id is null.
+    pub(crate) client_id: SmallString,
+}
+
+impl RequestLabel {
+    /// Reads a frame's header. The dispatcher reports a malformed one, so this does not fail.
+    pub(crate) fn of(frame: &Bytes) -> Self {
+        // Later header versions only append tagged fields.
+        let header = klamm_protocol::decode::<RequestHeader>(frame, 1);
+        let header = header.map(|it| it.value).unwrap_or_default();
+        Self {
+            api: ApiKey(header.request_api_key),
+            // A long id would share the frame's buffer, and keep it in memory.
+            client_id: header.client_id.as_deref().unwrap_or_default().into(),
+        }
+    }
 }
 
 /// How the requests of an API are authorized. Every [`Route`] must specify this.

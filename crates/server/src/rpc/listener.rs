@@ -14,8 +14,8 @@ use tokio::sync::watch;
 
 use super::connection::Connection;
 use super::{
-    Account, AccountQuery, Client, ConnectionId, Limits, ListenerRegistry, Peer, RequestMemory,
-    RequestResult,
+    Account, AccountQuery, Client, ConnectionId, Limits, ListenerRegistry, Peer, RequestLabel,
+    RequestMemory, RequestResult,
 };
 use crate::settings::ConnectionSettings;
 
@@ -44,9 +44,16 @@ pub(crate) trait Service: Clone + Send + Sync + 'static {
 
     /// Waits while an injected network partition separates the peer from this node. Returns whether
     /// there was one.
-    fn wait_while_cut(&self, _origin: &Origin) -> impl Future<Output = bool> + Send {
+    fn wait_while_cut(
+        &self,
+        _origin: &Origin,
+        _request: &RequestLabel,
+    ) -> impl Future<Output = bool> + Send {
         async { false }
     }
+
+    /// Called when a request or a response starts to wait because the node is paused.
+    fn held_by_pause(&self) {}
 
     /// Looks up the user or delegation token of a SCRAM login.
     fn account(&self, _query: AccountQuery) -> impl Future<Output = Option<Account>> + Send {

@@ -146,6 +146,24 @@ impl Response {
         self.last.into_bytes().slice(size_of::<i32>()..)
     }
 
+    /// Copies the response's header and body into memory, including its file regions.
+    pub(crate) async fn read_payload(&self) -> io::Result<Bytes> {
+        let mut frame = Vec::new();
+        for (before, region) in &self.parts {
+            frame.extend_from_slice(&before.clone().into_bytes());
+            let start = frame.len();
+            while frame.len() - start < region.len() {
+                let chunk = region.read(frame.len() - start, CHUNK_BYTES).await?;
+                if chunk.is_empty() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                frame.extend_from_slice(&chunk);
+            }
+        }
+        frame.extend_from_slice(&self.last.clone().into_bytes());
+        Ok(Bytes::from(frame).slice(size_of::<i32>()..))
+    }
+
     /// Writes the response. After an error the connection must be closed, because the frame is
     /// incomplete.
     ///

@@ -1,6 +1,6 @@
 //! Faults between a broker and its clients, with raw requests.
 
-use std::time::Duration;
+mod selectors;
 
 use klamm_client::{BrokerId, ErrorCode, ServerAddress};
 use klamm_protocol::frame::encode_request;
@@ -13,20 +13,18 @@ use klamm_server::{ClientFault, EmbeddedCluster, InjectedFault};
 use klamm_testkit::{Client, eventually};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::sleep;
 
 use super::TOPIC;
 
 const BROKER: BrokerId = BrokerId(1);
 /// The last version of Produce that identifies topics by name.
 const NAMED: i16 = 12;
-/// How long a broker gets to do what it must not do.
-const SETTLE: Duration = Duration::from_millis(100);
 
 /// One broker that is never fenced, with one partition.
 struct Fixture {
     cluster: EmbeddedCluster,
     address: ServerAddress,
+    faults: Vec<InjectedFault>,
 }
 
 impl Fixture {
@@ -36,11 +34,27 @@ impl Fixture {
         let cluster = builder.kafka_failover().start().await.unwrap();
         cluster.create_topic(TOPIC, 1, None).await.unwrap();
         let address = cluster.bootstrap_servers().parse().unwrap();
-        Self { cluster, address }
+        Self {
+            cluster,
+            address,
+            faults: Vec::new(),
+        }
     }
 
     fn inject(&mut self, fault: ClientFault) -> InjectedFault {
-        self.cluster.inject_client_fault(BROKER, fault).unwrap()
+        let injected = self.cluster.inject_client_fault(BROKER, fault).unwrap();
+        self.faults.push(injected.clone());
+        injected
+    }
+
+    /// How many times a cut, a pause or a disk stall has held a request.
+    fn holds(&self) -> u64 {
+        let hits: u64 = self.faults.iter().map(InjectedFault::hits).sum();
+        hits + self.cluster.hold_count(BROKER).unwrap()
+    }
+
+    async fn wait_for_holds(&self, count: u64) {
+        eventually("the held requests", async || self.holds() >= count).await;
     }
 
     fn heal(&mut self) {
@@ -160,10 +174,11 @@ async fn produce_delayed_by_an_injected_fault_is_appended_even_if_its_client_has
     let mut stored = 0;
     for [begin, end] in faults {
         begin(&mut fixture);
+        let holds = fixture.holds();
         for acks in [0, 1, -1] {
             fixture.produce_and_close(acks).await;
         }
-        sleep(SETTLE).await;
+        fixture.wait_for_holds(holds + 3).await;
         assert_eq!(fixture.stored(), stored);
         end(&mut fixture);
         stored += 3;
@@ -172,11 +187,12 @@ async fn produce_delayed_by_an_injected_fault_is_appended_even_if_its_client_has
     // The second fault begins while the first holds the request, and outlasts it.
     for [[begin, end], [begin_second, end_second]] in [[cut, pause], [pause, cut], [cut, stall]] {
         begin(&mut fixture);
+        let holds = fixture.holds();
         fixture.produce_and_close(1).await;
-        sleep(SETTLE).await;
+        fixture.wait_for_holds(holds + 1).await;
         begin_second(&mut fixture);
         end(&mut fixture);
-        sleep(SETTLE).await;
+        fixture.wait_for_holds(holds + 2).await;
         assert_eq!(fixture.stored(), stored);
         end_second(&mut fixture);
         stored += 1;

@@ -110,15 +110,20 @@ impl ApiContext {
     /// broker's metadata or to fail. The controller applies the ACLs and quotas of the client of
     /// `call`. Internal topics pass `None`, which uses this broker's own principal.
     pub(super) async fn auto_create(self: &Arc<Self>, names: &[&str], call: Option<&Call>) {
-        let topics = self.auto_creation.begin(names);
-        if !topics.is_empty() {
-            // A separate task outlives the wait and the client's connection.
-            tokio::spawn(Arc::clone(self).create_topics(topics, call.cloned()));
-        }
+        self.start_auto_create(names, call);
         let mut in_flight = self.auto_creation.in_flight.subscribe();
         let finished = in_flight.wait_for(|topics| !names.iter().any(|it| topics.contains(*it)));
         // After a timeout, the client retries.
         let _ = timeout(MAX_WAIT, finished).await;
+    }
+
+    /// Like [`Self::auto_create`], without the wait.
+    pub(super) fn start_auto_create(self: &Arc<Self>, names: &[&str], call: Option<&Call>) {
+        let topics = self.auto_creation.begin(names);
+        if !topics.is_empty() {
+            // A separate task outlives the request and the client's connection.
+            tokio::spawn(Arc::clone(self).create_topics(topics, call.cloned()));
+        }
     }
 
     async fn create_topics(self: Arc<Self>, topics: Vec<CreatableTopic>, call: Option<Call>) {

@@ -4,16 +4,17 @@
 //! sends the response. Connections from other nodes are exempt by their source address, because
 //! nodes use the same listener and APIs as clients.
 //!
-//! - A request is either failed or has its response dropped, whichever fault is older. Otherwise a
-//!   test would count a hit for an error that no client saw, or for a request that had no effect.
-//! - A cut holds the whole connection, so it also holds the client's disconnect. After the cut, the
-//!   broker handles a request that the client has given up on, as it would after TCP retransmitted
-//!   it. Such a request can be the hit of another fault.
-//! - An incremental Fetch request omits partitions, so the broker first resets the fetch session,
-//!   and fails the full request that follows.
+//! A cut holds the whole connection, so it also holds the client's disconnect. After the cut, the
+//! broker handles a request that the client has given up on, as it would after TCP retransmitted
+//! it. Such a request can be the hit of another fault.
 
 mod errors;
 mod failure;
+mod hit;
+mod interceptor;
+mod outcomes;
+mod selector;
+mod split;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -21,40 +22,44 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
-use klamm_protocol::frame::peek_request;
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use thiserror::Error;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
-use super::{BrokerService, ROUTES};
-use crate::rpc::{Origin, RequestError, RequestResult, Route};
-use failure::Failure;
+use super::ROUTES;
+use crate::rpc::{RequestLabel, Route};
+pub use hit::{FaultHit, FaultTarget};
+pub use selector::FaultSelector;
 
 /// The most active faults of one broker.
 const MAX_FAULTS: usize = 64;
+/// How many hits of a fault are recorded and logged. Later ones are only counted.
+const MAX_RECORDED_HITS: usize = 100;
 
-/// A fault between a broker and all of its clients.
+/// A fault between a broker and its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientFault {
-    /// Requests take effect, but their connections close instead of carrying the responses.
+    /// Requests take effect, but their connections close instead of carrying the responses. The
+    /// fault skips the requests that the broker refuses.
     DropResponses {
         /// Any API of the broker, except those of SASL. Produce with `acks=0` has no response.
         api: ApiKey,
-        /// The number of responses to drop.
+        /// The number of responses to drop, or [`Self::UNTIL_HEALED`].
         count: u32,
     },
-    /// Requests have no effect, and get an error for each of their topics or partitions.
+    /// Requests have no effect, and get an error for each of their topics or partitions. With a
+    /// [`FaultSelector`], the others are served, unless the error concerns the whole request.
     FailRequests {
-        /// Produce, Fetch, Metadata, OffsetCommit or EndTxn.
+        /// Produce, Fetch, ListOffsets, Metadata, FindCoordinator, JoinGroup, SyncGroup, Heartbeat,
+        /// ConsumerGroupHeartbeat, OffsetCommit, OffsetFetch, InitProducerId, TxnOffsetCommit or
+        /// EndTxn.
         api: ApiKey,
         /// An error that Apache Kafka returns for the API without any effect. The fault skips the
         /// requests that cannot get it, such as those with `acks=1` for `NOT_ENOUGH_REPLICAS`. An
         /// old request version gets Kafka's substitute for an error that it does not know.
         error: ErrorCode,
-        /// The number of requests to fail.
+        /// The number of requests to fail, or [`Self::UNTIL_HEALED`].
         count: u32,
     },
     /// Requests take effect at once, but each response is late. A connection's next request waits
@@ -86,8 +91,11 @@ pub struct InjectedFault(Arc<FaultState>);
 
 #[derive(Debug)]
 struct FaultState {
+    broker: BrokerId,
     fault: ClientFault,
+    selector: FaultSelector,
     hits: AtomicU64,
+    requests: Mutex<Vec<FaultHit>>,
     is_active: AtomicBool,
     /// Logs the first request that the fault skips.
     skipped: Once,
@@ -100,13 +108,29 @@ pub(crate) struct ClientFaults {
     active: watch::Sender<Vec<InjectedFault>>,
     /// The source addresses of the connections from other nodes.
     exempt: Mutex<HashSet<SocketAddr>>,
+    /// How many requests and responses have waited for a pause of the broker to end.
+    pub(crate) held_by_pause: AtomicU64,
 }
 
 impl ClientFault {
+    /// The `count` of a fault that does not end by itself.
+    pub const UNTIL_HEALED: u32 = u32::MAX;
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::DropResponses { .. } => "drop-responses",
+            Self::FailRequests { .. } => "fail-requests",
+            Self::DelayResponses(_) => "delay-responses",
+            Self::Cut => "cut-clients",
+        }
+    }
+
     /// The number of hits after which the fault ends by itself.
     fn count(self) -> Option<u32> {
         match self {
-            Self::DropResponses { count, .. } | Self::FailRequests { count, .. } => Some(count),
+            Self::DropResponses { count, .. } | Self::FailRequests { count, .. } => {
+                (count != Self::UNTIL_HEALED).then_some(count)
+            }
             Self::DelayResponses(_) | Self::Cut => None,
         }
     }
@@ -114,14 +138,13 @@ impl ClientFault {
     fn validate(self) -> Result<(), String> {
         match self {
             _ if self.count() == Some(0) => Err("the count must be at least 1".to_owned()),
-            Self::DropResponses { api, .. } => {
-                let is_sasl = matches!(api, ApiKey::SASL_HANDSHAKE | ApiKey::SASL_AUTHENTICATE);
-                match Route::find(ROUTES, api) {
-                    None => Err(format!("the broker does not serve {api}")),
-                    Some(_) if is_sasl => Err(format!("responses to {api} cannot be dropped")),
-                    Some(_) => Ok(()),
+            Self::DropResponses { api, .. } => match Route::find(ROUTES, api) {
+                None => Err(format!("the broker does not serve {api}")),
+                Some(_) if !outcomes::supports(api) => {
+                    Err(format!("responses to {api} cannot be dropped"))
                 }
-            }
+                Some(_) => Ok(()),
+            },
             Self::FailRequests { api, error, .. } => errors::validate(api, error),
             Self::DelayResponses(Duration::ZERO) => Err("the delay must be above 0".to_owned()),
             Self::DelayResponses(_) | Self::Cut => Ok(()),
@@ -135,6 +158,16 @@ impl InjectedFault {
         self.0.fault
     }
 
+    /// The requests that the fault is restricted to.
+    pub fn selector(&self) -> &FaultSelector {
+        &self.0.selector
+    }
+
+    /// The first 100 requests that the fault has hit.
+    pub fn requests(&self) -> Vec<FaultHit> {
+        lock(&self.0.requests).clone()
+    }
+
     /// How many requests the fault has hit so far.
     pub fn hits(&self) -> u64 {
         self.0.hits.load(Ordering::Acquire)
@@ -144,21 +177,48 @@ impl InjectedFault {
     pub fn is_active(&self) -> bool {
         self.0.is_active.load(Ordering::Acquire)
     }
+
+    fn record(&self, hit: FaultHit) {
+        let mut requests = lock(&self.0.requests);
+        if requests.len() < MAX_RECORDED_HITS {
+            tracing::info!(
+                broker = %self.0.broker,
+                fault = self.fault().name(),
+                api = hit.api.name(),
+                client_id = hit.client_id,
+                targets = Vec::from_iter(hit.targets.iter().map(ToString::to_string)).join(", "),
+                "client fault hit a request"
+            );
+            requests.push(hit);
+        }
+        self.0.hits.fetch_add(1, Ordering::Release);
+    }
 }
 
 impl ClientFaults {
-    /// Activates a fault. A delay replaces the previous delay.
-    pub(crate) fn inject(&self, fault: ClientFault) -> Result<InjectedFault, ClientFaultError> {
-        fault.validate().map_err(ClientFaultError::Invalid)?;
+    /// Activates a fault. A delay replaces the previous delay with the same selector.
+    pub(crate) fn inject(
+        &self,
+        broker: BrokerId,
+        fault: ClientFault,
+        selector: FaultSelector,
+    ) -> Result<InjectedFault, ClientFaultError> {
+        let validated = fault.validate().and_then(|()| selector.validate(fault));
+        validated.map_err(ClientFaultError::Invalid)?;
         let injected = InjectedFault(Arc::new(FaultState {
+            broker,
             fault,
+            selector,
+            requests: Mutex::default(),
             hits: AtomicU64::new(0),
             is_active: AtomicBool::new(true),
             skipped: Once::new(),
         }));
         let is_delay = |fault| matches!(fault, ClientFault::DelayResponses(_));
         let has_room = self.active.send_if_modified(|active| {
-            end_where(active, |old| is_delay(fault) && is_delay(old.fault()));
+            end_where(active, |old| {
+                is_delay(fault) && is_delay(old.fault()) && old.selector() == injected.selector()
+            });
             let has_room = active.len() < MAX_FAULTS;
             if has_room {
                 active.push(injected.clone());
@@ -181,95 +241,32 @@ impl ClientFaults {
     pub(crate) fn exempt(&self, source: SocketAddr) {
         // The form in which a listener reports it.
         let source = SocketAddr::new(source.ip().to_canonical(), source.port());
-        self.exempt_sources().insert(source);
+        lock(&self.exempt).insert(source);
     }
 
     /// Ends a connection's exemption, because a client may get its source address next.
     pub(super) fn on_close(&self, source: SocketAddr) {
-        self.exempt_sources().remove(&source);
+        lock(&self.exempt).remove(&source);
     }
 
     /// Ends the exemptions of a previous incarnation, which reports no closes if it is killed.
     pub(crate) fn on_start(&self) {
-        self.exempt_sources().clear();
+        lock(&self.exempt).clear();
     }
 
     /// Whether any fault is active for the connection with this source address.
     pub(super) fn affect(&self, source: SocketAddr) -> bool {
-        !self.active.borrow().is_empty() && !self.exempt_sources().contains(&source)
-    }
-
-    /// Applies the faults to a request. Returns the result that replaces the handler's, if any.
-    pub(super) async fn on_request(
-        &self,
-        service: &BrokerService,
-        origin: &Origin,
-        frame: &Bytes,
-    ) -> Option<RequestResult> {
-        // The dispatcher reports a request that cannot be served.
-        let api = peek_request(frame).ok()?;
-        let route = Route::find(ROUTES, api.key).filter(|it| it.versions.contains(api.version))?;
-        let call = service.call(origin.clone(), api.version, route.authorization);
-        for fault in self.snapshot() {
-            let error = match fault.fault() {
-                ClientFault::FailRequests { api, error, .. } if api == route.key => error,
-                ClientFault::DropResponses { api, .. }
-                    if api == route.key && failure::has_response(api, frame) =>
-                {
-                    return None;
-                }
-                _ => continue,
-            };
-            let response = match failure::build(&call, api.key, frame, error).await {
-                Ok(Failure::Hit(response)) if self.hit(&fault) => response,
-                Ok(Failure::Hit(_)) => continue,
-                Ok(Failure::SessionReset(response)) => Some(response),
-                Ok(Failure::Inapplicable) => {
-                    fault.0.skipped.call_once(|| {
-                        tracing::info!(%api, %error, "client fault skips the requests that Apache Kafka would not fail with its error");
-                    });
-                    continue;
-                }
-                Err(error) => return Some(Err(error)),
-            };
-            self.delay_response().await;
-            return Some(response.map(Some).ok_or(RequestError::Close));
-        }
-        None
-    }
-
-    /// Applies the faults to a handler's response. Returns when it may be sent, and fails if it is
-    /// dropped.
-    pub(super) async fn on_response(&self, api: ApiKey) -> Result<(), RequestError> {
-        for fault in self.snapshot() {
-            if matches!(fault.fault(), ClientFault::DropResponses { api: key, .. } if key == api)
-                && self.hit(&fault)
-            {
-                return Err(RequestError::Close);
-            }
-        }
-        self.delay_response().await;
-        Ok(())
+        !self.active.borrow().is_empty() && !lock(&self.exempt).contains(&source)
     }
 
     /// Holds a request or a response until the active cuts end. Returns whether there were any.
-    pub(super) async fn wait_while_cut(&self) -> bool {
-        let mut cuts = self.snapshot();
-        cuts.retain(|fault| fault.fault() == ClientFault::Cut && self.hit(fault));
+    pub(super) async fn wait_while_cut(&self, request: &RequestLabel) -> bool {
+        let mut cuts = self.active_for(&request.client_id);
+        cuts.retain(|fault| fault.fault() == ClientFault::Cut && self.hit(fault, request, &[]));
         for cut in &cuts {
             self.wait_until_ended(cut).await;
         }
         !cuts.is_empty()
-    }
-
-    async fn delay_response(&self) {
-        for fault in self.snapshot() {
-            if let ClientFault::DelayResponses(delay) = fault.fault()
-                && self.hit(&fault)
-            {
-                let _ = timeout(delay, self.wait_until_ended(&fault)).await;
-            }
-        }
     }
 
     async fn wait_until_ended(&self, fault: &InjectedFault) {
@@ -279,10 +276,12 @@ impl ClientFaults {
     }
 
     /// Counts a hit, unless the fault has ended. Concurrent requests cannot exceed its count.
-    fn hit(&self, fault: &InjectedFault) -> bool {
+    fn hit(&self, fault: &InjectedFault, request: &RequestLabel, targets: &[FaultTarget]) -> bool {
         self.active.send_if_modified(|active| {
             let is_active = fault.is_active();
-            fault.0.hits.fetch_add(is_active.into(), Ordering::Release);
+            if is_active {
+                fault.record(FaultHit::new(request, targets));
+            }
             end_where(active, |it| {
                 it.fault().count().map(u64::from) == Some(it.hits())
             });
@@ -290,13 +289,16 @@ impl ClientFaults {
         })
     }
 
-    fn snapshot(&self) -> Vec<InjectedFault> {
-        self.active.borrow().clone()
+    /// The active faults that select a client, oldest first.
+    fn active_for(&self, client_id: &str) -> Vec<InjectedFault> {
+        let mut faults = self.active.borrow().clone();
+        faults.retain(|it| it.selector().matches_client(client_id));
+        faults
     }
+}
 
-    fn exempt_sources(&self) -> MutexGuard<'_, HashSet<SocketAddr>> {
-        self.exempt.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn end_where(active: &mut Vec<InjectedFault>, has_ended: impl Fn(&InjectedFault) -> bool) {

@@ -20,29 +20,46 @@ const BATCHED: i16 = 4;
 /// How long a coordinator waits for the metadata of its new internal topic.
 const NEW_TOPIC_WAIT: Duration = Duration::from_secs(1);
 
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(super) const GROUP: i8 = 0;
+pub(super) const TRANSACTION: i8 = 1;
 
 impl Handler for FindCoordinatorRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        if call.version >= BATCHED {
-            let coordinators = find_all(&call, self.key_type, self.coordinator_keys).await;
-            return Ok(FindCoordinatorResponse {
-                coordinators,
-                ..Default::default()
-            });
-        }
-        let found = find_all(&call, self.key_type, vec![self.key])
-            .await
-            .remove(0);
-        Ok(FindCoordinatorResponse {
-            error_code: found.error_code,
-            error_message: found.error_message,
-            node_id: found.node_id,
-            host: found.host,
-            port: found.port,
+        let found = find_all(&call, self.key_type, requested_keys(self, call.version)).await;
+        Ok(to_response(found, call.version))
+    }
+}
+
+pub(super) fn requested_keys(request: FindCoordinatorRequest, version: i16) -> Vec<SmallString> {
+    match version >= BATCHED {
+        true => request.coordinator_keys,
+        false => vec![request.key],
+    }
+}
+
+/// Builds the response from the result for each of the [`requested_keys`].
+pub(super) fn to_response(
+    mut coordinators: Vec<Coordinator>,
+    version: i16,
+) -> FindCoordinatorResponse {
+    if version >= BATCHED {
+        return FindCoordinatorResponse {
+            coordinators,
             ..Default::default()
-        })
+        };
+    }
+    let found = coordinators.remove(0);
+    FindCoordinatorResponse {
+        error_code: found.error_code,
+        // In these versions, Apache Kafka sends a message on success too.
+        error_message: match ErrorCode(found.error_code) {
+            ErrorCode::NONE => Some("NONE".into()),
+            _ => found.error_message,
+        },
+        node_id: found.node_id,
+        host: found.host,
+        port: found.port,
+        ..Default::default()
     }
 }
 
@@ -67,13 +84,17 @@ async fn find_all(call: &Call, key_type: i8, keys: Vec<SmallString>) -> Vec<Coor
         }
     };
     let access = call.access();
-    if keys
-        .iter()
-        .any(|key| access.allows_quietly(Operation::Describe, resource, key))
-    {
-        create_if_missing(call, topic).await;
+    let mut image = call.broker.published().image;
+    let may_describe =
+        |key: &SmallString| access.allows_quietly(Operation::Describe, resource, key);
+    if image.topics().by_name(topic).is_none() && keys.iter().any(may_describe) {
+        if call.broker.has_startup_errors {
+            call.broker.start_auto_create(&[topic], None);
+        } else {
+            call.broker.auto_create(&[topic], None).await;
+            image = call.broker.published().image;
+        }
     }
-    let image = call.broker.published().image;
     let find = |key: SmallString| {
         if !access.allows(Operation::Describe, resource, &key) {
             return not_found(key, denied);
@@ -113,13 +134,13 @@ pub(super) async fn create_if_missing(call: &Call, topic: &str) {
 /// it can name this one as coordinator before the topic's metadata arrives here.
 pub(super) async fn wait_if_missing(call: &Call, topic: &str) {
     let has_topic = |published: &Published| published.image.topics().by_name(topic).is_some();
-    if !has_topic(&call.broker.published.borrow()) {
+    if !call.broker.has_startup_errors && !has_topic(&call.broker.published.borrow()) {
         let mut published = call.broker.published.clone();
         let _ = Box::pin(timeout(NEW_TOPIC_WAIT, published.wait_for(has_topic))).await;
     }
 }
 
-fn not_found(key: SmallString, error: ErrorCode) -> Coordinator {
+pub(super) fn not_found(key: SmallString, error: ErrorCode) -> Coordinator {
     Coordinator {
         key,
         error_code: error.0,

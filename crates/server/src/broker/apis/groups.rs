@@ -18,6 +18,7 @@ use super::call::Call;
 use super::find_coordinator::wait_if_missing;
 use crate::rpc::{Authorization, Route, decode, respond};
 use crate::settings::OFFSETS_TOPIC;
+pub(super) use offsets::failed_offset_fetch;
 
 /// An API that group coordinators serve.
 pub(super) trait GroupApi: klamm_protocol::Request {

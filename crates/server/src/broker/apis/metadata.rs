@@ -38,6 +38,10 @@ impl Handler for MetadataRequest {
         if !auto_creates || missing.is_empty() {
             return Ok(response);
         }
+        if call.broker.has_startup_errors {
+            call.broker.start_auto_create(&missing, Some(&call));
+            return Ok(response);
+        }
         call.broker.auto_create(&missing, Some(&call)).await;
         Ok(describe(&self, &call, auto_creates))
     }

@@ -9,7 +9,7 @@ use klamm_protocol::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsTopicResult,
 };
 use klamm_protocol::messages::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopicResponse,
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use klamm_protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderTopicResult,
@@ -80,7 +80,7 @@ fn topic_name<'a>(topic: &'a TopicProduceData, image: &'a Image) -> Option<&'a s
     }
 }
 
-fn produce_error(topic: &TopicProduceData, error: ErrorCode) -> TopicProduceResponse {
+pub(super) fn produce_error(topic: &TopicProduceData, error: ErrorCode) -> TopicProduceResponse {
     let partitions = topic.partition_data.iter();
     let partitions = partitions.map(|partition| PartitionProduceResponse {
         index: partition.index,
@@ -103,20 +103,24 @@ impl PerTopic for ListOffsetsRequest {
         let denied = self.topics.extract_if(.., |topic| {
             !access.allows(Operation::Describe, ResourceType::Topic, &topic.name)
         });
-        let responses = denied.map(|topic| {
-            let partitions = topic.partitions.iter();
-            let partitions = partitions.map(|partition| ListOffsetsPartitionResponse {
-                partition_index: partition.partition_index,
-                error_code: DENIED.0,
-                ..Default::default()
-            });
-            ListOffsetsTopicResponse {
-                name: topic.name,
-                partitions: partitions.collect(),
-                ..Default::default()
-            }
-        });
-        responses.collect()
+        denied.map(|it| list_offsets_error(&it, DENIED)).collect()
+    }
+}
+
+pub(super) fn list_offsets_error(
+    topic: &ListOffsetsTopic,
+    error: ErrorCode,
+) -> ListOffsetsTopicResponse {
+    let partitions = topic.partitions.iter();
+    let partitions = partitions.map(|partition| ListOffsetsPartitionResponse {
+        partition_index: partition.partition_index,
+        error_code: error.0,
+        ..Default::default()
+    });
+    ListOffsetsTopicResponse {
+        name: topic.name.clone(),
+        partitions: partitions.collect(),
+        ..Default::default()
     }
 }
 

@@ -28,10 +28,11 @@ pub(crate) struct LeaderLog {
     epoch: Option<LeaderEpoch>,
 }
 
-/// A partition's log start offset, high watermark and log end offset.
+/// A partition's log start offset, last stable offset, high watermark and log end offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogOffsets {
     pub(crate) start: Offset,
+    pub(crate) last_stable: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) end: Offset,
 }
@@ -168,6 +169,7 @@ impl LeaderLog {
     pub(crate) fn offsets(&self) -> Result<LogOffsets, ErrorCode> {
         self.inspect(|state| LogOffsets {
             start: state.log.start(),
+            last_stable: state.replica.last_stable(),
             high_watermark: state.replica.log().high_watermark(),
             end: state.log.end(),
         })

@@ -1,6 +1,6 @@
 //! A simulated hang of the data disk, which only an embedded cluster turns on.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
@@ -10,6 +10,8 @@ use tokio::sync::Notify;
 pub(crate) struct DiskStall {
     is_active: AtomicBool,
     changed: Notify,
+    /// How many times a writer has waited.
+    pub(crate) held: AtomicU64,
 }
 
 impl DiskStall {
@@ -28,6 +30,7 @@ impl DiskStall {
             // Boxed, to keep the future of an ordinary Produce request small.
             let changed = Box::pin(self.changed.notified());
             if self.is_active() {
+                self.held.fetch_add(1, Ordering::Relaxed);
                 changed.await;
             }
         }

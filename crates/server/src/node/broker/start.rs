@@ -79,6 +79,7 @@ pub(crate) struct Network {
     /// While true, the broker neither handles requests nor writes responses.
     pub(crate) is_paused: Option<watch::Receiver<bool>>,
     pub(crate) client_faults: Option<Arc<ClientFaults>>,
+    pub(crate) has_startup_errors: bool,
 }
 
 impl Network {
@@ -94,6 +95,7 @@ impl Default for Network {
             connector: Arc::new(Self::TCP),
             is_paused: None,
             client_faults: None,
+            has_startup_errors: false,
         }
     }
 }
@@ -216,6 +218,7 @@ pub(super) async fn start(
             transactions,
             forwarding: controllers.channel(),
             client_faults: network.client_faults,
+            has_startup_errors: network.has_startup_errors,
         })),
         published,
         dynamic_configs,

@@ -11,13 +11,17 @@
 //! if Kafka never fails such a request that way. The state that an error implies is not created: a
 //! transaction stays open after `PRODUCER_FENCED`.
 
+use klamm_group::Request as GroupRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
+use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
+use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::offset_commit::OffsetCommitRequest;
 use klamm_protocol::messages::produce::ProduceRequest;
 use klamm_protocol::records::{BatchHeader, NO_PRODUCER_ID};
 use klamm_protocol::{ApiKey, ErrorCode};
 
+use crate::broker::apis::find_coordinator::{GROUP, TRANSACTION};
 use crate::broker::apis::groups::Membership;
 
 /// The errors of a Fetch response as a whole. The others concern a partition.
@@ -32,7 +36,18 @@ const AFTER_APPEND: [ErrorCode; 2] = [
     ErrorCode::REQUEST_TIMED_OUT,
 ];
 
-const ERRORS: [(ApiKey, &[ErrorCode]); 5] = [
+/// The errors of SyncGroup and Heartbeat, which never get `COORDINATOR_LOAD_IN_PROGRESS`.
+const CLASSIC_MEMBER_ERRORS: &[ErrorCode] = &[
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::FENCED_INSTANCE_ID,
+    ErrorCode::GROUP_AUTHORIZATION_FAILED,
+    ErrorCode::ILLEGAL_GENERATION,
+    ErrorCode::NOT_COORDINATOR,
+    ErrorCode::REBALANCE_IN_PROGRESS,
+    ErrorCode::UNKNOWN_MEMBER_ID,
+];
+
+const ERRORS: [(ApiKey, &[ErrorCode]); 14] = [
     (
         ApiKey::PRODUCE,
         &[
@@ -118,6 +133,87 @@ const ERRORS: [(ApiKey, &[ErrorCode]); 5] = [
             ErrorCode::UNKNOWN_SERVER_ERROR,
         ],
     ),
+    (
+        ApiKey::LIST_OFFSETS,
+        &[
+            ErrorCode::FENCED_LEADER_EPOCH,
+            ErrorCode::KAFKA_STORAGE_ERROR,
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            ErrorCode::OFFSET_NOT_AVAILABLE,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            ErrorCode::UNKNOWN_LEADER_EPOCH,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ],
+    ),
+    (
+        ApiKey::FIND_COORDINATOR,
+        &[
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ],
+    ),
+    (
+        ApiKey::JOIN_GROUP,
+        &[
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::FENCED_INSTANCE_ID,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::UNKNOWN_MEMBER_ID,
+        ],
+    ),
+    (ApiKey::SYNC_GROUP, CLASSIC_MEMBER_ERRORS),
+    (ApiKey::HEARTBEAT, CLASSIC_MEMBER_ERRORS),
+    (
+        ApiKey::CONSUMER_GROUP_HEARTBEAT,
+        &[
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::FENCED_MEMBER_EPOCH,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::UNKNOWN_MEMBER_ID,
+        ],
+    ),
+    (
+        ApiKey::OFFSET_FETCH,
+        &[
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::NOT_COORDINATOR,
+        ],
+    ),
+    (
+        ApiKey::INIT_PRODUCER_ID,
+        &[
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ErrorCode::CONCURRENT_TRANSACTIONS,
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::PRODUCER_FENCED,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ],
+    ),
+    (
+        ApiKey::TXN_OFFSET_COMMIT,
+        &[
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ErrorCode::ILLEGAL_GENERATION,
+            ErrorCode::INVALID_PRODUCER_EPOCH,
+            ErrorCode::NOT_COORDINATOR,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            ErrorCode::UNKNOWN_MEMBER_ID,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ],
+    ),
 ];
 
 pub(super) fn validate(api: ApiKey, error: ErrorCode) -> Result<(), String> {
@@ -140,6 +236,21 @@ pub(super) fn validate(api: ApiKey, error: ErrorCode) -> Result<(), String> {
     Err(format!(
         "Apache Kafka does not fail a valid {api} request with {error}; use one of {names}"
     ))
+}
+
+/// Whether Apache Kafka returns the error for all partitions of a request, or for none.
+pub(super) fn fails_whole_request(api: ApiKey, error: ErrorCode) -> bool {
+    match api {
+        ApiKey::PRODUCE => error == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ApiKey::OFFSET_COMMIT | ApiKey::TXN_OFFSET_COMMIT => !matches!(
+            error,
+            ErrorCode::OFFSET_METADATA_TOO_LARGE
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        ),
+        _ => false,
+    }
 }
 
 pub(super) fn for_produce(
@@ -248,4 +359,84 @@ pub(super) fn for_end_txn(version: i16, error: ErrorCode) -> ErrorCode {
         ErrorCode::PRODUCER_FENCED if version < 2 => ErrorCode::INVALID_PRODUCER_EPOCH,
         error => error,
     }
+}
+
+pub(super) fn for_list_offsets(
+    request: &ListOffsetsRequest,
+    version: i16,
+    error: ErrorCode,
+) -> Option<ErrorCode> {
+    const EARLIEST_TIMESTAMP: i64 = -2;
+
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let is_possible = match error {
+        ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::UNKNOWN_LEADER_EPOCH => {
+            partitions.all(|it| it.current_leader_epoch >= 0)
+        }
+        // The log start offset does not depend on a new leader's high watermark (KIP-207).
+        ErrorCode::OFFSET_NOT_AVAILABLE => partitions.all(|it| it.timestamp != EARLIEST_TIMESTAMP),
+        _ => true,
+    };
+    is_possible.then_some(match error {
+        ErrorCode::OFFSET_NOT_AVAILABLE if version < 5 => ErrorCode::LEADER_NOT_AVAILABLE,
+        error => error,
+    })
+}
+
+pub(super) fn for_find_coordinator(key_type: i8, error: ErrorCode) -> Option<ErrorCode> {
+    let is_possible = match error {
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => key_type == GROUP,
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => key_type == TRANSACTION,
+        _ => true,
+    };
+    is_possible.then_some(error)
+}
+
+pub(super) fn for_group_request(
+    request: &GroupRequest,
+    version: i16,
+    error: ErrorCode,
+) -> Option<ErrorCode> {
+    let (is_member, instance_id) = match request {
+        GroupRequest::JoinGroup(it) => (!it.member_id.is_empty(), &it.group_instance_id),
+        GroupRequest::SyncGroup(it) => (true, &it.group_instance_id),
+        GroupRequest::Heartbeat(it) => (true, &it.group_instance_id),
+        GroupRequest::ConsumerGroupHeartbeat(it) => (it.member_epoch > 0, &it.instance_id),
+        GroupRequest::TxnOffsetCommit(it) => (!it.member_id.is_empty(), &it.group_instance_id),
+        _ => return None,
+    };
+    let is_possible = match error {
+        ErrorCode::FENCED_INSTANCE_ID => is_member && instance_id.is_some(),
+        ErrorCode::FENCED_MEMBER_EPOCH
+        | ErrorCode::ILLEGAL_GENERATION
+        | ErrorCode::UNKNOWN_MEMBER_ID => is_member,
+        _ => true,
+    };
+    is_possible.then_some(match (error, request) {
+        (ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, GroupRequest::TxnOffsetCommit(_))
+            if version < 2 =>
+        {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE
+        }
+        _ => error,
+    })
+}
+
+pub(super) fn for_init_producer_id(
+    request: &InitProducerIdRequest,
+    version: i16,
+    error: ErrorCode,
+) -> Option<ErrorCode> {
+    let is_transactional = request.transactional_id.is_some();
+    let is_possible = match error {
+        // An idempotent producer gets this while the broker waits for a block of producer ids.
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => true,
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => !is_transactional,
+        ErrorCode::PRODUCER_FENCED => is_transactional && request.producer_id != NO_PRODUCER_ID,
+        _ => is_transactional,
+    };
+    is_possible.then_some(match error {
+        ErrorCode::PRODUCER_FENCED if version < 4 => ErrorCode::INVALID_PRODUCER_EPOCH,
+        error => error,
+    })
 }

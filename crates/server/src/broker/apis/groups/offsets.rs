@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use klamm_coordinator::Producer;
-use klamm_group::Request;
+use klamm_group::{GroupCall, Request};
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::offset_fetch::{
@@ -19,6 +19,9 @@ use klamm_protocol::messages::txn_offset_commit::{
 use super::{Caller, GroupApi, body, failed};
 use crate::broker::apis::record_access::authorize_producer;
 use crate::rpc::Access;
+
+/// The first OffsetFetch version that can name several groups.
+const BATCHED: i16 = 8;
 
 impl GroupApi for TxnOffsetCommitRequest {
     async fn handle(self, caller: &Caller) -> Self::Response {
@@ -86,7 +89,7 @@ impl GroupApi for OffsetFetchRequest {
                 },
             )
         };
-        if caller.call.version < 8 {
+        if caller.call.version < BATCHED {
             return to_legacy_response(body(fetch(from_legacy_request(self)).await));
         }
         let mut response = OffsetFetchResponse::default();
@@ -98,6 +101,29 @@ impl GroupApi for OffsetFetchRequest {
             }
         }
         response
+    }
+}
+
+/// Builds the response that fails every group of an OffsetFetch request.
+pub(crate) fn failed_offset_fetch(
+    request: OffsetFetchRequest,
+    version: i16,
+    error: ErrorCode,
+) -> OffsetFetchResponse {
+    let require_stable = request.require_stable;
+    let fail = |group| -> OffsetFetchResponseGroup {
+        let request = Request::OffsetFetch {
+            group,
+            require_stable,
+        };
+        body(GroupCall::new(request, version).error_response(error))
+    };
+    if version < BATCHED {
+        return to_legacy_response(fail(from_legacy_request(request)));
+    }
+    OffsetFetchResponse {
+        groups: request.groups.into_iter().map(fail).collect(),
+        ..Default::default()
     }
 }
 
