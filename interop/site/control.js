@@ -72,12 +72,19 @@ export async function control(harness, klamm) {
     };
 
     await lane.check("control: client faults are shown until they are healed", async () => {
-      await post("nodes/3/drop-responses", { count: 2 });
       const page = await lane.page(fragment);
+      await page.selectOption("#fault-broker", "3");
+      await page.getByLabel("Count").fill("2");
+      await press(page, "Inject");
       await page.locator('#faults-3 :text-is("Drop 2 Produce responses (0 hits)")').waitFor();
+      await page.selectOption("#fault-kind", "cut-clients");
+      await page.getByLabel("Client id").fill("shop");
+      await press(page, "Inject");
+      await page.locator('#faults-3 :text("Cut off clients matching client id shop")').waitFor();
+      await page.locator('#plot .away:text-is("cut off")').waitFor({ state: "attached" });
       await lane.inspect(page, "with a client fault");
       await press(page, "Heal: broker 3");
-      await page.locator("#faults-3 li").waitFor({ state: "detached" });
+      await page.locator("#faults-3 li").first().waitFor({ state: "detached" });
     });
 
     await lane.check("control: coordinators and long names are readable", async () => {
@@ -114,6 +121,16 @@ export async function control(harness, klamm) {
       await row(page, `${markup}-0`).waitFor();
       assert.equal(await page.locator("img").count(), 0);
       await page.unrouteAll({ behavior: "wait" });
+    });
+  });
+
+  const unfenced = ["--failover=kafka", "--property=broker.session.timeout.ms=600000"];
+  await withCluster(harness, klamm, ["--topic=orders:3", ...unfenced], async (lane, fragment) => {
+    await lane.check("control: a killed follower is not in sync before it is fenced", async () => {
+      const page = await lane.page(fragment);
+      await press(page, "Kill: broker 1");
+      await page.locator('#health:text("1 offline, 2 under-replicated")').waitFor();
+      assert.equal(await page.locator('#partitions :text-is("broker 1 is stopped")').count(), 2);
     });
   });
 

@@ -246,6 +246,25 @@ async fn invalid_control_api_request_returns_an_error_message_and_has_no_effect(
         ),
         ("POST /api/topics", "{", 400, "invalid JSON"),
         ("GET /api/topics/absent", "", 404, "unknown topic absent"),
+        ("POST /api/wait/rain", "", 404, "use one of leader"),
+        (
+            "POST /api/wait/in-sync",
+            r#"{"timeout": -1}"#,
+            400,
+            "timeout must",
+        ),
+        (
+            "POST /api/wait/hits",
+            r#"{"fault": 1}"#,
+            404,
+            "unknown fault",
+        ),
+        (
+            "POST /api/records",
+            r#"{"topic": "a"}"#,
+            404,
+            "unknown topic",
+        ),
         ("GET /api/brokers", "", 404, "unknown path"),
     ] {
         rejects(line, body, status, cause).await;
@@ -257,6 +276,20 @@ async fn invalid_control_api_request_returns_an_error_message_and_has_no_effect(
         ("drop-responses", json!({ "count": -1 }), "at least 1"),
         ("delay-responses", json!({ "seconds": -1 }), "above 0"),
         ("delay-responses", json!({ "seconds": 1e300 }), "at most"),
+        ("drop-responses", json!({ "group": "g" }), "by group"),
+        (
+            "drop-responses",
+            json!({ "api": "EndTxn", "topic": "a" }),
+            "by topic",
+        ),
+        ("drop-responses", json!({ "partition": 0 }), "its topic"),
+        ("drop-responses", json!({ "topic": "a*" }), "invalid topic"),
+        (
+            "drop-responses",
+            json!({ "count": 1, "until_healed": true }),
+            "cannot be combined",
+        ),
+        ("cut-clients", json!({ "topic": "a" }), "by client_id"),
         ("cut-clients", json!({ "count": 1 }), "unknown field"),
     ] {
         rejects(
@@ -279,7 +312,8 @@ async fn invalid_control_api_request_returns_an_error_message_and_has_no_effect(
             "has appended",
         ),
         ("OffsetCommit", "REQUEST_TIMED_OUT", "does not fail"),
-        ("JoinGroup", "NOT_COORDINATOR", "use one of Produce"),
+        ("Heartbeat", "COORDINATOR_LOAD_IN_PROGRESS", "does not fail"),
+        ("ListGroups", "NOT_COORDINATOR", "use one of Produce"),
     ] {
         let body = json!({ "api": api, "error": error }).to_string();
         rejects("POST /api/nodes/1/fail-requests", &body, 400, cause).await;

@@ -43,7 +43,7 @@ Examples:
   klamm up
   klamm up --brokers 1 --port 0 --output json
   klamm up --topic orders:6 --bind 0.0.0.0 --advertised-host kafka
-  klamm up --failover kafka --topic orders:6 --control 127.0.0.1:8080
+  klamm up --failover kafka --startup-errors --control 127.0.0.1:8080
   klamm up --dir ./cluster --property min.insync.replicas=2
 
 Exit status: 0 stopped by a signal or --stop-on-eof, 1 fatal error, 2 invalid usage.")]
@@ -70,6 +70,13 @@ pub(crate) struct UpArgs {
     /// Rules and timing by which the controller replaces a failed leader.
     #[arg(long, value_name = "RULES", default_value = "klamm")]
     failover: Failover,
+
+    /// Return Apache Kafka's first errors for an auto-created topic and a new coordinator.
+    ///
+    /// These are UNKNOWN_TOPIC_OR_PARTITION and COORDINATOR_NOT_AVAILABLE. By default the brokers
+    /// wait instead, which hides a missing retry in the application.
+    #[arg(long)]
+    startup_errors: bool,
 
     /// Rack of a broker. Repeat it once for each broker, in the order of their ids.
     #[arg(long = "rack", value_name = "NAME")]
@@ -129,7 +136,8 @@ pub(crate) struct UpArgs {
 /// The rules of failure detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Failover {
-    /// Within milliseconds of a kill, and about 3 s of a pause.
+    /// Within milliseconds of a kill, and about 3 s of a pause. This timing is for tests: by
+    /// default, `klamm controller` waits for the session of a paused broker to expire.
     Klamm,
     /// As Apache Kafka: when the broker's session expires, by default after 8 to 10 s.
     Kafka,
@@ -203,6 +211,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     }
     if args.failover == Failover::Kafka {
         builder = builder.kafka_failover();
+    }
+    if args.startup_errors {
+        builder = builder.startup_errors();
     }
     let began = Instant::now();
     let Ok(started) = interrupt.race(builder.start()).await else {

@@ -2,7 +2,9 @@
 //!
 //! One task owns the cluster and applies one change at a time. Reads are served from a
 //! [`Monitor`], so they continue while a change is in progress. If a client disconnects, its change
-//! completes if it has begun, and is dropped otherwise.
+//! completes if it has begun, and is dropped otherwise. A restart that waits for a session to
+//! expire, and a read that waits for a commit, are set aside and retried, so that they do not hold
+//! up other changes.
 //!
 //! Topic creation and elections return once every broker that reaches the controllers knows the
 //! result. An unclean election first waits until killed leaders are fenced.
@@ -12,7 +14,9 @@ mod client_fault;
 mod error;
 mod fault;
 mod monitor;
+mod records;
 mod timeline;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,7 +25,7 @@ use std::time::Duration;
 
 use klamm_client::BrokerId;
 use klamm_protocol::{ErrorCode, PartitionIndex};
-use klamm_server::{ClientFault, EmbeddedCluster, EmbeddedError, http};
+use klamm_server::{ClientFault, EmbeddedCluster, EmbeddedError, FaultSelector, http};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -34,9 +38,12 @@ use api::Api;
 use error::ApiError;
 use fault::Action;
 use monitor::Monitor;
+use records::PendingRead;
 
 /// How many changes may wait behind the one in progress.
 const QUEUE_CAPACITY: usize = 16;
+/// How many restarts and reads may be set aside.
+const MAX_WAITING: usize = 128;
 /// How often the metadata is sampled, which is the resolution of the timeline.
 const METADATA_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the controllers are asked which of them is active.
@@ -58,10 +65,13 @@ pub(super) struct Options {
     pub(super) replication_factor: Option<i16>,
 }
 
-/// A request that changes the cluster.
+/// A request for the task that owns the cluster.
 enum Change {
     Node(BrokerId, Action),
-    Inject(BrokerId, ClientFault),
+    /// A start that was accepted, and waits for the broker's old session to expire.
+    DelayedStart(BrokerId),
+    Inject(BrokerId, ClientFault, FaultSelector),
+    Read(PendingRead),
     CreateTopic(NewTopic),
     Elect(Election),
     /// Creates the coordinator's internal topic if it is missing.
@@ -158,9 +168,14 @@ impl Control {
                 sleep(METADATA_INTERVAL).await;
             }
         };
+        // The client chooses how long a wait takes.
+        let limits = http::HttpLimits {
+            connection_time: Duration::MAX,
+            ..LIMITS
+        };
         tokio::select! {
             error = apply_changes(cluster, &monitor, queue) => error,
-            never = http::accept(self.listener, Arc::new(api), LIMITS, closing) => match never {},
+            never = http::accept(self.listener, Arc::new(api), limits, closing) => match never {},
             never = sample => never,
         }
     }
@@ -171,47 +186,72 @@ async fn apply_changes(
     monitor: &Monitor,
     mut queue: mpsc::Receiver<Job>,
 ) -> EmbeddedError {
+    let mut jobs: Vec<Job> = Vec::new();
     loop {
-        let job = tokio::select! {
+        let interval = match jobs.is_empty() {
+            true => CONTROLLER_INTERVAL,
+            false => METADATA_INTERVAL,
+        };
+        tokio::select! {
             error = cluster.failed() => return error,
-            job = queue.recv() => job,
-            () = sleep(CONTROLLER_INTERVAL) => None,
-        };
-        // A client that has given up must not get its fault later.
-        let Some((change, respond)) = job.filter(|(_, respond)| !respond.is_closed()) else {
-            monitor.observe_nodes(cluster).await;
-            continue;
-        };
-        let result = apply(change, cluster, monitor).await;
-        monitor.observe_nodes(cluster).await;
-        let _ = respond.send(result);
+            job = queue.recv(), if jobs.len() < MAX_WAITING => jobs.extend(job),
+            () = sleep(interval) => monitor.observe_nodes(cluster).await,
+        }
+        for (mut change, respond) in std::mem::take(&mut jobs) {
+            // A client that has given up must not get its fault later.
+            if respond.is_closed() && !matches!(change, Change::DelayedStart(_)) {
+                continue;
+            }
+            match apply(&mut change, cluster, monitor).await.transpose() {
+                Some(result) => {
+                    monitor.observe_nodes(cluster).await;
+                    let _ = respond.send(result);
+                }
+                None => jobs.push((change, respond)),
+            }
+        }
     }
 }
 
+/// Returns the response, or `None` if the change must be retried later.
 async fn apply(
-    change: Change,
+    change: &mut Change,
     cluster: &mut EmbeddedCluster,
     monitor: &Monitor,
-) -> Result<Value, ApiError> {
-    match change {
-        Change::Node(id, action) => {
+) -> Result<Option<Value>, ApiError> {
+    let response = match change {
+        &mut Change::Node(id, action) => {
             let node = monitor.find_node(cluster, id)?;
             node.check(action).map_err(ApiError::conflict)?;
             monitor.announce(format!("{} {node}", action.describe()));
+            if action == Action::Start && cluster.is_restart_delayed(id).await {
+                *change = Change::DelayedStart(id);
+                return Ok(None);
+            }
             node.apply(action, cluster).await?;
             if action == Action::Heal {
                 monitor.client_faults().record_heal(id);
             }
-            Ok(json!({}))
+            json!({})
         }
-        Change::Inject(id, fault) => {
+        &mut Change::DelayedStart(id) => {
+            if cluster.is_restart_delayed(id).await {
+                return Ok(None);
+            }
             let node = monitor.find_node(cluster, id)?;
-            node.check_client_fault().map_err(ApiError::conflict)?;
-            let injected = cluster.inject_client_fault(id, fault)?;
-            let state = monitor.client_faults().record(id, injected);
-            monitor.announce(format!("{node}: {}", state.description));
-            Ok(json!(state))
+            node.check(Action::Start).map_err(ApiError::conflict)?;
+            node.apply(Action::Start, cluster).await?;
+            json!({})
         }
+        Change::Inject(id, fault, selector) => {
+            let node = monitor.find_node(cluster, *id)?;
+            node.check_client_fault().map_err(ApiError::conflict)?;
+            let injected = cluster.inject_client_fault_for(*id, *fault, selector.clone())?;
+            let state = monitor.client_faults().record(*id, injected);
+            monitor.announce(format!("{node}: {}", state.description));
+            json!(state)
+        }
+        Change::Read(read) => return read.attempt(cluster),
         Change::CreateTopic(topic) => {
             let name = &topic.name;
             if monitor.topic(name).is_some() {
@@ -224,18 +264,19 @@ async fn apply(
                 &topic.configs,
             );
             created.await?;
-            Ok(json!(monitor.topic(name)))
+            json!(monitor.topic(name))
         }
-        Change::Elect(election) => elect(&election, cluster, monitor).await,
+        Change::Elect(election) => elect(election, cluster, monitor).await?,
         Change::FindCoordinator(key) => {
             let found = match key {
-                CoordinatorKey::Group(id) => cluster.group_coordinator(&id).await?,
-                CoordinatorKey::TransactionalId(id) => cluster.transaction_coordinator(&id).await?,
+                CoordinatorKey::Group(id) => cluster.group_coordinator(id).await?,
+                CoordinatorKey::TransactionalId(id) => cluster.transaction_coordinator(id).await?,
             };
             let node = found.broker.map(|id| id.0);
-            Ok(json!({ "node": node, "topic": found.topic, "partition": found.partition.0 }))
+            json!({ "node": node, "topic": found.topic, "partition": found.partition.0 })
         }
-    }
+    };
+    Ok(Some(response))
 }
 
 async fn elect(

@@ -24,6 +24,8 @@ use super::client_fault::{self, Parser};
 use super::error::ApiError;
 use super::fault::Action;
 use super::monitor::Monitor;
+use super::records::PendingRead;
+use super::wait::wait;
 use super::{Change, CoordinatorKey, Job, NewTopic, Options};
 use crate::ui::escape::json_line;
 use crate::ui::http::{self, Reply};
@@ -62,11 +64,13 @@ enum Route<'a> {
     Fault(&'a str),
     Elect,
     Coordinator,
+    Records,
+    Wait(&'a str),
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct NoParameters {}
+struct NoParameters {}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -173,7 +177,12 @@ impl Api {
                 let NoParameters {} = parse(body)?;
                 Change::Node(id, action)
             }
-            Route::Inject(id, parse_fault) => Change::Inject(id, parse_fault(body)?),
+            Route::Inject(id, parse_fault) => {
+                let (fault, selector) = client_fault::parse_body(parse_fault, body)?;
+                Change::Inject(id, fault, selector)
+            }
+            Route::Wait(condition) => return Ok(ok(&wait(&self.monitor, condition, body).await?)),
+            Route::Records => Change::Read(PendingRead::parse(body)?),
             Route::Elect => Change::Elect(parse(body)?),
             Route::Coordinator => Change::FindCoordinator(coordinator_key(body)?),
         };
@@ -206,6 +215,8 @@ impl<'a> Route<'a> {
             ["", "api", "topics", name] => Ok(Self::Topic(name)),
             ["", "api", "elect"] => Ok(Self::Elect),
             ["", "api", "coordinator"] => Ok(Self::Coordinator),
+            ["", "api", "records"] => Ok(Self::Records),
+            ["", "api", "wait", condition] => Ok(Self::Wait(condition)),
             ["", "api", "faults", id] => Ok(Self::Fault(id)),
             ["", "api", "nodes", id, name] => {
                 let invalid = |_| ApiError::not_found(format!("the node id {id} is not a number"));
@@ -230,6 +241,8 @@ impl<'a> Route<'a> {
             | Self::Node(..)
             | Self::Inject(..)
             | Self::Elect
+            | Self::Records
+            | Self::Wait(_)
             | Self::Coordinator => "POST",
         }
     }

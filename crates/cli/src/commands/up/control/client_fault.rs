@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_client::BrokerId;
-use klamm_protocol::{ApiKey, ErrorCode};
-use klamm_server::{ClientFault, InjectedFault};
+use klamm_protocol::{ApiKey, ErrorCode, PartitionIndex};
+use klamm_server::{ClientFault, FaultHit, FaultSelector, InjectedFault};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-use super::api::{NoParameters, parse};
+use super::api::parse;
 use super::error::ApiError;
 use crate::ui::table::plural;
 
@@ -16,18 +17,31 @@ use crate::ui::table::plural;
 const MAX_RECORDS: usize = 10_000;
 const MAX_DELAY_SECONDS: f64 = 3600.0;
 
-/// Reads a fault from a request's body.
-pub(super) type Parser = fn(&[u8]) -> Result<ClientFault, ApiError>;
+/// Builds a fault from the parameters that it takes.
+pub(super) type Parser = fn(&mut Parameters) -> Result<ClientFault, ApiError>;
 
 /// The faults, by their name in a request's path.
 pub(super) const ACTIONS: [(&str, Parser); 4] = [
     ("drop-responses", drop_responses),
     ("fail-requests", fail_requests),
     ("delay-responses", delay_responses),
-    ("cut-clients", |body| {
-        parse(body).map(|NoParameters {}| ClientFault::Cut)
-    }),
+    ("cut-clients", |_| Ok(ClientFault::Cut)),
 ];
+
+/// The body of a request for any fault.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Parameters {
+    api: Option<String>,
+    error: Option<String>,
+    count: Option<i64>,
+    until_healed: Option<bool>,
+    seconds: Option<f64>,
+    topic: Option<String>,
+    partition: Option<i32>,
+    group: Option<String>,
+    client_id: Option<String>,
+}
 
 /// The faults that were injected.
 #[derive(Default)]
@@ -42,10 +56,13 @@ pub(super) struct History {
 #[derive(Serialize)]
 pub(super) struct FaultState {
     id: u64,
-    node: i32,
+    pub(super) node: i32,
     pub(super) description: String,
-    hits: u64,
-    is_active: bool,
+    pub(super) hits: u64,
+    pub(super) is_active: bool,
+    /// Omitted from the cluster's state, which the page polls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    requests: Option<Vec<Value>>,
 }
 
 impl History {
@@ -70,7 +87,18 @@ impl History {
     }
 
     pub(super) fn find(&self, id: u64) -> Option<FaultState> {
-        Some(FaultState::new(id, self.records.get(&id)?))
+        let record = self.records.get(&id)?;
+        let mut state = FaultState::new(id, record);
+        state.requests = Some(record.1.requests().iter().map(hit_to_json).collect());
+        Some(state)
+    }
+
+    /// The timeline's label for a broker's active client faults, if it has any.
+    pub(super) fn label(&self, node: BrokerId) -> Option<&'static str> {
+        let records = self.records.values();
+        let active = records.filter(|(id, fault)| *id == node && fault.is_active());
+        let is_cut = active.map(|(_, it)| it.fault() == ClientFault::Cut).max()?;
+        Some(if is_cut { "cut off" } else { "client fault" })
     }
 
     pub(super) fn active(&self) -> Vec<FaultState> {
@@ -88,19 +116,46 @@ impl FaultState {
         Self {
             id,
             node: node.0,
-            description: describe(fault.fault()),
+            description: describe(fault.fault()) + &describe_selector(fault.selector()),
             hits: fault.hits(),
             is_active,
+            requests: None,
         }
+    }
+}
+
+fn hit_to_json(hit: &FaultHit) -> Value {
+    let targets = hit.targets.iter().map(|target| {
+        let partition = target.partition.map(|index| index.0);
+        json!({ "group": target.group, "topic": target.topic, "partition": partition })
+    });
+    let targets = Value::from_iter(targets);
+    json!({ "api": hit.api.name(), "client_id": hit.client_id, "targets": targets })
+}
+
+fn describe_selector(selector: &FaultSelector) -> String {
+    // The description is logged, so it must stay on one line.
+    let field =
+        |name, value: &Option<String>| Some(format!("{name} {}", value.as_ref()?.escape_debug()));
+    let fields = [
+        field("topic", &selector.topic),
+        field("partition", &selector.partition.map(|it| it.0.to_string())),
+        field("group", &selector.group),
+        field("client id", &selector.client_id),
+    ];
+    match Vec::from_iter(fields.into_iter().flatten()).as_slice() {
+        [] => String::new(),
+        fields => format!(" matching {}", fields.join(", ")),
     }
 }
 
 fn describe(fault: ClientFault) -> String {
     let counted = |count: u32, api: ApiKey, noun| {
-        plural(
-            count as usize,
-            &format!("{} {noun}", api.name().unwrap_or_default()),
-        )
+        let noun = format!("{} {noun}", api.name().unwrap_or_default());
+        match count {
+            ClientFault::UNTIL_HEALED => format!("every {noun}"),
+            count => plural(count as usize, &noun),
+        }
     };
     match fault {
         ClientFault::DropResponses { api, count } => {
@@ -118,31 +173,48 @@ fn describe(fault: ClientFault) -> String {
     }
 }
 
-fn drop_responses(body: &[u8]) -> Result<ClientFault, ApiError> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Parameters {
-        api: Option<String>,
-        count: Option<i64>,
+pub(super) fn parse_body(
+    parser: Parser,
+    body: &[u8],
+) -> Result<(ClientFault, FaultSelector), ApiError> {
+    let mut parameters: Parameters = parse(body)?;
+    let fault = parser(&mut parameters)?;
+    let unused = [
+        ("api", parameters.api.is_some()),
+        ("error", parameters.error.is_some()),
+        ("count", parameters.count.is_some()),
+        // A delay and a cut always last until they are healed.
+        ("until_healed", parameters.until_healed == Some(false)),
+        ("seconds", parameters.seconds.is_some()),
+    ];
+    if let Some((name, _)) = unused.iter().find(|(_, is_set)| *is_set) {
+        let message = format!("unknown field `{name}` for this kind of fault; omit it");
+        return Err(ApiError::bad_request(message));
     }
+    let mut selector = FaultSelector::default();
+    selector.topic = parameters.topic;
+    selector.partition = parameters.partition.map(PartitionIndex);
+    selector.group = parameters.group;
+    selector.client_id = parameters.client_id;
+    Ok((fault, selector))
+}
 
-    let Parameters { api, count } = parse(body)?;
+fn take_required<T>(name: &str, value: &mut Option<T>) -> Result<T, ApiError> {
+    let missing = || ApiError::bad_request(format!("missing field `{name}`"));
+    value.take().ok_or_else(missing)
+}
+
+fn drop_responses(parameters: &mut Parameters) -> Result<ClientFault, ApiError> {
+    let api = parameters.api.take();
     Ok(ClientFault::DropResponses {
         api: api.as_deref().map_or(Ok(ApiKey::PRODUCE), parse_api)?,
-        count: parse_count(count)?,
+        count: take_count(parameters)?,
     })
 }
 
-fn fail_requests(body: &[u8]) -> Result<ClientFault, ApiError> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Parameters {
-        api: String,
-        error: String,
-        count: Option<i64>,
-    }
-
-    let Parameters { api, error, count } = parse(body)?;
+fn fail_requests(parameters: &mut Parameters) -> Result<ClientFault, ApiError> {
+    let api = take_required("api", &mut parameters.api)?;
+    let error = take_required("error", &mut parameters.error)?;
     let is_named = |code: &ErrorCode| {
         code.name()
             .is_some_and(|it| it.eq_ignore_ascii_case(&error))
@@ -155,18 +227,12 @@ fn fail_requests(body: &[u8]) -> Result<ClientFault, ApiError> {
     Ok(ClientFault::FailRequests {
         api: parse_api(&api)?,
         error: ErrorCode::all().find(is_named).ok_or_else(unknown)?,
-        count: parse_count(count)?,
+        count: take_count(parameters)?,
     })
 }
 
-fn delay_responses(body: &[u8]) -> Result<ClientFault, ApiError> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Parameters {
-        seconds: f64,
-    }
-
-    let Parameters { seconds } = parse(body)?;
+fn delay_responses(parameters: &mut Parameters) -> Result<ClientFault, ApiError> {
+    let seconds = take_required("seconds", &mut parameters.seconds)?;
     if seconds <= 0.0 || seconds > MAX_DELAY_SECONDS {
         let message = format!("seconds must be above 0 and at most {MAX_DELAY_SECONDS}");
         return Err(ApiError::bad_request(message));
@@ -176,8 +242,15 @@ fn delay_responses(body: &[u8]) -> Result<ClientFault, ApiError> {
     )))
 }
 
-fn parse_count(count: Option<i64>) -> Result<u32, ApiError> {
-    let count = count.unwrap_or(1);
+fn take_count(parameters: &mut Parameters) -> Result<u32, ApiError> {
+    let count = match (parameters.count.take(), parameters.until_healed.take()) {
+        (None, Some(true)) => return Ok(ClientFault::UNTIL_HEALED),
+        (Some(_), Some(true)) => {
+            let message = "count and until_healed cannot be combined; omit one of them";
+            return Err(ApiError::bad_request(message));
+        }
+        (count, _) => count.unwrap_or(1),
+    };
     let valid = u32::try_from(count).ok().filter(|count| *count > 0);
     valid.ok_or_else(|| {
         let max = u32::MAX;

@@ -83,6 +83,8 @@ pub(super) struct Node {
     /// Whether a client fault was injected since the last heal.
     #[serde(skip)]
     is_unhealed: bool,
+    #[serde(skip)]
+    client_fault: Option<&'static str>,
 }
 
 impl Node {
@@ -100,6 +102,7 @@ impl Node {
             is_disk_stalled: cluster.is_disk_stalled(id),
             reaches_quorum: cluster.reaches_quorum(id),
             is_unhealed: client_faults.is_unhealed(id),
+            client_fault: client_faults.label(id),
         });
         nodes.collect()
     }
@@ -173,6 +176,13 @@ impl Node {
             (Action::Heal, Role::Controller) => cluster.reconnect(id),
             (Action::StallDisk, _) => cluster.stall_disk(id),
             (Action::ResumeDisk, _) => cluster.resume_disk(id),
+        }
+    }
+
+    /// Like [`Self::status`], but also names a client fault.
+    pub(super) fn timeline_label(&self) -> &'static str {
+        match (self.status(), self.client_fault) {
+            ("running", Some(label)) | (label, _) => label,
         }
     }
 

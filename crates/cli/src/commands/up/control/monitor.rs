@@ -36,12 +36,12 @@ struct Observed {
 #[derive(Serialize)]
 pub(super) struct State {
     bootstrap_servers: String,
-    active_controller: Option<i32>,
+    pub(super) active_controller: Option<i32>,
     is_stale: bool,
     nodes: Vec<NodeState>,
     /// The active faults between brokers and their clients.
     client_faults: Vec<FaultState>,
-    topics: Vec<TopicState>,
+    pub(super) topics: Vec<TopicState>,
 }
 
 #[derive(Serialize)]
@@ -57,19 +57,19 @@ struct NodeState {
 
 #[derive(Serialize)]
 pub(super) struct TopicState {
-    name: String,
+    pub(super) name: String,
     is_internal: bool,
-    is_stale: bool,
-    partitions: Vec<PartitionState>,
+    pub(super) is_stale: bool,
+    pub(super) partitions: Vec<PartitionState>,
 }
 
 #[derive(Serialize)]
-struct PartitionState {
-    partition: i32,
-    leader: Option<i32>,
+pub(super) struct PartitionState {
+    pub(super) partition: i32,
+    pub(super) leader: Option<i32>,
     leader_epoch: i32,
-    replicas: Vec<i32>,
-    isr: Vec<i32>,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
 }
 
 impl Monitor {
@@ -163,6 +163,18 @@ impl Monitor {
         Some(observed.describe(topic))
     }
 
+    /// The nodes that are running, and neither paused nor isolated.
+    pub(super) fn live_nodes(&self) -> Vec<i32> {
+        let is_live = |it: &&Node| it.is_running && !it.is_paused && !it.is_isolated;
+        let observed = self.current();
+        observed
+            .nodes
+            .iter()
+            .filter(is_live)
+            .map(|it| it.id)
+            .collect()
+    }
+
     pub(super) fn with_timeline<T>(&self, read: impl FnOnce(&Timeline) -> T) -> T {
         read(&self.current().timeline)
     }
@@ -206,13 +218,13 @@ impl Observed {
     fn set_nodes(&mut self, nodes: Vec<Node>) {
         let has_changed = !nodes
             .iter()
-            .map(Node::status)
-            .eq(self.nodes.iter().map(Node::status));
+            .map(Node::timeline_label)
+            .eq(self.nodes.iter().map(Node::timeline_label));
         self.nodes = nodes;
         if has_changed {
             for node in &self.nodes {
                 let lane = self.timeline.nodes.entry(node.id).or_default();
-                lane.set(self.timeline.now_ms, node.status());
+                lane.set(self.timeline.now_ms, node.timeline_label());
             }
             self.record_leaders();
         }

@@ -16,6 +16,15 @@ const BUTTONS = [
   { inject: "stall-disk", repair: "resume-disk", flag: (it) => it.is_disk_stalled, role: "broker" },
 ];
 
+// The form fields of each client fault.
+const SELECTORS = ["topic", "partition", "group", "client_id"];
+const FAULT_FIELDS = {
+  "drop-responses": ["api", "count", ...SELECTORS],
+  "fail-requests": ["api", "error", "count", ...SELECTORS],
+  "delay-responses": ["seconds", ...SELECTORS],
+  "cut-clients": ["client_id"],
+};
+
 const $ = (id) => document.getElementById(id);
 const cards = new Map();
 const drawn = new Map();
@@ -90,15 +99,26 @@ async function refresh() {
   if (latest) draw();
 }
 
-function listPartitions({ topics }) {
+function listPartitions({ topics, nodes }) {
+  // Such a broker does not replicate, but stays in the ISR until it is fenced.
+  const lost = nodes.filter((it) => !it.is_running || it.is_paused || it.is_isolated);
+  const lostReplica = ({ isr }) => {
+    const node = lost.find(({ id }) => isr.includes(id));
+    return node && `broker ${node.id} is ${node.status}`;
+  };
   const internalLast = topics.toSorted((a, b) => a.is_internal - b.is_internal);
   return internalLast.flatMap(({ name, partitions }) =>
-    partitions.map((it) => ({ ...it, topic: name, name: `${name}-${it.partition}` })),
+    partitions.map((it) => ({
+      ...it,
+      topic: name,
+      name: `${name}-${it.partition}`,
+      lostReplica: lostReplica(it),
+    })),
   );
 }
 
 const isOffline = (partition) => partition.leader === null;
-const isUnhealthy = (it) => isOffline(it) || it.isr.length < it.replicas.length;
+const isUnhealthy = (it) => isOffline(it) || it.lostReplica || it.isr.length < it.replicas.length;
 
 function draw() {
   const { state, timeline, partitions } = latest;
@@ -109,6 +129,8 @@ function draw() {
     const faults = state.client_faults.filter((it) => it.node === node.id);
     drawNode({ ...node, faults }, state, partitions);
   }
+  const brokers = state.nodes.filter((it) => it.role === "broker").map((it) => it.id);
+  setItems("fault-broker", brokers, (id) => element("option", "", id));
   if (coordinator) drawCoordinator(partitions);
   const page = selectPage(partitions);
   setItems("partitions", page, partitionRow);
@@ -210,7 +232,8 @@ function partitionRow(partition) {
   const { name, leader, leader_epoch, replicas, isr } = partition;
   let status = element("td", "quiet", leader === replicas[0] ? "in sync" : "non-preferred leader");
   if (isUnhealthy(partition)) {
-    status = element("td", "alarm", isOffline(partition) ? "offline" : "under-replicated");
+    const cause = partition.lostReplica ?? "under-replicated";
+    status = element("td", "alarm", isOffline(partition) ? "offline" : cause);
   }
   const cells = [
     element("th", "", name),
@@ -288,6 +311,24 @@ $("lookup").addEventListener("submit", async (event) => {
   const found = await change("coordinator", { [$("key-type").value]: key });
   if (found) coordinator = { key, name: `${found.topic}-${found.partition}` };
   draw();
+});
+
+function showFaultFields() {
+  for (const input of $("inject").querySelectorAll("input")) {
+    input.disabled = !FAULT_FIELDS[$("fault-kind").value].includes(input.name);
+  }
+}
+
+showFaultFields();
+$("fault-kind").addEventListener("input", showFaultFields);
+$("inject").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const parameters = {};
+  for (const { name, type, value } of $("inject").querySelectorAll("input:enabled")) {
+    if (value) parameters[name] = type === "number" ? Number(value) : value;
+    else if (name === "count") parameters.until_healed = true;
+  }
+  await change(`nodes/${$("fault-broker").value}/${$("fault-kind").value}`, parameters);
 });
 
 function turnTo(index) {
