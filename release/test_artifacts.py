@@ -40,6 +40,7 @@ class Target:
     def __init__(self, architecture: str, prefix: Path) -> None:
         (self.archive,) = ARTIFACTS.glob(f"klamm-*-{architecture}-unknown-linux-gnu.tar.gz")
         (self.wheel,) = ARTIFACTS.glob(f"klamm-*-py3-none-manylinux_2_28_{architecture}.whl")
+        (self.jar,) = ARTIFACTS.glob(f"klamm-linux-{architecture}-*.jar")
         run("tar", "-xzf", self.archive, "--strip-components=1", "-C", prefix)
         self.prefix = prefix
         self.binary = prefix / "bin/klamm"
@@ -84,7 +85,7 @@ def test_fixture_loads_through_the_entry_point(klamm_cluster: Cluster) -> None:
 
 
 def test_checksums_verify(target: Target) -> None:
-    for file in [target.archive.name, target.wheel.name]:
+    for file in [target.archive.name, target.wheel.name, target.jar.name]:
         assert run("sha256sum", "--check", f"{file}.sha256", cwd=ARTIFACTS) == f"{file}: OK\n"
 
 
@@ -122,9 +123,11 @@ def test_archive_has_completions_manual_and_unit(target: Target) -> None:
     assert "Restart=always" in unit.read_text().splitlines()
 
 
-def test_wheel_has_the_binary_and_licenses_of_the_archive(target: Target) -> None:
-    with zipfile.ZipFile(target.wheel) as wheel:
-        files = {Path(name).name: wheel.read(name) for name in wheel.namelist()}
+@pytest.mark.parametrize("kind", ["wheel", "jar"])
+def test_package_has_the_binary_and_licenses_of_the_archive(target: Target, kind: str) -> None:
+    with zipfile.ZipFile(getattr(target, kind)) as package:
+        entries = [it for it in package.infolist() if not it.is_dir()]
+        files = {Path(it.filename).name: package.read(it) for it in entries}
     for path in [target.binary, *(target.prefix / "share/doc/klamm" / name for name in LICENSES)]:
         is_same = files[path.name] == path.read_bytes()
         assert is_same, path.name

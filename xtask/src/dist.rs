@@ -1,4 +1,5 @@
-//! Release artifacts: for each target, an archive and a wheel that contain the same binary.
+//! Release artifacts: for each target, an archive, a wheel and a jar that contain the same binary.
+//! All targets share the jar of the JUnit extension.
 
 mod archive;
 mod notices;
@@ -81,7 +82,9 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         };
         let name = format!("klamm-{}-{target}", workspace.version()?);
         let archive = archive::build(&contents, &staging, &name)?;
-        for name in [archive, wheel] {
+        let [binary_jar, junit_jar] = build_jars(&workspace, target, &notices, &staging)?;
+        let shared = (target == targets[0]).then_some(junit_jar);
+        for name in [archive, wheel, binary_jar].into_iter().chain(shared) {
             let size = deliver(&name, &staging, &out)?;
             let megabytes = size as f64 / 1e6;
             println!("dist: {} ({megabytes:.1} MB)", out.join(name).display());
@@ -107,6 +110,26 @@ fn build_wheel(root: &Path, target: Target, staging: &Path) -> Result<String, St
         [wheel] => Ok(wheel.clone()),
         names => Err(format!("expected one wheel from maturin, got {names:?}")),
     }
+}
+
+/// Returns the names of the binary's jar and of the JUnit extension's jar in `staging`.
+fn build_jars(
+    workspace: &Workspace,
+    target: Target,
+    notices: &Notices,
+    staging: &Path,
+) -> Result<[String; 2], String> {
+    let platform = format!("linux-{}", target.architecture());
+    execute(
+        Command::new(workspace.root.join("java/build-jars"))
+            .arg(staging)
+            .arg(&platform)
+            .arg(binary(workspace, target))
+            .args(notices.files())
+            .current_dir(&workspace.root),
+    )?;
+    let version = workspace.version()?;
+    Ok([platform.as_str(), "junit"].map(|name| format!("klamm-{name}-{version}.jar")))
 }
 
 /// The binary that [`build_wheel`] compiles.

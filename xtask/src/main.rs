@@ -24,7 +24,7 @@ schemas  compares Apache Kafka's schema files below DIR with the ones in this pr
          tree, or folders of schema files, such as common/message of the clients' jar, unpacked
          --check   exit with 1 if they differ
          --update  import them, without comments and descriptions
-dist     builds an archive and a wheel, with checksums, for Linux with glibc 2.28 or later
+dist     builds an archive, a wheel and jars, with checksums, for Linux with glibc 2.28 or later
          --target  x86_64 or aarch64; both by default
          --out     the directory for the artifacts; target/artifacts by default";
 

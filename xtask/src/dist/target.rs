@@ -26,7 +26,7 @@ impl Target {
         OS == "linux" && ARCH == self.architecture()
     }
 
-    fn architecture(self) -> &'static str {
+    pub(super) fn architecture(self) -> &'static str {
         self.triple().trim_end_matches("-unknown-linux-gnu")
     }
 }

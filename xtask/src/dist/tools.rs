@@ -15,6 +15,12 @@ const TOOLS: &[(&str, &[&str], &str)] = &[
     // For OpenSSL. A minimal Perl lacks FindBin.
     ("Perl", &["perl", "-MFindBin", "-e1"], "apt install perl"),
     ("make", &["make", "--version"], "apt install make"),
+    (
+        "JDK",
+        &["jar", "--version"],
+        "apt install default-jdk-headless",
+    ),
+    ("Maven", &["mvn", "--version"], "apt install maven"),
     ("tar", &["tar", "--version"], "apt install tar"),
     ("gzip", &["gzip", "--version"], "apt install gzip"),
     (

@@ -1,0 +1,68 @@
+package klamm.junit;
+
+import java.util.List;
+import org.junit.jupiter.api.extension.ExtensionContext.Store.CloseableResource;
+
+/** Starts a cluster on first use, and stops it when its last test class or test has ended. */
+final class Lifecycle {
+    /**
+     * Keeps the cluster running. JUnit closes it after all other extensions have finished, so a
+     * Spring context shuts down first. From JUnit 5.13, that requires {@code AutoCloseable}.
+     */
+    final class Lease implements CloseableResource, AutoCloseable {
+        @Override
+        public void close() {
+            release();
+        }
+    }
+
+    private final List<String> flags;
+    private ClusterProcess process;
+    private boolean isClosed;
+    private int leases;
+
+    Lifecycle(List<String> flags) {
+        this.flags = flags;
+    }
+
+    synchronized ClusterProcess running() {
+        if (isClosed) {
+            throw new KlammException("the cluster is closed");
+        }
+        if (process == null) {
+            process = new ClusterProcess(flags);
+        }
+        return process;
+    }
+
+    synchronized String log() {
+        return process == null ? "" : process.log();
+    }
+
+    /** Starts a new cluster if an earlier test class has closed the one of a shared field. */
+    synchronized Lease acquire() {
+        if (isClosed && leases == 0) {
+            isClosed = false;
+            process = null;
+        }
+        running();
+        leases++;
+        return new Lease();
+    }
+
+    synchronized void close() {
+        boolean isRunning = process != null && !isClosed;
+        isClosed = true;
+        int status = isRunning ? process.stop() : 0;
+        if (status != 0) {
+            throw new KlammException("klamm up exited with status " + status + ":\n" + log());
+        }
+    }
+
+    private synchronized void release() {
+        leases--;
+        if (leases == 0) {
+            close();
+        }
+    }
+}
