@@ -1,6 +1,6 @@
 import re
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Literal, Self, TypeVar
@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 from klamm._errors import KlammError
 from klamm._fault import Fault
-from klamm._process import Process, poll
+from klamm._process import Process
+from klamm._record import Record, parse_record
 
-_T = TypeVar("_T")
 _Configs = Mapping[str, str | int | bool]
 
 
@@ -57,7 +57,11 @@ class Cluster:
 
     `failover="kafka"` replaces a failed leader only when its session expires, as Apache Kafka does;
     the default takes milliseconds. `secure` enables TLS, SASL and ACLs; see `client_config`.
-    `racks` names the rack of each broker.
+    `racks` names the rack of each broker. `startup_errors` returns Apache Kafka's first errors for
+    an auto-created topic and a new coordinator, where the brokers otherwise wait.
+
+    Client faults take the keywords `topic`, `partition`, `group` and `client_id`, and then hit only
+    the requests that match all of them.
     """
 
     def __init__(
@@ -69,13 +73,17 @@ class Cluster:
         failover: Literal["klamm", "kafka"] = "klamm",
         secure: bool = False,
         racks: Sequence[str] | None = None,
+        startup_errors: bool = False,
     ) -> None:
-        if not isinstance(secure, bool):
-            raise TypeError(f"secure must be True or False, not {secure!r}")
+        switches = {"secure": secure, "startup_errors": startup_errors}
+        for name, value in switches.items():
+            if not isinstance(value, bool):
+                raise TypeError(f"{name} must be True or False, not {value!r}")
         if racks is not None and not _is_list_of_names(racks):
             raise TypeError(f"racks must be a list with one name for each broker, not {racks!r}")
         flags = [f"--brokers={brokers}", f"--controllers={controllers}", "--log-level=info"]
-        flags += [f"--failover={failover}", *(["--secure"] if secure else [])]
+        flags += [f"--failover={failover}"]
+        flags += ["--" + name.replace("_", "-") for name, is_on in switches.items() if is_on]
         flags += [f"--rack={rack}" for rack in racks or []]
         flags += [f"--property={k}={v}" for k, v in _as_text("properties", properties).items()]
         self._process = Process(flags)
@@ -148,26 +156,26 @@ class Cluster:
         """The latest metadata of a topic's partitions."""
         return _partitions(self._process.request("GET", f"topics/{quote(topic, safe='')}"))
 
+    def records(self, topic: str, *, timeout: float = 60) -> list[Record]:
+        """Reads all committed records of a topic, ordered by partition and offset.
+
+        Waits until each partition has a leader whose records are replicated, and whose open
+        transactions have ended. Client faults do not affect it. Raises `RequestError` beyond
+        100,000 records or 32 MiB.
+        """
+        response = self._process.wait("records", timeout, topic=topic)
+        return [parse_record(record) for record in response["records"]]
+
     def leader(
         self, topic: str, partition: int = 0, *, other_than: int | None = None, timeout: float = 60
     ) -> int:
-        """Waits until a running broker leads the partition, and returns its id.
+        """Waits until the topic exists and a running broker leads the partition; returns its id.
 
         A paused or isolated broker remains the leader until it is fenced. Pass it as `other_than`
         to wait for its successor. Stale metadata does not count.
         """
-
-        def find() -> int | None:
-            partitions = self.partitions(topic)
-            if not 0 <= partition < len(partitions):
-                raise KlammError(f"topic {topic} has no partition {partition}")
-            found = partitions[partition]
-            if other_than not in (None, *found.replicas):
-                raise KlammError(f"other_than must be one of {found.replicas}, not {other_than!r}")
-            return None if found.is_stale or found.leader == other_than else found.leader
-
-        other = "" if other_than is None else f" other than broker {other_than}"
-        return self._wait(f"a leader of {topic}-{partition}{other}", find, timeout)
+        wanted = {"topic": topic, "partition": partition, "other_than": other_than}
+        return int(self._process.wait("wait/leader", timeout, **wanted)["node"])
 
     def coordinator(
         self,
@@ -188,30 +196,14 @@ class Cluster:
 
     def active_controller(self, *, timeout: float = 60) -> int:
         """Waits until a controller is active, and returns its id."""
-
-        def find() -> int | None:
-            active: int | None = self._process.request("GET", "state")["active_controller"]
-            return active
-
-        return self._wait("an active controller", find, timeout)
+        return int(self._process.wait("wait/active-controller", timeout)["node"])
 
     def wait_until_in_sync(self, topic: str | None = None, *, timeout: float = 60) -> None:
         """Waits until each partition of a topic, or of all topics, has a leader and a full ISR.
 
         A killed, paused or isolated broker does not count, even before it leaves the ISR.
         """
-
-        def find() -> Literal[True] | None:
-            nodes = self.nodes()
-            live = {it.id for it in nodes if it.is_running and not (it.is_paused or it.is_isolated)}
-            is_in_sync = all(
-                it.leader and not it.is_stale and live.intersection(it.isr) == set(it.replicas)
-                for it in (self._all_partitions() if topic is None else self.partitions(topic))
-            )
-            return is_in_sync or None
-
-        what = f"full ISRs of {topic or 'all topics'} with no killed, paused or isolated broker"
-        self._wait(what, find, timeout)
+        self._process.wait("wait/in-sync", timeout, topic=topic)
 
     def kill(self, node: int) -> None:
         """Stops a node as a crash would."""
@@ -249,31 +241,80 @@ class Cluster:
         """Ends `stall_disk`."""
         self._act(broker, "resume-disk")
 
-    def drop_responses(self, node: int, api: str = "Produce", count: int = 1) -> Fault:
+    def drop_responses(
+        self,
+        node: int,
+        api: str = "Produce",
+        count: int | None = None,
+        *,
+        until_healed: bool = False,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
+    ) -> Fault:
         """Closes a client's connection instead of responding. The request takes effect.
 
-        A Produce request with `acks=0` has no response, so the fault does not hit it.
+        The fault ends after `count` hits, by default 1, unless `until_healed` is set. It skips a
+        request that the broker refuses, and a Produce request with `acks=0`, which has no response.
         """
-        return self._inject(node, "drop-responses", api=api, count=count)
+        selector = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return self._inject(
+            node, "drop-responses", api=api, count=count, until_healed=until_healed, **selector
+        )
 
-    def fail_requests(self, node: int, api: str, error: str, count: int = 1) -> Fault:
+    def fail_requests(
+        self,
+        node: int,
+        api: str,
+        error: str,
+        count: int | None = None,
+        *,
+        until_healed: bool = False,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
+    ) -> Fault:
         """Responds to clients with an error such as "NOT_ENOUGH_REPLICAS", and to no other effect.
 
-        `api` is Produce, Fetch, Metadata, OffsetCommit or EndTxn. The fault skips the requests that
-        Apache Kafka would not fail with that error, here those without `acks=all`.
+        The fault ends like `drop_responses`. It skips the requests that Apache Kafka would not fail
+        with that error, here those without `acks=all`. After "UNKNOWN_MEMBER_ID" the member is
+        still in its group, and after "PRODUCER_FENCED" the transaction is still open, so even a
+        correct application stalls until its session or transaction times out.
         """
-        return self._inject(node, "fail-requests", api=api, error=error, count=count)
+        selector = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return self._inject(
+            node,
+            "fail-requests",
+            api=api,
+            error=error,
+            count=count,
+            until_healed=until_healed,
+            **selector,
+        )
 
-    def delay_responses(self, node: int, seconds: float) -> Fault:
+    def delay_responses(
+        self,
+        node: int,
+        seconds: float,
+        *,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
+    ) -> Fault:
         """Delays each response to a client until `heal`. The request takes effect at once."""
-        return self._inject(node, "delay-responses", seconds=seconds)
+        selector = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return self._inject(node, "delay-responses", seconds=seconds, **selector)
 
-    def cut_clients(self, node: int) -> Fault:
+    def cut_clients(self, node: int, *, client_id: str | None = None) -> Fault:
         """Holds back the requests and responses of a broker's clients until `heal`.
 
-        A held request then takes effect, even if its client has timed out and disconnected.
+        A held request then takes effect, even if its client has timed out and disconnected. A cut
+        holds whole connections, so only `client_id` can select them.
         """
-        return self._inject(node, "cut-clients")
+        return self._inject(node, "cut-clients", client_id=client_id)
 
     def elect(
         self, election_type: Literal["preferred", "unclean"] = "preferred", topic: str | None = None
@@ -300,17 +341,6 @@ class Cluster:
 
     def _inject(self, node: int, action: str, **parameters: object) -> Fault:
         return Fault(self._process, self._act(node, action, **parameters))
-
-    def _all_partitions(self) -> list[Partition]:
-        topics = self._process.request("GET", "state")["topics"]
-        return [partition for topic in topics for partition in _partitions(topic)]
-
-    def _wait(self, what: str, find: Callable[[], _T | None], timeout: float) -> _T:
-        if (found := poll(find, timeout)) is None:
-            is_stale = self._process.request("GET", "state")["is_stale"]
-            cause = "; no broker reaches an active controller" if is_stale else ""
-            raise KlammError(f"timed out after {timeout} s waiting for {what}{cause}")
-        return found
 
 
 def _is_list_of_names(names: object) -> bool:

@@ -8,26 +8,17 @@ import selectors
 import shutil
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from klamm._errors import KlammError, RequestError
 
 # Longer than any timeout of the cluster, whose errors name the cause.
 TIMEOUT_SECONDS = 120.0
-_POLL_SECONDS = 0.01
-_T = TypeVar("_T")
-
-
-def poll(find: Callable[[], _T | None], timeout: float) -> _T | None:
-    """Returns the first result of `find` that is not None, or None after the timeout."""
-    deadline = time.monotonic() + timeout
-    while (found := find()) is None and time.monotonic() < deadline:
-        time.sleep(_POLL_SECONDS)
-    return found
+# Stands in for an infinite timeout, which neither JSON nor a socket accepts.
+_MAX_WAIT_SECONDS = 1e6
 
 
 def find_binary() -> str:
@@ -85,19 +76,29 @@ class Process:
             selector.register(self._child.stdout, selectors.EVENT_READ)
             return self._child.stdout.readline() if selector.select(TIMEOUT_SECONDS) else b""
 
-    def request(self, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
+    def wait(self, path: str, timeout: float, **parameters: object) -> Any:
+        """Sends a request to which the cluster responds once a condition holds."""
+        timeout = min(max(float(timeout), 0), _MAX_WAIT_SECONDS)
+        return self.request("POST", path, {**parameters, "timeout": timeout}, timeout)
+
+    def request(
+        self, method: str, path: str, body: Mapping[str, object] | None = None, wait: float = 0
+    ) -> Any:
         if not self._is_inherited and (status := self._child.poll()) is not None:
             raise KlammError(f"the cluster has exited with status {status}")
         # Unlike urllib, http.client ignores proxy variables.
         address = urlsplit(self.ready["control_url"]).netloc
         headers = {"Authorization": f"Bearer {self.ready['control_token']}"}
+        timeout = wait + TIMEOUT_SECONDS
         try:
-            with closing(http.client.HTTPConnection(address, timeout=TIMEOUT_SECONDS)) as link:
+            with closing(http.client.HTTPConnection(address, timeout=timeout)) as link:
                 link.request(method, f"/api/{path}", json.dumps(body) if body else None, headers)
                 response = link.getresponse()
                 document = json.load(response)
         except (OSError, http.client.HTTPException) as error:
             raise KlammError(f"{method} /api/{path} failed: {error}") from error
+        if response.status == http.client.GATEWAY_TIMEOUT:
+            raise KlammError(document["error"])
         if response.status != http.client.OK:
             raise RequestError(document["error"], response.status)
         return document

@@ -8,6 +8,8 @@ from pathlib import Path
 
 from confluent_kafka import KafkaError, Producer
 
+from klamm import Cluster
+
 ROOT = Path(__file__).parents[2]
 IS_FULL = os.environ.get("KLAMM_FULL", "0") != "0"
 
@@ -19,6 +21,10 @@ def send(producer: Producer, value: bytes) -> str | None:
     producer.flush(60)
     (error,) = errors
     return error.name() if error else None
+
+
+def values(cluster: Cluster, topic: str = "orders") -> list[bytes | None]:
+    return [record.value for record in cluster.records(topic)]
 
 
 def exchange(link: socket.socket, api: int, version: int, body: bytes) -> bytes:

@@ -8,17 +8,12 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
-from klamm import Cluster, KlammError, RequestError
-from support import exchange, send, wait_until
+from klamm import Cluster, Hit, KlammError, RequestError, Target
+from support import exchange, send, values, wait_until
 
 ORDERS = TopicPartition("orders", 0, 0)
-
-
-@pytest.fixture
-def cluster(klamm_cluster: Cluster) -> Cluster:
-    klamm_cluster.create_topic("orders")
-    return klamm_cluster
 
 
 @pytest.fixture
@@ -152,3 +147,83 @@ def test_traffic_between_nodes_is_spared(cluster: Cluster) -> None:
     assert [fault.hits for fault in faults] == [0, 0, 0, 0]
     with pytest.raises(KlammError, match="drop 1 Fetch response> has 0 of 1 hits"):
         faults[0].wait(timeout=0)
+
+
+def test_one_topic_fails_until_it_is_healed(cluster: Cluster) -> None:
+    cluster.create_topic("audit", 3)
+    leader = cluster.leader("orders")
+    producer = Producer(cluster.client_config() | {"client.id": "shop"})
+    fault = cluster.fail_requests(
+        leader, "Produce", "INVALID_RECORD", topic="orders", until_healed=True
+    )
+    for partition in range(3):
+        producer.produce("audit", b"a", partition=partition)
+        assert send(producer, b"a") == "INVALID_RECORD"
+    cluster.heal(leader)
+    assert send(producer, b"b") is None
+    assert (values(cluster), values(cluster, "audit")) == ([b"b"], [b"a"] * 3)
+    assert fault.requests == [Hit("Produce", "shop", [Target("orders", 0)])] * 3
+    wait_until(lambda: 'client_id="shop" targets="orders-0"' in cluster.log())
+    with pytest.raises(KlammError, match="3 of 4 hits, and has ended"):
+        fault.wait(4)
+
+
+@pytest.mark.klamm(brokers=1)
+def test_failed_partition_spares_large_records_of_another(
+    cluster: Cluster, consumer: Consumer
+) -> None:
+    cluster.create_topic("audit")
+    large = bytes(range(256)) * 3000
+    assert send(Producer(cluster.client_config()), large) is None
+    fault = cluster.fail_requests(
+        1, "Fetch", "KAFKA_STORAGE_ERROR", topic="audit", until_healed=True
+    )
+    consumer.assign([TopicPartition("audit", 0, 0), ORDERS])
+    assert [record.value() for record in consumer.consume(1, 60)] == [large]
+    fault.wait()
+
+
+def test_cut_and_delay_spare_other_clients_and_topics(cluster: Cluster) -> None:
+    leader = cluster.leader("orders")
+    cut, spared = (Producer(cluster.client_config() | {"client.id": it}) for it in "ab")
+    fault = cluster.cut_clients(leader, client_id="a")
+    delays = [cluster.delay_responses(leader, 3600, topic=it) for it in ("audit", "billing")]
+    cut.produce("orders", b"a")
+    fault.wait()
+    assert send(spared, b"b") is None
+    assert [(it.is_active, it.hits) for it in delays] == [(True, 0)] * 2
+    cluster.heal(leader)
+    assert (cut.flush(60), values(cluster)) == (0, [b"b", b"a"])
+
+
+@pytest.mark.klamm(brokers=1)
+def test_consumer_survives_coordinator_errors(cluster: Cluster, consumer: Consumer) -> None:
+    errors = dict.fromkeys(["JoinGroup", "SyncGroup"], "NOT_COORDINATOR")
+    # librdkafka never retries this request after NOT_COORDINATOR (its issue 5586).
+    errors["OffsetFetch"] = "COORDINATOR_LOAD_IN_PROGRESS"
+    errors["FindCoordinator"] = "COORDINATOR_NOT_AVAILABLE"
+    faults = [cluster.fail_requests(1, api, error, group="g") for api, error in errors.items()]
+    assert send(Producer(cluster.client_config()), b"a") is None
+    consumer.commit(offsets=[ORDERS], asynchronous=False)
+    consumer.subscribe(["orders"])
+    assert [record.value() for record in consumer.consume(1, 60)] == [b"a"]
+    assert [it.requests[0].targets for it in faults] == [[Target(group="g")]] * 4
+
+
+@pytest.mark.klamm(brokers=1, properties={"group.min.session.timeout.ms": 1})
+def test_cut_evicts_a_consumer_that_then_rejoins(cluster: Cluster) -> None:
+    config = cluster.client_config() | {"group.id": "g", "client.id": "billing"}
+    config |= {"session.timeout.ms": 3000, "heartbeat.interval.ms": 300}
+    admin = AdminClient(cluster.client_config())
+    with closing(Consumer(config)) as consumer:
+
+        def members() -> int:
+            consumer.poll(0)
+            return len(admin.describe_consumer_groups(["g"])["g"].result(60).members)
+
+        consumer.subscribe(["orders"])
+        wait_until(lambda: consumer.poll(0) or consumer.assignment())
+        cluster.cut_clients(1, client_id="billing")
+        wait_until(lambda: members() == 0)
+        cluster.heal(1)
+        wait_until(lambda: members() == 1)

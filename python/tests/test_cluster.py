@@ -7,6 +7,7 @@ import struct
 import sys
 import time
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE, Popen
@@ -107,6 +108,59 @@ def test_kafka_failover_restarts_a_killed_broker_once_it_is_fenced(brokers: int)
         cluster.start(100)
         cluster.start(1)
         assert time.monotonic() - began >= 4.5
+
+
+@pytest.mark.klamm(failover="kafka", properties={"broker.session.timeout.ms": 600_000})
+def test_delayed_start_holds_up_no_other_change(cluster: Cluster) -> None:
+    cluster.kill(1)
+    with ThreadPoolExecutor() as pool:
+        start = pool.submit(cluster.start, 1)
+        wait_until(lambda: "start broker 1" in cluster.log())
+        cluster.cut_clients(2)
+        cluster.heal(2)
+        assert not start.done()
+        cluster.kill(100)
+        assert "majority of the controllers" in str(start.exception())
+
+
+@pytest.mark.klamm(brokers=1)
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+def test_port_of_a_stopped_broker_is_reserved(klamm_cluster: Cluster, fault: str) -> None:
+    host, port = klamm_cluster.bootstrap_servers.split(":")
+    getattr(klamm_cluster, fault)(1)
+    with socket.socket() as other, pytest.raises(OSError, match="in use"):
+        other.bind((host, int(port)))
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((host, int(port)))
+    klamm_cluster.start(1)
+
+
+def test_leader_waits_for_its_topic(klamm_cluster: Cluster) -> None:
+    with ThreadPoolExecutor() as pool:
+        leader = pool.submit(klamm_cluster.leader, "orders", timeout=float("inf"))
+        try:
+            with pytest.raises(RequestError, match=r"timed out after 0\.1 s .* unknown topic"):
+                klamm_cluster.leader("orders", timeout=0.1)
+        finally:
+            klamm_cluster.create_topic("orders")
+        assert leader.result() == klamm_cluster.partitions("orders")[0].leader
+
+
+@pytest.mark.klamm(brokers=1, startup_errors=True)
+def test_startup_errors_end_after_a_retry(klamm_cluster: Cluster) -> None:
+    metadata, find_coordinator, unknown_topic, no_coordinator = 3, 10, b"\0\3", b"\0\x0f"
+    host, port = klamm_cluster.bootstrap_servers.split(":")
+    with socket.create_connection((host, int(port))) as link:
+
+        def describe() -> bytes:
+            return exchange(link, metadata, 0, b"\0\0\0\1\0\3new").split(b"\0\3new")[0][-2:]
+
+        def find(key_type: int) -> bytes:
+            return exchange(link, find_coordinator, 1, b"\0\1g" + bytes([key_type]))[4:]
+
+        assert [describe(), find(0)[:2], find(1)[:2]] == [unknown_topic, *[no_coordinator] * 2]
+        wait_until(lambda: describe() == b"\0\0")
+        wait_until(lambda: find(0)[:8] == find(1)[:8] == b"\0\0\0\4NONE")
 
 
 def test_election_and_wait_cover_one_topic_or_all(klamm_cluster: Cluster) -> None:
@@ -243,6 +297,7 @@ def test_errors_name_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
         ("racks", {"a", "b", "c"}),
         ("racks", ["a", "b", None]),
         ("secure", "no"),
+        ("startup_errors", "no"),
         ("properties", ["min.insync.replicas=2"]),
     ],
 )

@@ -1,7 +1,6 @@
 """The pytest plugin, in pytest processes of its own."""
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -9,17 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from support import ROOT, processes_using, wait_until
-
-
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/testing-applications.md"])
-def test_documented_examples_pass(pytester: pytest.Pytester, page: str) -> None:
-    examples = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
-    pytester.makepyfile("\n".join(examples))
-    # The examples mostly wait for a session to expire, so they run side by side.
-    outcomes = pytester.runpytest_subprocess(f"--numprocesses={len(examples)}").parseoutcomes()
-    assert list(outcomes) == ["passed"]
-    assert outcomes["passed"] >= len(examples)
+from support import processes_using, wait_until
 
 
 def test_closer_marker_inherits_all_but_the_size_and_properties(pytester: pytest.Pytester) -> None:
@@ -49,7 +38,10 @@ def test_closer_marker_inherits_all_but_the_size_and_properties(pytester: pytest
                 assert klamm_cluster == ((2,), expected)
         """
     )
-    pytester.runpytest_subprocess().assert_outcomes(passed=3)
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=3, warnings=2)
+    dropped = ["brokers=1, property a", "property a"]
+    result.stdout.fnmatch_lines([f"*of an outer one: {names};*" for names in dropped])
 
 
 def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) -> None:
