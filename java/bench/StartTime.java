@@ -21,18 +21,9 @@ class StartTime {
     }
 
     @Test
-    void springOneBroker() {
-        measureSpring(1);
-    }
-
-    @Test
-    void springThreeBrokers() {
-        measureSpring(3);
-    }
-
-    private static void measureSpring(int brokers) {
-        measure("Spring", brokers, () -> {
-            var cluster = new EmbeddedKafkaKraftBroker(brokers, 1);
+    void spring() {
+        measure("Spring", 1, () -> {
+            var cluster = new EmbeddedKafkaKraftBroker(1, 1);
             cluster.afterPropertiesSet();
             return new Started(cluster.getBrokersAsString(), cluster::destroy);
         });

@@ -77,7 +77,7 @@ macro_rules! message {
 }
 
 fn produce_to(topics: &[(&str, &[i32])]) -> ProduceRequest {
-    let partition = |&index| PartitionProduceData {
+    let partition = |&index: &i32| PartitionProduceData {
         index,
         records: Some(batch(Producer::Plain)),
         ..Default::default()
