@@ -63,6 +63,11 @@ impl Checker {
         }
     }
 
+    /// Whether a later epoch than `epoch` has committed records.
+    pub(crate) fn is_superseded(&self, epoch: LeaderEpoch) -> bool {
+        self.committed.last().is_some_and(|last| last.epoch > epoch)
+    }
+
     /// Checks a node's persisted election state: the epoch never decreases, and the node votes at
     /// most once per epoch.
     pub(crate) fn persisted(&mut self, node: BrokerId, now: ElectionState) -> Result<(), String> {

@@ -41,7 +41,7 @@ use self::waits::Waits;
 use crate::broker::Broker;
 use crate::checker::{Answers, Checker, Truth};
 use crate::plan::Plan;
-use crate::{Coverage, Failure, Report, RuntimeFault};
+use crate::{Coverage, Failure, Milestone, Report, RuntimeFault};
 
 /// The name of the controller listener.
 const LISTENER: &str = "CONTROLLER";
@@ -61,6 +61,7 @@ pub(crate) struct Cluster {
     checker: Checker,
     report: Report,
     coverage: Coverage,
+    successions: milestones::Successions,
     activity: Activity,
     waits: Waits,
     trace: Option<Vec<String>>,
@@ -103,6 +104,7 @@ impl Cluster {
             checker: Checker::default(),
             report: Report::default(),
             coverage: Coverage::new(),
+            successions: BTreeMap::new(),
             activity: Activity::default(),
             waits: Waits::default(),
             trace: traced.then(Vec::new),
@@ -133,6 +135,7 @@ impl Cluster {
             Some(_) => self.recover_cluster(),
             None => self.recover_quorum(),
         }
+        self.count_final_milestones();
         self.report.committed = self.checker.end();
         self.report.leaders = self.truth.elections;
         self.report.unclean = self.truth.unclean;
@@ -411,6 +414,9 @@ impl Cluster {
             Effect::Leadership(leadership) => {
                 self.report.elections += u64::from(leadership.start.is_some());
                 self.checker.leadership(id, leadership, disk)?;
+                if leadership.start.is_some() && self.checker.is_superseded(leadership.epoch) {
+                    self.reach(Milestone::SupersededQuorumLeader);
+                }
             }
             Effect::SnapshotInstalled(_) => {}
             Effect::Incident(incident) => self.checker.incident(id, &incident)?,

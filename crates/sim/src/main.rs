@@ -6,6 +6,7 @@
     reason = "a development tool that prints its results"
 )]
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use klamm_sim::{Coverage, Plan, Report, run_with_coverage, trace};
@@ -64,6 +65,7 @@ fn show(plan: Plan) -> ExitCode {
 
 fn check(plan: fn(u64) -> Plan, first: u64, end: u64) -> ExitCode {
     let (mut total, mut coverage) = (Report::default(), Coverage::new());
+    let mut first_seeds = BTreeMap::new();
     for seed in first..end {
         match run_with_coverage(plan(seed), &mut coverage) {
             Ok(report) => total.add(report),
@@ -72,10 +74,14 @@ fn check(plan: fn(u64) -> Plan, first: u64, end: u64) -> ExitCode {
                 return ExitCode::FAILURE;
             }
         }
+        for milestone in coverage.keys() {
+            first_seeds.entry(*milestone).or_insert(seed);
+        }
     }
     println!("{} runs passed: {total:#?}", end.saturating_sub(first));
     for (milestone, count) in coverage {
-        println!("{milestone:?}: {count}");
+        let seed = first_seeds[&milestone];
+        println!("{milestone:?}: {count}, first in seed {seed}");
     }
     ExitCode::SUCCESS
 }

@@ -8,6 +8,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use klamm_replica::ReplicaError;
 use klamm_replica::testing::MemoryLog;
 
+use super::model::State;
 use crate::disk::Entry;
 
 /// The checker's record of each partition's acknowledged and committed batches.
@@ -40,6 +41,9 @@ struct Partition {
     /// How often the partition may have lost records, through replica data loss or an unclean
     /// election.
     losses: u32,
+    /// The ELR members that a leader left behind because it had not applied a min ISR increase,
+    /// each with the number of committed batches that it must still have.
+    incomplete: BTreeMap<i32, usize>,
 }
 
 impl Partition {
@@ -47,6 +51,20 @@ impl Partition {
     /// after a permitted data loss, such as an unclean election in a later epoch.
     fn counts(&self, epoch: LeaderEpoch) -> bool {
         !self.is_lost && epoch >= self.from_epoch
+    }
+
+    /// Permits the leaders from `epoch` on to lack all but the first `count` committed batches.
+    fn forgive_after(&mut self, count: usize, epoch: LeaderEpoch) {
+        self.committed.truncate(count);
+        let end = self.committed.last().map_or(Offset(0), |entry| entry.end);
+        self.acknowledged.retain(|base, _| *base < end);
+        self.reported.1 = self.reported.1.min(end);
+        for batches in self.seen.values_mut().chain(self.incomplete.values_mut()) {
+            *batches = count.min(*batches);
+        }
+        self.sequences.clear();
+        self.from_epoch = epoch;
+        self.losses += 1;
     }
 
     /// Commits the next batch, checking for sequence gaps and duplicates.
@@ -203,6 +221,35 @@ impl Data {
         };
     }
 
+    /// Records that the leader of `epoch` is about to commit records without the given replicas,
+    /// although the controller considers them complete.
+    pub(crate) fn leave_behind(
+        &mut self,
+        place: Place,
+        epoch: LeaderEpoch,
+        replicas: impl IntoIterator<Item = i32>,
+    ) {
+        let partition = self.partitions.entry(place).or_default();
+        if partition.counts(epoch) {
+            let count = partition.committed.len();
+            for id in replicas {
+                partition.incomplete.entry(id).or_insert(count);
+            }
+        }
+    }
+
+    /// Returns whether the partition's leader was [left behind](Self::leave_behind), and if so,
+    /// permits the loss of the records that were committed without it.
+    pub(crate) fn forgive_incomplete_leader(&mut self, place: Place, state: &State) -> bool {
+        let partition = self.partitions.entry(place).or_default();
+        let count = partition.incomplete.remove(&state.leader);
+        partition.incomplete.retain(|id, _| state.elr.contains(id));
+        if let Some(count) = count {
+            partition.forgive_after(count, LeaderEpoch(state.leader_epoch));
+        }
+        count.is_some()
+    }
+
     /// Records that a partition lost data in a way that replication cannot prevent. This suspends
     /// the partition's durability checks.
     pub(crate) fn lost(&mut self, place: Place) {
@@ -246,5 +293,56 @@ impl Data {
                 "{place}: an ISR member in epoch {epoch} has no acknowledged {entry:?}"
             )),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::Uuid;
+
+    use super::*;
+    use crate::checker::place;
+
+    /// Leader 1 commits offset 0, leaves replica 2 behind, and commits offset 1. Returns the offsets
+    /// that must survive after the given changes of the leader and the ELR.
+    fn required_after(changes: &[(i32, &[i32])]) -> Vec<i64> {
+        let (mut data, place) = (Data::default(), place(Uuid::from_bytes([1; 16]), 0));
+        let epoch = LeaderEpoch(0);
+        for base in [0, 1] {
+            let end = Offset(base + 1);
+            let entry = Entry { end, epoch, crc: 0 };
+            data.acknowledges(place, epoch, (Offset(base), entry), (1, 1))
+                .unwrap();
+            data.partitions
+                .get_mut(&place)
+                .unwrap()
+                .committed
+                .push(entry);
+            data.leave_behind(place, epoch, [2]);
+        }
+        for &(leader, elr) in changes {
+            let state = State {
+                leader,
+                leader_epoch: 1,
+                elr: elr.to_vec(),
+                ..State::default()
+            };
+            data.forgive_incomplete_leader(place, &state);
+        }
+        let empty_log = data.check(place, LeaderEpoch(1), &MemoryLog::default());
+        assert!(empty_log.is_err(), "the checks must stay enabled");
+        Vec::from_iter(data.partitions[&place].acknowledged.keys().map(|it| it.0))
+    }
+
+    #[test]
+    fn incomplete_leader_may_lack_only_later_records() {
+        assert_eq!(required_after(&[(-1, &[1, 2]), (2, &[1])]), [0]);
+    }
+
+    #[test]
+    fn complete_leader_must_have_every_record() {
+        assert_eq!(required_after(&[(-1, &[1, 2]), (1, &[2])]), [0, 1]);
+        // Replica 2 has rejoined the ISR before its election.
+        assert_eq!(required_after(&[(1, &[]), (2, &[1])]), [0, 1]);
     }
 }

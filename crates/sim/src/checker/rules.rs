@@ -7,6 +7,7 @@ use klamm_metadata::Place;
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::model::{Changed, Model, Registered, State};
+use crate::Milestone;
 
 /// The extra facts that the checker needs to validate a partition change, such as the requested
 /// elections and ISR changes. The metadata log does not record these facts.
@@ -41,6 +42,14 @@ pub(crate) enum Election {
 }
 
 impl Asked {
+    /// Whether a leader proposed an ISR with all of these members while the partition was in `state`.
+    pub(super) fn was_proposed(&self, place: Place, state: &State, isr: &[i32]) -> bool {
+        self.isr
+            .range((place, state.partition_epoch, Vec::new())..)
+            .take_while(|(at, epoch, _)| *at == place && *epoch == state.partition_epoch)
+            .any(|(_, _, members)| isr.iter().all(|id| members.contains(id)))
+    }
+
     /// Whether the metadata batch being checked results from a client's request for an unclean
     /// election.
     fn was_unclean(&self) -> bool {
@@ -73,15 +82,7 @@ impl Model {
                 false => fail("invalid unclean cancellation of a reassignment"),
             };
         }
-        let wanted = |isr: &Vec<i32>| {
-            let mut sorted = isr.clone();
-            sorted.sort_unstable();
-            asked
-                .isr
-                .range((place, before.partition_epoch, Vec::new())..)
-                .take_while(|(at, epoch, _)| *at == place && *epoch == before.partition_epoch)
-                .any(|(_, _, members)| sorted.iter().all(|id| members.contains(id)))
-        };
+        let wanted = |isr: &[i32]| asked.was_proposed(place, before, isr);
         let leader = after.leader;
         let is_new = leader != before.leader || after.leader_epoch != before.leader_epoch;
         let election = match leader {
@@ -189,17 +190,30 @@ impl Model {
         Ok(())
     }
 
-    /// Whether a broker in controlled shutdown may still be in the ISR, because it has replaced a
-    /// failed leader since it joined. `Cluster::check_shutdowns` limits for how long.
-    fn is_retained(&self, place: Place, id: i32) -> bool {
-        let is_stopping = |it: &Registered| it.stopping && !it.fenced;
+    /// Returns the milestones of the leaders that are in controlled shutdown.
+    pub(super) fn stopping_leaders(&self) -> impl Iterator<Item = Milestone> {
+        self.partitions.iter().filter_map(|(place, state)| {
+            if self.is_revived(state.leader) {
+                return Some(Milestone::RevivedLeader);
+            }
+            let before = self.retained_failover(*place, state.leader)?;
+            (!before.isr.contains(&state.leader)).then_some(Milestone::UncleanSuccessorRetained)
+        })
+    }
+
+    /// A broker in controlled shutdown may stay in the ISR if it has replaced a failed leader since
+    /// it joined. Returns the state before that failover. `Cluster::check_shutdowns` limits the time.
+    fn retained_failover(&self, place: Place, id: i32) -> Option<&State> {
+        self.brokers
+            .get(&id)
+            .filter(|it| it.stopping && !it.fenced)?;
         let changes = self.history[&place].windows(2).rev();
         let mut as_member = (changes.map(|it| (&it[0].1, &it[1].1)))
             .take_while(|(_, after)| after.isr.contains(&id));
-        self.brokers.get(&id).is_some_and(is_stopping)
-            && as_member.any(|(before, after)| {
-                after.leader == id && before.leader != -1 && !after.isr.contains(&before.leader)
-            })
+        let failover = as_member.find(|(before, after)| {
+            after.leader == id && before.leader != -1 && !after.isr.contains(&before.leader)
+        });
+        failover.map(|(before, _)| before)
     }
 
     fn check_partition(&self, place: Place, state: &State) -> Result<(), &'static str> {
@@ -238,7 +252,7 @@ impl Model {
         if !state.isr.iter().all(|id| {
             self.is_live(state, *id)
                 || is_last(id)
-                || self.is_retained(place, *id)
+                || self.retained_failover(place, *id).is_some()
                 || self.is_revived(*id)
         }) {
             return Err("offline replica in the ISR");

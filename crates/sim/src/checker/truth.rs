@@ -9,6 +9,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use super::data::Data;
 use super::model::{Changed, Model, State};
 use super::rules::{Asked, Election};
+use crate::Milestone;
 use crate::records::records_of;
 
 /// The committed cluster state against which nodes and responses are checked.
@@ -28,6 +29,7 @@ pub(crate) struct Truth {
     batches: u64,
     pub(crate) elections: u64,
     pub(crate) unclean: u64,
+    pub(crate) milestones: Vec<Milestone>,
 }
 
 impl Truth {
@@ -68,6 +70,7 @@ impl Truth {
             }
         }
         self.model.check()?;
+        self.milestones.extend(self.model.stopping_leaders());
         same(&self.model, self.loader.image())?;
         self.batches += 1;
         if self.batches.is_multiple_of(16) {
@@ -83,8 +86,52 @@ impl Truth {
             self.unclean += 1;
             let epoch = LeaderEpoch(changed.after.leader_epoch);
             self.data.forgive(changed.place, epoch);
+            self.count_unclean_election(changed);
+        } else if self
+            .data
+            .forgive_incomplete_leader(changed.place, &changed.after)
+        {
+            self.milestones.push(Milestone::IncompleteElrElected);
         }
         Ok(())
+    }
+
+    fn count_unclean_election(&mut self, changed: &Changed) {
+        let Some(before) = &changed.before else {
+            return;
+        };
+        if self
+            .asked
+            .was_proposed(changed.place, before, &changed.after.isr)
+        {
+            self.milestones.push(Milestone::ProposedReplicaElected);
+        }
+        let is_fenced = |id| self.model.brokers.get(id).is_some_and(|it| it.fenced);
+        let mut last_known = before.last_known.iter();
+        if last_known.any(|id| is_fenced(id) && !before.replicas.contains(id)) {
+            self.milestones.push(Milestone::FormerReplicaIgnored);
+        }
+    }
+
+    /// Records that a leader advances its high watermark, with the ISR and min ISR that it knows.
+    pub(crate) fn leader_commits(
+        &mut self,
+        place: Place,
+        epoch: LeaderEpoch,
+        isr: &[BrokerId],
+        min_isr: usize,
+    ) {
+        if isr.len() < min_isr || !self.model.elr_needs_higher_min_isr(place, min_isr) {
+            return;
+        }
+        // The controller may already have elected an ELR member.
+        let state = &self.model.partitions[&place];
+        let eligible = state.elr.iter().chain(&state.isr).copied();
+        let behind = eligible.filter(|id| !isr.contains(&BrokerId(*id)));
+        self.data.leave_behind(place, epoch, behind);
+        if self.data.forgive_incomplete_leader(place, state) {
+            self.milestones.push(Milestone::IncompleteElrElected);
+        }
     }
 
     /// Records that `broker` acts as the partition's leader, and fails if another broker did so in

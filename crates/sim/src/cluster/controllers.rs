@@ -15,7 +15,7 @@ use super::events::{Alarm, Event};
 use crate::plan::{BrokerPlan, Flaw};
 use crate::records::records_of;
 use crate::requests::{Party, Request, Response};
-use crate::{RuntimeFault, controller};
+use crate::{Milestone, RuntimeFault, controller};
 
 /// The recovery timeout of [`RuntimeFault::AwaitEveryReplica`].
 const LONG_WAIT: Duration = Duration::from_secs(300);
@@ -277,6 +277,7 @@ impl Cluster {
         let heard = match (&inbound.request, &pending.response) {
             (Request::Heartbeat(it), _) => Some(((it.broker_id, it.broker_epoch), it.want_fence)),
             (Request::Register(it), Response::Register(response)) => {
+                self.count_registration(id, BrokerId(it.broker_id), response);
                 Some(((it.broker_id, response.broker_epoch), true))
             }
             _ => None,
@@ -350,6 +351,7 @@ impl Cluster {
             }
             Output::LeadersChanged(changes) => {
                 self.check_wave(&changes)?;
+                self.count_successions(&changes);
                 for (_, change) in changes.iter() {
                     let mut history = self
                         .truth
@@ -414,6 +416,13 @@ impl Cluster {
         }
         self.answers
             .check_response(request, &response, base, &self.truth.model)?;
+        if let (Request::Heartbeat(request), Response::Heartbeat(response)) = (request, &response)
+            && response.should_shut_down
+            && let Some(broker) = self.truth.model.brokers.get(&request.broker_id)
+            && (broker.epoch, broker.fenced) == (request.broker_epoch, false)
+        {
+            self.reach(Milestone::OutdatedShutdownResponse);
+        }
         self.reply_to(id, inbound.from, inbound.ticket, response);
         Ok(())
     }

@@ -1,13 +1,21 @@
 //! Counts milestones, and aims controller failovers at the short periods that follow them.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use klamm_controller::Why;
 use klamm_controller::runtime::{LeaderChanges, Readmission, ReplicaEvent};
-use klamm_metadata::Broker;
-use klamm_protocol::{BrokerId, LeaderEpoch};
+use klamm_metadata::{Broker, Place};
+use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
 use super::Cluster;
 use super::events::Event;
+use super::waits::RETENTION_TIME;
 use crate::Milestone;
+
+/// When an early failover elected each leader, and whether that leader has been elected again since.
+pub(super) type Successions = BTreeMap<(Place, BrokerId), (Duration, bool)>;
 
 /// What the latest active controller was last seen to be in the middle of.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,8 +27,60 @@ pub(super) struct Activity {
 }
 
 impl Cluster {
-    fn reach(&mut self, milestone: Milestone) {
+    pub(super) fn reach(&mut self, milestone: Milestone) {
         *self.coverage.entry(milestone).or_default() += 1;
+    }
+
+    /// Adds the milestones of the checkers, and those of the run's final state.
+    pub(super) fn count_final_milestones(&mut self) {
+        for milestone in std::mem::take(&mut self.truth.milestones) {
+            self.reach(milestone);
+        }
+        if self.nodes.values().any(|node| self.is_stranded(node)) {
+            self.reach(Milestone::StrandedVoter);
+        }
+    }
+
+    pub(super) fn count_registration(
+        &mut self,
+        controller: BrokerId,
+        broker: BrokerId,
+        response: &BrokerRegistrationResponse,
+    ) {
+        let is_repeated = self
+            .heartbeats(controller, broker, response.broker_epoch)
+            .is_some();
+        match ErrorCode(response.error_code) {
+            ErrorCode::DUPLICATE_BROKER_REGISTRATION => {
+                self.reach(Milestone::DuplicateRegistration)
+            }
+            ErrorCode::NONE if is_repeated && self.activity.awaits_logs => {
+                self.reach(Milestone::RepeatedRegistration);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn count_successions(&mut self, changes: &LeaderChanges) {
+        use Why::{ConnectionLost, ControlledShutdown, NewIncarnation, UncleanShutdown};
+        for (_, change) in changes.iter().filter(|(_, it)| it.from != it.to) {
+            let (old, new) = ((change.place, change.from), (change.place, change.to));
+            if change.why == ControlledShutdown
+                && let Some(&(at, true)) = self.successions.get(&old)
+                && self.now < at + RETENTION_TIME
+            {
+                self.reach(Milestone::ReelectedSuccessorStopped);
+            }
+            let is_early = matches!(
+                change.why,
+                ConnectionLost | NewIncarnation | UncleanShutdown
+            );
+            if is_early && change.from.known().is_some() {
+                self.successions.insert(new, (self.now, false));
+            } else if let Some((_, is_reelected)) = self.successions.get_mut(&new) {
+                *is_reelected = true;
+            }
+        }
     }
 
     pub(super) fn count_replica_event(&mut self, event: &ReplicaEvent) {

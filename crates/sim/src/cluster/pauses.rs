@@ -8,8 +8,8 @@ use super::Cluster;
 use super::events::{Alarm, Event};
 use super::mail::Mail;
 use super::network::Delivery;
-use crate::RuntimeFault;
 use crate::requests::Party;
+use crate::{Milestone, RuntimeFault};
 
 impl Cluster {
     pub(super) fn pause_one(&mut self) {
@@ -19,6 +19,9 @@ impl Cluster {
         };
         let until = self.now + self.up_to(self.broker_plan().session * 3 / 2);
         self.log(Some(id), &format!("pauses until {until:?}"));
+        if until < self.nodes[&id].stalled_until {
+            self.reach(Milestone::NestedPause);
+        }
         // A flush may already be deferred until the end of a longer stall.
         let node = self.node(id);
         node.stalled_until = node.stalled_until.max(until);

@@ -16,7 +16,7 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(2_500);
 /// How long an election may wait for the log of a replica that has just become live.
 const READING_TIME: Duration = Duration::from_secs(2);
 /// How long a stopping broker may keep the leaderships that it gained in an early failover.
-const RETENTION_TIME: Duration = Duration::from_secs(3);
+pub(super) const RETENTION_TIME: Duration = Duration::from_secs(3);
 /// The delay that the controller's timers add to a deadline.
 const SLACK: Duration = Duration::from_millis(400);
 

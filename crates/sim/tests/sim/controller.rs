@@ -7,7 +7,7 @@ use klamm_sim::{
     run_with_fault, trace,
 };
 
-use super::hold;
+use super::{assert_reaches, hold};
 
 #[test]
 fn cluster_invariants_hold_for_even_seeds() {
@@ -430,60 +430,85 @@ fn controllers_discard_uncommitted_records_after_a_step_down() {
 /// In this seed a broker restarts while its previous incarnation still counts as connected.
 #[test]
 fn restarted_broker_rejected_as_a_duplicate_registers_after_its_old_session_expires() {
-    let plan = plan(7, |brokers| brokers.session = Duration::from_secs(90));
-    run(plan).expect("every broker should be unfenced again");
+    let plan = plan(8, |brokers| brokers.session = Duration::from_secs(90));
+    assert_reaches(plan, Milestone::DuplicateRegistration);
 }
 
 /// In the first seed, brokers repeat their registrations while an election waits for them. In the
 /// second, an unclean election chooses a replica that a rejected ISR proposal had named.
 #[test]
 fn simulator_accepts_repeated_broker_registrations_and_rejected_isr_expansions() {
-    for seed in [275_072_145, 275_075_701] {
-        run(Plan::controller(seed)).unwrap();
-    }
+    assert_reaches(Plan::controller(402), Milestone::RepeatedRegistration);
+    assert_reaches(Plan::controller(1_827), Milestone::ProposedReplicaElected);
 }
 
 /// In this seed a failed leader's successor restarts, wins an unclean election, and is stopped.
 #[test]
 fn restarted_successor_does_not_retain_a_later_leadership() {
-    run(Plan::controller(818_936)).unwrap();
+    assert_reaches(
+        Plan::controller(818_936),
+        Milestone::ReelectedSuccessorStopped,
+    );
 }
 
 /// In this seed a cancelled reassignment removes the last known leader, which then crashes.
 #[test]
 fn unclean_election_does_not_wait_for_a_former_replica() {
-    run(Plan::controller(901_277)).unwrap();
+    assert_reaches(Plan::controller(901_277), Milestone::FormerReplicaIgnored);
 }
 
 /// In three seeds, a delayed heartbeat unfences a broker after its controlled shutdown. In the
 /// last, a stopping broker retains a leadership from an unclean failover.
 #[test]
 fn simulator_accepts_a_stopping_leader_after_a_delayed_heartbeat_or_an_unclean_failover() {
-    for seed in [1_009_051, 1_154_426, 3_032_741, 1_112_101] {
-        run(Plan::controller(seed)).unwrap();
+    for seed in [1_009_051, 1_154_426] {
+        assert_reaches(Plan::controller(seed), Milestone::RevivedLeader);
     }
+    assert_reaches(
+        Plan::controller(3_032_741),
+        Milestone::OutdatedShutdownResponse,
+    );
+    assert_reaches(
+        Plan::controller(1_112_101),
+        Milestone::UncleanSuccessorRetained,
+    );
 }
 
 /// In this seed a paused leader acknowledges a batch after its follower was removed and added again.
 #[test]
 fn simulator_counts_the_copy_of_a_replica_that_was_removed_and_added_again() {
-    run(Plan::controller(1_004_825)).unwrap();
+    assert_reaches(
+        Plan::controller(1_004_825),
+        Milestone::RecreatedReplicaCounted,
+    );
 }
 
 /// In this seed a leader shrinks its ISR and commits a record before it learns of a higher min ISR.
 #[test]
 fn simulator_accepts_an_incomplete_elr_if_the_leader_missed_a_min_isr_increase() {
-    run(Plan::controller(2_004_352)).unwrap();
+    assert_reaches(Plan::controller(2_004_352), Milestone::IncompleteElrElected);
 }
 
 /// In this seed a broker pauses, crashes, and pauses again for a shorter time.
 #[test]
 fn simulator_accepts_a_disk_stall_report_during_overlapping_pauses() {
-    run(Plan::controller(384_921_641)).unwrap();
+    assert_reaches(Plan::controller(384_921_641), Milestone::NestedPause);
 }
 
-/// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
+/// In this plan a removed voter, without pre-vote, raises its epoch above the leader's.
 #[test]
 fn cluster_recovers_although_removed_voters_keep_bumping_the_quorum_epoch() {
-    run(Plan::controller(2_123)).unwrap();
+    let plan = Plan {
+        voters: 5,
+        dynamic: true,
+        faulty: Duration::from_secs(15),
+        crash_every: None,
+        partition_every: Some(Duration::from_secs(4)),
+        resign_every: Some(Duration::from_secs(4)),
+        ..plan(585, |brokers| {
+            brokers.request_every = Duration::from_secs(10);
+            brokers.produce_every = Duration::from_secs(10);
+        })
+    };
+    assert_reaches(plan, Milestone::StrandedVoter);
 }

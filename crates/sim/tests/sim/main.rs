@@ -8,7 +8,7 @@ mod transactions;
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_sim::{Plan, run, trace};
+use klamm_sim::{Coverage, Milestone, Plan, run, run_with_coverage, trace};
 
 /// Shifts a range of seeds by `KLAMM_SEED`. Tests that look for a certain event keep their seeds.
 fn shifted(seeds: Range<u64>) -> Range<u64> {
@@ -27,6 +27,19 @@ fn hold(plan: fn(u64) -> Plan, first: u64) {
     }
 }
 
+/// Asserts that a pinned plan passes, and that it still reaches the case for which it was chosen.
+#[track_caller]
+fn assert_reaches(plan: Plan, milestone: Milestone) {
+    let (seed, mut coverage) = (plan.seed, Coverage::new());
+    if let Err(failure) = run_with_coverage(plan, &mut coverage) {
+        panic!("simulation failed: {failure}");
+    }
+    assert!(
+        coverage.contains_key(&milestone),
+        "seed {seed} no longer reaches {milestone:?}; find another with `klamm-sim --seeds`"
+    );
+}
+
 #[test]
 fn quorum_invariants_hold_for_even_seeds() {
     hold(Plan::new, 0);
@@ -40,7 +53,7 @@ fn quorum_invariants_hold_for_odd_seeds() {
 /// In this seed, delayed votes elect a leader of epoch 11 after epoch 12 has committed records.
 #[test]
 fn simulator_accepts_a_superseded_leader_without_the_commits_of_later_epochs() {
-    run(Plan::new(503_129)).unwrap();
+    assert_reaches(Plan::new(503_129), Milestone::SupersededQuorumLeader);
 }
 
 /// A run is a function of its plan.

@@ -8,6 +8,7 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use klamm_replica::testing::MemoryLog;
 use klamm_replica::{Acks, Brokers, Output, Replica, RoleKind};
 
+use crate::Milestone;
 use crate::broker::{Broker, Waiting};
 use crate::cluster::Cluster;
 use crate::cluster::mail::Mail;
@@ -80,12 +81,10 @@ impl Cluster {
         match output {
             Output::AlterPartition(proposal) => running.proposal = Some(proposal),
             Output::HighWatermark(to) => {
-                let min_isr = running.settings.min_insync_replicas;
-                if running.replica.role() == RoleKind::Leader
-                    && running.replica.isr().len() >= min_isr
-                    && self.truth.model.elr_needs_higher_min_isr(place, min_isr)
-                {
-                    self.truth.data.lost(place);
+                if running.replica.role() == RoleKind::Leader {
+                    let (isr, min_isr) =
+                        (running.replica.isr(), running.settings.min_insync_replicas);
+                    self.truth.leader_commits(place, epoch, isr, min_isr);
                 }
                 self.truth.data.committed(place, (id, epoch), hosted, to)?;
             }
@@ -215,19 +214,28 @@ impl Cluster {
         };
         let (base, entry) = (batch.header().base_offset, Entry::of(batch));
         // A removed replica, for example of a deleted topic, still counts as a copy.
-        let has = |broker: &&Broker| {
-            let hosted = broker.replicas.get(&place).map(|hosted| &hosted.log);
-            let deleted = broker.deleted.iter().filter(|(at, _)| *at == place);
-            let mut logs = deleted.map(|(_, log)| log).chain(hosted);
-            logs.any(|log| log.batch_before(end).map(Entry::of) == Some(entry))
+        let has = |log: &MemoryLog| log.batch_before(end).map(Entry::of) == Some(entry);
+        let hosts = |broker: &Broker| broker.replicas.get(&place).map(|it| has(&it.log));
+        let had = |broker: &Broker| {
+            broker
+                .deleted
+                .iter()
+                .any(|(at, log)| *at == place && has(log))
         };
-        let copies = self.brokers.values().filter(has).count();
+        let brokers = || self.brokers.values();
+        let copies = brokers()
+            .filter(|it| hosts(it) == Some(true) || had(it))
+            .count();
+        let is_recreated = brokers().any(|it| hosts(it) == Some(false) && had(it));
         let replicas = self.brokers[&id].image().topics().partition(place);
         let replicas = replicas.map_or(usize::MAX, |partition| partition.replicas().len());
         let min_isr = running.settings.min_insync_replicas.min(replicas);
         if self.trace.is_some() {
             let what = format!("acknowledges {place}, {base} in {epoch}: {copies} copies");
             self.log(Some(id), &what);
+        }
+        if is_recreated {
+            self.reach(Milestone::RecreatedReplicaCounted);
         }
         // A disk may have lost its copy since the leader heard of it.
         let copies = match self.report.lost {
