@@ -2,7 +2,7 @@
 //!
 //! Two clusters with default timeouts run side by side, so that the machine's load affects both.
 //! Timing still differs between them, so a schedule in which klamm does worse is repeated, and the
-//! majority of three runs decides.
+//! majority of three runs decides. Timing never excuses a lost `acks=all` record.
 
 mod cluster;
 mod producers;
@@ -21,12 +21,10 @@ use crate::toolkit::Options;
 use cluster::Cluster;
 use producers::PERIOD;
 pub(crate) use schedule::Schedule;
-use verdict::{Run, Verdict};
+use verdict::{MAJORITY, Run, failures};
 
 /// The time after the last fault in which its late effects appear: a heartbeat interval and more.
 const SETTLE: Duration = Duration::from_secs(3);
-/// This many runs of a schedule must agree on a failure, or on its absence after a failure.
-const MAJORITY: usize = 2;
 
 /// Runs the `custom` schedules, or else those of the seed, on one pair of clusters.
 pub(crate) fn run(seed: u64, options: &Options, custom: &[Schedule], is_verbose: bool) -> Report {
@@ -50,10 +48,8 @@ pub(crate) fn run(seed: u64, options: &Options, custom: &[Schedule], is_verbose:
             print!("{text}");
             log += &text;
             report.add_case(schedule.category(), &verdict::counts(&runs));
-            if failures(&runs) >= MAJORITY {
-                report
-                    .violations
-                    .push(format!("klamm is worse in {schedule}"));
+            if let Some(violation) = verdict::violation(&runs) {
+                report.violations.push(format!("{violation} in {schedule}"));
             }
         }
     });
@@ -85,11 +81,6 @@ async fn repeat(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool) 
     }
 }
 
-fn failures(runs: &[Run]) -> usize {
-    let verdicts = runs.iter().map(Run::verdict);
-    verdicts.filter(|it| *it == Verdict::Worse).count()
-}
-
 async fn execute(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool) -> Run {
     let [klamm, apache] = clusters;
     tokio::join!(klamm.until_calm(), apache.until_calm());
@@ -111,5 +102,5 @@ async fn execute(schedule: &Schedule, clusters: &[Cluster; 2], is_verbose: bool)
         apache.audit(&period, is_verbose)
     );
     let log = &klamm.controller_log()[log_start..];
-    Run::new(outcomes.into(), schedule.hangs_disk(), log)
+    Run::new(outcomes.into(), schedule, log)
 }

@@ -11,6 +11,8 @@ use crate::plan::{BROKERS, CONTROLLERS};
 
 pub(super) const CONTROLLER: u32 = CONTROLLERS[0];
 
+/// The longest session in milliseconds: the default timeout, and the eighth that expiry can add.
+const SESSION: u64 = 9_000 * 9 / 8;
 /// Durations in milliseconds on either side of the session timeout. In between, the phase of a
 /// broker's heartbeats decides whether it is fenced, under both controllers.
 const SHORT: Range<u64> = 3_000..6_000;
@@ -134,6 +136,14 @@ impl Schedule {
     pub(super) fn hangs_disk(&self) -> bool {
         let mut stalls = self.faults.iter().filter(|it| it.kind == Kind::DiskStall);
         stalls.any(|it| it.period.end - it.period.start >= LONG.start)
+    }
+
+    /// Whether a fault begins while another lasts, or within one session of its start.
+    pub(super) fn has_concurrent_faults(&self) -> bool {
+        let mut periods = Vec::from_iter(self.faults.iter().map(|it| &it.period));
+        periods.sort_by_key(|it| it.start);
+        let mut pairs = periods.windows(2);
+        pairs.any(|it| it[1].start < it[0].end.max(it[0].start + SESSION))
     }
 
     /// Returns the actions in the order of their times.

@@ -1,11 +1,18 @@
 //! What the producers experienced on each side, and whether klamm's side was worse.
+//!
+//! The verdicts follow the contract in docs/reference/failure-detection.md. klamm loses no `acks=all`
+//! record. For a single fault, it is no worse than Apache Kafka, apart from the documented trades.
+//! For concurrent faults, a difference in lost `acks=1` records is reported, but is no failure.
 
 use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
 
 use super::producers::{ACKS, Record};
+use super::schedule::Schedule;
 
+/// This many runs of a schedule must agree on a failure, or on its absence after a failure.
+pub(super) const MAJORITY: usize = 2;
 /// A cluster is unwritable while any record has been pending for longer than this.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// klamm's side may be unwritable for this much longer, which is one heartbeat interval.
@@ -34,6 +41,7 @@ pub(super) struct Run {
     apache: [Outcome; 2],
     fenced_hung_broker: bool,
     compared_logs: bool,
+    has_concurrent_faults: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +50,8 @@ pub(super) enum Verdict {
     /// klamm is worse only in a way that docs/reference/failure-detection.md states.
     Trade,
     Worse,
+    /// klamm lost an `acks=all` record, whether or not Apache Kafka did.
+    Unsafe,
 }
 
 impl Outcome {
@@ -70,12 +80,13 @@ impl Outcome {
 
 impl Run {
     /// `log` is what klamm's controller logged during the run.
-    pub(super) fn new([klamm, apache]: [[Outcome; 2]; 2], disk_hung: bool, log: &str) -> Self {
+    pub(super) fn new([klamm, apache]: [[Outcome; 2]; 2], schedule: &Schedule, log: &str) -> Self {
         Self {
             klamm,
             apache,
-            fenced_hung_broker: disk_hung && log.contains(FENCED_AS_HUNG),
+            fenced_hung_broker: schedule.hangs_disk() && log.contains(FENCED_AS_HUNG),
             compared_logs: log.contains(COMPARED_LOGS),
+            has_concurrent_faults: schedule.has_concurrent_faults(),
         }
     }
 
@@ -86,7 +97,11 @@ impl Run {
                 || all.is_worse(apache_all, tolerance, false)
         };
         let comparison = RECOVERY_TIMEOUT * u32::from(self.compared_logs);
-        if is_worse(TOLERANCE + comparison, self.fenced_hung_broker) {
+        let may_lose_acks_one = self.fenced_hung_broker || self.has_concurrent_faults;
+        let [_, acks_all] = self.klamm;
+        if acks_all.lost > 0 {
+            Verdict::Unsafe
+        } else if is_worse(TOLERANCE + comparison, may_lose_acks_one) {
             Verdict::Worse
         } else if is_worse(TOLERANCE, false) {
             Verdict::Trade
@@ -111,8 +126,25 @@ impl fmt::Display for Run {
         if self.compared_logs {
             f.write_str("; klamm compared logs")?;
         }
+        if self.has_concurrent_faults {
+            f.write_str("; concurrent faults")?;
+        }
         Ok(())
     }
+}
+
+/// Counts the runs in which klamm was worse.
+pub(super) fn failures(runs: &[Run]) -> usize {
+    let verdicts = runs.iter().map(Run::verdict);
+    verdicts.filter(|it| *it == Verdict::Worse).count()
+}
+
+/// Returns how the runs of one schedule violate the contract, if they do.
+pub(super) fn violation(runs: &[Run]) -> Option<&'static str> {
+    if runs.iter().any(|run| run.verdict() == Verdict::Unsafe) {
+        return Some("klamm lost an acks=all record");
+    }
+    (failures(runs) >= MAJORITY).then_some("klamm is worse")
 }
 
 /// Returns the counts of a schedule. They are those of its first run, as repetitions are biased.
@@ -174,24 +206,60 @@ mod tests {
             failed,
             unwritable: Duration::from_secs(seconds),
         };
-        let same = outcome(1, 0, 1);
+        let (one, all) = (outcome(1, 0, 1), outcome(0, 0, 1));
+        let hang = "diskstall:1:0-14000".parse().unwrap();
         for (klamm, log, expected) in [
-            ([outcome(0, 0, 3), same], "", Verdict::NoWorse),
-            ([outcome(2, 0, 1), same], "", Verdict::Worse),
-            ([same, outcome(1, 1, 1)], "", Verdict::Worse),
-            ([same, outcome(1, 0, 4)], "", Verdict::Worse),
-            ([outcome(2, 0, 1), same], FENCED_AS_HUNG, Verdict::Trade),
-            ([same, outcome(2, 0, 1)], FENCED_AS_HUNG, Verdict::Worse),
-            ([same, outcome(1, 0, 4)], FENCED_AS_HUNG, Verdict::Worse),
-            ([same, outcome(1, 0, 12)], COMPARED_LOGS, Verdict::Trade),
-            ([same, outcome(1, 0, 13)], COMPARED_LOGS, Verdict::Worse),
-            ([outcome(2, 0, 1), same], COMPARED_LOGS, Verdict::Worse),
+            ([outcome(0, 0, 3), all], "", Verdict::NoWorse),
+            ([outcome(2, 0, 1), all], "", Verdict::Worse),
+            ([one, outcome(0, 1, 1)], "", Verdict::Worse),
+            ([one, outcome(0, 0, 4)], "", Verdict::Worse),
+            ([outcome(2, 0, 1), all], FENCED_AS_HUNG, Verdict::Trade),
+            ([one, outcome(1, 0, 1)], FENCED_AS_HUNG, Verdict::Unsafe),
+            ([one, outcome(0, 0, 4)], FENCED_AS_HUNG, Verdict::Worse),
+            ([one, outcome(0, 0, 12)], COMPARED_LOGS, Verdict::Trade),
+            ([one, outcome(0, 0, 13)], COMPARED_LOGS, Verdict::Worse),
+            ([outcome(2, 0, 1), all], COMPARED_LOGS, Verdict::Worse),
         ] {
-            let run = Run::new([klamm, [same; 2]], true, log);
+            let run = Run::new([klamm, [one, all]], &hang, log);
             assert_eq!(run.verdict(), expected, "{run}");
         }
-        let outcomes = [[outcome(2, 0, 1), same], [same; 2]];
-        let wrongly_fenced = Run::new(outcomes, false, FENCED_AS_HUNG);
+        let outcomes = [[outcome(2, 0, 1), all], [one, all]];
+        let pause = "pause:1:0-14000".parse().unwrap();
+        let wrongly_fenced = Run::new(outcomes, &pause, FENCED_AS_HUNG);
         assert_eq!(wrongly_fenced.verdict(), Verdict::Worse);
+    }
+
+    fn run_with_losses(faults: &str, klamm: [usize; 2], apache: [usize; 2]) -> Run {
+        let outcome = |lost| Outcome {
+            lost,
+            ..Outcome::default()
+        };
+        let outcomes = [klamm, apache].map(|side| side.map(outcome));
+        Run::new(outcomes, &faults.parse().unwrap(), "")
+    }
+
+    #[test]
+    fn only_concurrent_faults_excuse_acks_one_losses() {
+        for (faults, is_excused) in [
+            ("kill:1:0-14000,pause:2:500-14500", true),
+            ("controllerrestart:101:0-4000,cut:2:2000-18000", true),
+            ("pause:2:8000-22000,kill:1:0-3000", true),
+            ("pause:2:0-17000,kill:1:12000-15000", true),
+            ("kill:1:0-14000,pause:2:16000-30000", false),
+            ("kill:1:0-14000", false),
+        ] {
+            let run = run_with_losses(faults, [170, 0], [10, 0]);
+            assert_eq!(violation(&[run; 2]).is_none(), is_excused, "{faults}");
+        }
+    }
+
+    #[test]
+    fn one_lost_acks_all_record_fails() {
+        for faults in ["kill:1:0-14000", "kill:1:0-14000,pause:2:500-14500"] {
+            let clean = run_with_losses(faults, [0, 0], [0, 0]);
+            let lossy = run_with_losses(faults, [0, 1], [0, 5]);
+            let expected = Some("klamm lost an acks=all record");
+            assert_eq!(violation(&[clean, lossy, clean]), expected, "{faults}");
+        }
     }
 }
