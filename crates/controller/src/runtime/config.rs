@@ -36,6 +36,10 @@ pub struct Config {
     pub connection_loss_grace: Option<Duration>,
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which a
     /// connected broker is probed.
+    ///
+    /// Setting it opts out of Kafka's timing. A restarted broker then does not wait for silent ISR
+    /// members, and a stopping broker retains no leadership. klamm's server also sets no
+    /// `session_expiry_delay`, which is otherwise an eighth of a session.
     pub silence_timeout: Option<Duration>,
     /// `klamm.broker.stall.timeout.ms`: the time without replication progress after which a broker
     /// is fenced as hung. The driver must then perform replica probes.

@@ -287,6 +287,8 @@ impl FailureDetector {
         })
     }
 
+    /// Unlike [`Liveness::is_in_contact`], this also works with early fencing disabled, and counts
+    /// the requests of any incarnation.
     fn is_silent(&self, broker: &Broker, now: Now) -> bool {
         let last_request = self.last_requests.get(&broker.id);
         self.policy.local_broker != Some(broker.id)

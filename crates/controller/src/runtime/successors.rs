@@ -6,7 +6,7 @@
 //! moves these partitions last, and all others at once, as in Kafka.
 //!
 //! The period is short and fixed. The stopping leader still accepts writes, so waiting longer for
-//! a failed follower would lose more writes.
+//! a failed follower would lose more writes. A controller failover ends the period.
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,9 @@
 //!
 //! Kafka's choice is overridden only by a log that has all of its records, and more. A higher
 //! leader epoch alone is not enough: after an earlier unclean election, that can be the worse log.
+//!
+//! After a controller failover during the wait, Kafka's choice is unknown unless it is the last known
+//! leader. A log that was read then beats one that was not.
 
 use klamm_metadata::{Broker, BrokerEpoch};
 use klamm_protocol::{BrokerId, EpochEnd, LeaderEpoch, PartitionEpoch};
