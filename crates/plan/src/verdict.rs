@@ -123,6 +123,17 @@ impl View {
         let none = BTreeSet::new();
         let mut problems = Vec::from_iter(self.quorum_problem(&none));
         for (name, topic, partition) in self.cluster.partitions() {
+            // The metadata reports the replicas of an unlisted broker as offline.
+            let is_in_sync = |id| {
+                partition.isr.contains(id)
+                    || self.unlisted.contains(id) && partition.reported_isr.contains(id)
+            };
+            let is_only_unlisted = partition.leader.is_some()
+                && partition.isr.len() < partition.replicas.len()
+                && partition.replicas.iter().all(is_in_sync);
+            if is_only_unlisted {
+                continue;
+            }
             let finding = check_partition(&self.cluster, name, topic, partition, &none);
             problems.extend(finding.map(|finding| (self.cause(name, partition), finding)));
         }

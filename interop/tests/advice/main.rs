@@ -62,6 +62,12 @@ fn main() -> ExitCode {
             replicas::destroyed_broker,
         ),
     ]);
+    if is_full() {
+        tests.push(Test(
+            "replicas::empty_broker_takes_over_the_id",
+            replicas::destroyed_only_replica,
+        ));
+    }
     klamm_harness::run("advice", &tests, || {
         let spec = Spec::separate(1, 3).spare_broker().stallable_disks();
         spec.property("min.insync.replicas", "2").start()

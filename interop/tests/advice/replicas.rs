@@ -1,13 +1,12 @@
 //! Follows the printed commands that add replicas, while a producer writes.
 
 use std::fs::{self, File};
-use std::time::Instant;
 
 use klamm_harness::{Cluster, Process};
 
 use crate::{check, klamm, start_producer, stop_producer};
 
-const CONFIGS: &str = "kafka.admin.ConfigCommand";
+const CONFIGS: &str = "ConfigCommand";
 const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 
 pub(crate) fn single_replica(cluster: &mut Cluster) {
@@ -35,6 +34,23 @@ pub(crate) fn destroyed_broker(cluster: &mut Cluster) {
     stop_producer(cluster, "orders");
 }
 
+/// No reassignment is possible if the broker had a partition's only replica.
+pub(crate) fn destroyed_only_replica(cluster: &mut Cluster) {
+    cluster.create_topic("scratch", &[&[2]], &[]);
+    cluster.create_topic("payments", &[&[2, 1]], &[("min.insync.replicas", "1")]);
+    start_producer(cluster, "payments", 10, 1_000);
+    cluster.kill(2);
+    cluster.wait("the advice to reuse the id", || {
+        check(cluster, &[])["causes"]
+            .to_string()
+            .contains("same id")
+    });
+    cluster.restart_with_empty_disk(2);
+    let report = check(cluster, &["--wait", "2m", "--settle", "0s"]);
+    assert_eq!(report["verdict"], "safe", "{report}");
+    stop_producer(cluster, "payments");
+}
+
 /// Runs the commands that `klamm check` prints. They must leave no configuration behind.
 fn follow_advice(cluster: &Cluster) {
     let before = dynamic_configs(cluster);
@@ -53,7 +69,6 @@ fn follow(cluster: &Cluster, output: &[u8]) {
     };
     for line in str::from_utf8(output).unwrap().lines() {
         let words = Vec::from_iter(line.split(' ').map(|word| word.trim_matches('\'')));
-        let started = Instant::now();
         match words.strip_prefix(&[""; 4]).unwrap_or_default() {
             ["kafka-configs.sh", args @ ..] => tool(CONFIGS, args),
             ["kafka-reassign-partitions.sh", args @ ..] => tool(REASSIGN, args),
@@ -66,7 +81,15 @@ fn follow(cluster: &Cluster, output: &[u8]) {
             ["klamm", args @ ..] => assert!(klamm(cluster, args).status().unwrap().success()),
             _ => continue,
         }
-        println!("{line} ({:.1?})", started.elapsed());
+        println!("{line}");
+        if words.contains(&"--execute") {
+            cluster.wait("the throttle", || {
+                let configs = dynamic_configs(cluster).concat();
+                let is_set =
+                    |key| configs.contains(&format!("follower.replication.throttled.{key}"));
+                is_set("rate=50000000") && is_set("replicas=0:")
+            });
+        }
     }
 }
 

@@ -77,27 +77,33 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>, flags: &str)
 pub(crate) fn remove_broker(view: &View, id: BrokerId, flags: &str) -> Option<Remedy> {
     let mut options = PlacementOptions::default();
     options.remove.insert(id);
-    let advice = match place_replicas(view, &options, |_, _| true) {
-        Ok(assignments) if assignments.is_empty() => return None,
-        Ok(_) => {
-            return Some(Remedy {
-                advice: format!("if broker {id} is lost for good, replace its replicas:"),
-                commands: vec![format!(
-                    "{GENERATE} --remove-broker {id} {flags} > remove-{id}.json"
-                )],
+    let condition = format!("if broker {id} is lost for good");
+    let mut obstacles = match place_replicas(view, &options, |_, _| true) {
+        Ok(assignments) => {
+            let command = format!("{GENERATE} --remove-broker {id} {flags} > remove-{id}.json");
+            return (!assignments.is_empty()).then(|| Remedy {
+                advice: format!("{condition}, replace its replicas:"),
+                commands: vec![command],
             });
         }
-        // An empty replica could be elected, and the surviving ones would then truncate their logs.
-        Err(obstacles) if obstacles.contains_key(&PlacementObstacle::NoLeader) => {
-            "first recover its partitions that have no working leader, or delete the topics that \
-             have no other replica; then check again"
-        }
-        Err(_) => {
-            "start a new broker with the same id and empty, formatted log directories; it copies \
-             the replicas from their leaders"
-        }
+        Err(obstacles) => obstacles,
     };
-    Some(format!("if broker {id} is lost for good, {advice}").into())
+    let leaderless = obstacles
+        .remove(&PlacementObstacle::NoLeader)
+        .unwrap_or_default();
+    let mut partitions =
+        (leaderless.iter()).filter_map(|(name, index)| view.cluster.partition(name, *index));
+    // An empty replica could be elected, and the surviving ones would then truncate their logs.
+    if partitions.any(|it| it.replicas.len() > 1) {
+        let advice = "first recover its partitions that have another replica, and then check again";
+        return Some(format!("{condition}, {advice}").into());
+    }
+    let effect = match leaderless.is_empty() {
+        true => "it copies the replicas from their leaders",
+        false => "the partitions that have no other replica lose all their records",
+    };
+    let advice = "start a new broker with the same id and empty, formatted log directories";
+    Some(format!("{condition}, {advice}; {effect}").into())
 }
 
 /// Formats `--topic` for klamm and for Apache Kafka's tools. A topic name can start with a hyphen.
@@ -130,13 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn empty_replacement_is_not_advised_while_a_partition_is_offline() {
-        for (up, leader, isr, text, commands) in [
-            (&[1, 2][..], 1, &[1][..], "replace its replicas", 1),
-            (&[1], 1, &[1], "same id", 0),
-            (&[1], -1, &[], "first recover", 0),
+    fn empty_replacement_is_not_advised_while_another_replica_awaits_recovery() {
+        for (up, leader, replicas, isr, text, commands) in [
+            (&[1, 2][..], 1, &[1, 3][..], &[1][..], "replace its", 1),
+            (&[1], 1, &[1, 3], &[1], "same id", 0),
+            (&[1], -1, &[1, 3], &[], "first recover", 0),
+            (&[1], -1, &[3], &[], "lose all their records", 0),
         ] {
-            let view = View::new(cluster(up, &[("t", 0, leader, &[1, 3], isr)]));
+            let view = View::new(cluster(up, &[("t", 0, leader, replicas, isr)]));
             let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
             assert!(remedy.advice.contains(text), "{remedy:?}");
             assert_eq!(remedy.commands.len(), commands);

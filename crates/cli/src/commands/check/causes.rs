@@ -280,7 +280,7 @@ mod tests {
             let mut view = View::new(cluster(&[1], &partitions));
             view.unlisted = view.cluster.unlisted_brokers();
             let problems = view.check_health().problems;
-            assert_eq!(problems.len(), 3);
+            assert_eq!(problems.len(), 3 - view.unlisted.len());
             for (cause, _) in problems {
                 let (.., text) = describe(&view, &cause);
                 assert!(text.contains(advice), "{text}");
