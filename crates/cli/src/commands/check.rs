@@ -159,6 +159,7 @@ async fn assess(
     let is_unmatched = |pattern: &&TopicArg| !names.iter().any(|name| pattern.matches(name));
     let unmatched = args.exclude_topic.iter().filter(is_unmatched);
     let warnings = unmatched.map(|pattern| format!("--exclude-topic {pattern} matches no topic"));
+    let unfiltered = (!args.exclude_topic.is_empty()).then(|| view.clone());
     view.retain_topics(|name| !args.exclude_topic.iter().any(|topic| topic.matches(name)));
     let assessment = if stop.is_empty() {
         compare_followers(admin, &mut view).await;
@@ -166,7 +167,8 @@ async fn assess(
     } else {
         view.check_stop(&stop)
     };
-    let mut report = Report::new(&view, assessment, &args.stop, args.evidence.strict, flags);
+    let (unfiltered, strict) = (unfiltered.as_ref().unwrap_or(&view), args.evidence.strict);
+    let mut report = Report::new(&view, unfiltered, assessment, &args.stop, strict, flags);
     report.warnings.extend(warnings);
     Ok(report)
 }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{BrokerId, PlacementObstacle, PlacementOptions, View, place_replicas};
+use klamm_plan::{
+    BrokerId, Controllers, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
+};
 
 use crate::ui::escape::quoted;
 use crate::ui::table::abridged;
@@ -73,37 +75,68 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>, flags: &str)
 }
 
 /// Returns the next step in case a broker that is down never returns, unless its replicas are
-/// already being replaced. `flags` are the connection flags.
+/// already being replaced. `view` must have all topics, and `flags` are the connection flags.
 pub(crate) fn remove_broker(view: &View, id: BrokerId, flags: &str) -> Option<Remedy> {
     let mut options = PlacementOptions::default();
     options.remove.insert(id);
-    let condition = format!("if broker {id} is lost for good");
-    let mut obstacles = match place_replicas(view, &options, |_, _| true) {
-        Ok(assignments) => {
-            let command = format!("{GENERATE} --remove-broker {id} {flags} > remove-{id}.json");
-            return (!assignments.is_empty()).then(|| Remedy {
-                advice: format!("{condition}, replace its replicas:"),
-                commands: vec![command],
-            });
-        }
-        Err(obstacles) => obstacles,
-    };
-    let leaderless = obstacles
-        .remove(&PlacementObstacle::NoLeader)
+    let obstacles = place_replicas(view, &options, |_, _| true)
+        .err()
         .unwrap_or_default();
+    let blocked = BTreeSet::from_iter(obstacles.values().flatten().map(|(name, _)| name.as_str()));
+    let others = place_replicas(view, &options, |name, _| !blocked.contains(name));
+    let can_move = others.is_ok_and(|it| !it.is_empty()) && blocked.len() <= MAX_TOPICS;
+    let step = match (blocked.is_empty(), can_move) {
+        (true, false) => return None,
+        (true, true) => "replace its replicas:".to_owned(),
+        (false, false) => reuse_id(view, &obstacles),
+        (false, true) => reuse_id(view, &obstacles) + ". Some topics can get new replicas now:",
+    };
+    // A voter with an empty log can help to elect a leader that lacks committed metadata.
+    let caution = match &view.controllers {
+        Controllers::Quorum(quorum) if quorum.voters.contains(&id) => {
+            "it is also a controller, so follow docs/guides/quorum-recovery.md before you format \
+             any node with its id; for its partitions, "
+        }
+        _ => "",
+    };
+    let mut command = vec![format!("{GENERATE} --remove-broker {id}")];
+    command.extend(
+        blocked
+            .iter()
+            .map(|name| format!("--exclude-topic={}", quoted(name))),
+    );
+    command.push(format!("{flags} > remove-{id}.json"));
+    Some(Remedy {
+        advice: format!("if broker {id} is lost for good, {caution}{step}"),
+        commands: Vec::from_iter(can_move.then(|| command.join(" "))),
+    })
+}
+
+/// Advises an empty broker in place of one whose replicas cannot be reassigned, if that is safe. An
+/// offline partition could elect the empty replica, and the others would then truncate their logs.
+fn reuse_id(view: &View, obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> String {
+    let leaderless = Vec::from_iter(
+        obstacles
+            .get(&PlacementObstacle::NoLeader)
+            .into_iter()
+            .flatten(),
+    );
     let mut partitions =
         (leaderless.iter()).filter_map(|(name, index)| view.cluster.partition(name, *index));
-    // An empty replica could be elected, and the surviving ones would then truncate their logs.
+    let replace = "start a new broker with the same id and empty, formatted log directories";
     if partitions.any(|it| it.replicas.len() > 1) {
-        let advice = "first recover its partitions that have another replica, and then check again";
-        return Some(format!("{condition}, {advice}").into());
+        "first recover its offline partitions that have another replica, and check again".to_owned()
+    } else if obstacles.contains_key(&PlacementObstacle::Hidden) {
+        "check again as a user who may describe all topics".to_owned()
+    } else if leaderless.is_empty() {
+        format!("{replace}; it copies the replicas from their leaders")
+    } else {
+        let names = leaderless
+            .iter()
+            .map(|(name, index)| format!("{name}-{index}"));
+        let names = abridged(names, MAX_TOPICS);
+        format!("{replace}; the partitions with no other replica ({names}) lose all their records")
     }
-    let effect = match leaderless.is_empty() {
-        true => "it copies the replicas from their leaders",
-        false => "the partitions that have no other replica lose all their records",
-    };
-    let advice = "start a new broker with the same id and empty, formatted log directories";
-    Some(format!("{condition}, {advice}; {effect}").into())
 }
 
 /// Formats `--topic` for klamm and for Apache Kafka's tools. A topic name can start with a hyphen.
@@ -116,6 +149,16 @@ pub(crate) fn topic_flag(name: &str) -> String {
 mod tests {
     use super::*;
     use crate::connect::testing::cluster;
+
+    #[test]
+    fn replacing_a_voter_comes_with_a_caution() {
+        let mut view = View::new(cluster(&[1], &[("t", 0, 1, &[1, 3], &[1])]));
+        let mut quorum = klamm_plan::Quorum::default();
+        quorum.voters.insert(BrokerId(3));
+        view.controllers = Controllers::Quorum(quorum);
+        let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
+        assert!(remedy.advice.contains("also a controller"), "{remedy:?}");
+    }
 
     #[test]
     fn only_feasible_topics_get_a_command() {

@@ -74,6 +74,8 @@ async fn generated_file_unblocks_a_stop() {
     let command = "reassignments --generate --replication-factor 3 --topic t";
     f.expect("check", 0, command).await;
     f.expect("check --stop 1", 1, command).await;
+    f.expect(&command.replace('3', "2"), 0, "choose a higher factor")
+        .await;
     let generated = klamm(&f.line(command)).await;
     expect![[r#"
         {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}
@@ -83,17 +85,20 @@ async fn generated_file_unblocks_a_stop() {
     expect![[r#"
         1 partition to reassign; the cluster is unchanged. Next steps:
         1. Save the JSON as reassignment.json.
-        2. Keep the min ISR that is in effect now. New replicas raise it at once, so writes with acks=all
-        would otherwise fail until they are in sync:
+        2. Lower min.insync.replicas to the current number of replicas, or writes with acks=all fail during
+        the copy. Save these steps first: you must restore it even if you abandon this file, and another
+        --generate cannot know the old value:
             kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --add-config min.insync.replicas=1
         3. Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:
             kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --execute --throttle 50000000
         4. Wait for the copy. Continue only once this command succeeds:
             klamm reassignments --wait 24h --bootstrap-server SERVERS
-        5. Remove the throttle:
+        5. Remove the throttle. This must report every partition as completed:
             kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --verify
-        6. Restore the min ISR:
+        6. Restore min.insync.replicas:
             kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --delete-config min.insync.replicas
+        7. Check the result:
+            klamm check --bootstrap-server SERVERS
     "#]].assert_eq(&steps.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
     f.reassign(0, &[1, 2, 3]).await;
     f.run("reassignments --wait 2m").await;
@@ -131,6 +136,12 @@ async fn impossible_or_invalid_request_prints_no_file() {
     ] {
         let command = format!("reassignments --generate {flags}");
         assert_eq!(f.expect(&command, status, text).await, "");
+    }
+    for check in ["check", "check --exclude-topic lost"] {
+        let report = f
+            .expect(check, 1, "--remove-broker 3 --exclude-topic=lost")
+            .await;
+        assert!(!report.contains("SIGKILL"), "{report}");
     }
     let command = "reassignments --cancel --all --yes --exclude-topic t";
     f.expect(command, 2, "cannot be used").await;

@@ -63,8 +63,10 @@ struct BrokerRow {
 }
 
 impl Report {
+    /// `unfiltered` also has the topics that `--exclude-topic` has removed from `view`.
     pub(super) fn new(
         view: &View,
+        unfiltered: &View,
         assessment: Assessment,
         stop: &[BrokerId],
         strict: bool,
@@ -77,8 +79,14 @@ impl Report {
             *counts.entry(finding.kind.name()).or_default() += 1;
             kinds.entry(cause.clone()).or_default().push(finding.kind);
         }
-        let causes = kinds.iter();
-        let causes = causes.map(|(cause, it)| Diagnosis::new(view, cause, it, stop, flags));
+        let causes = kinds.iter().map(|(cause, kinds)| {
+            // Excluding a topic accepts its outage, but not the loss of its records.
+            let view = match cause {
+                Cause::BrokerDown(_) => unfiltered,
+                _ => view,
+            };
+            Diagnosis::new(view, cause, kinds, stop, flags)
+        });
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
         let quorum_checked = view.controllers != Controllers::Unknown;
         let warning =
@@ -95,7 +103,7 @@ impl Report {
             brokers: broker_rows(view),
             counts,
             risks: match stop {
-                [] => Risks::new(view, flags),
+                [] => Risks::new(view, verdict, flags),
                 _ => Risks::default(),
             },
             warnings: Vec::from_iter((!quorum_checked).then(|| warning.to_owned())),

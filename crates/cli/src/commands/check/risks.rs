@@ -1,6 +1,6 @@
 //! The risks in the report, and their next steps.
 
-use klamm_plan::{BrokerId, View};
+use klamm_plan::{BrokerId, Verdict, View};
 use serde::Serialize;
 
 use super::steps::Steps;
@@ -28,7 +28,7 @@ struct Row {
 }
 
 impl Risks {
-    pub(super) fn new(view: &View, flags: &str) -> Self {
+    pub(super) fn new(view: &View, verdict: Verdict, flags: &str) -> Self {
         let rows = view.risks().into_iter().map(|risk| Row {
             kind: risk.kind.name(),
             detail: risk.detail,
@@ -43,7 +43,11 @@ impl Risks {
             caveat += &format!("; broker {id} slows down replication");
         }
         let brokers = view.cluster.broker_ids();
-        if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
+        // During an incident, this step would distract from the urgent ones.
+        if verdict != Verdict::Unsafe
+            && brokers.len() > 1
+            && !view.roll_blockers(&brokers).is_empty()
+        {
             let mut remedy = add_replicas(view, &brokers, flags);
             remedy.advice.insert_str(0, "before a roll, ");
             steps.push(remedy);
@@ -96,7 +100,7 @@ mod tests {
         ] {
             let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 3, replicas, replicas)]));
             view.brokers.get_mut(&BrokerId(3)).unwrap().trails_on = [1, 2].map(BrokerId).into();
-            let risks = Risks::new(&view, "");
+            let risks = Risks::new(&view, Verdict::Safe, "");
             assert_eq!(risks.rows.last().unwrap().kind, "slow_follower");
             let step = &risks.steps.0[0];
             assert!(step.advice.contains(advice), "{step:?}");

@@ -125,6 +125,12 @@ async fn generate(
     }
     let volume = Volume::new(&view, &assignments);
     volume.require_space()?;
+    for warning in volume.warnings() {
+        out.warn(&warning);
+    }
+    if let Some(factor) = args.placement.replication_factor {
+        warn_if_too_low(&view, &assignments, factor, out);
+    }
     if assignments.len() > MAX_CHANGES {
         out.warn(&format!(
             "Apache Kafka's controller accepts at most {MAX_CHANGES} partitions in one request; \
@@ -145,6 +151,18 @@ async fn generate(
         procedure.render(look)
     );
     Ok((assignments, text))
+}
+
+fn warn_if_too_low(view: &View, assignments: &[Assignment], factor: usize, out: &Output) {
+    let mut topics = BTreeSet::from_iter(assignments.iter().map(|it| &it.partition.0));
+    topics.retain(|&name| view.cluster.topics[name].min_isr >= factor);
+    if !topics.is_empty() {
+        out.warn(&format!(
+            "the factor does not exceed min.insync.replicas of {}, so a restart of any replica \
+             will block writes with acks=all; choose a higher factor",
+            abridged(topics, MAX_NAMED)
+        ));
+    }
 }
 
 fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assignment>, Problem> {

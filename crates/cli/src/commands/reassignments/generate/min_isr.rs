@@ -25,7 +25,8 @@ pub(super) struct Override {
     pub(super) original: Option<usize>,
 }
 
-/// Finds the topics that need an override. A failure to read them is recorded as unverified.
+/// Reads the min ISRs into `view`, and finds the topics that need an override. A failure to read
+/// them is recorded as unverified.
 pub(super) async fn overrides(
     admin: &Admin,
     view: &mut View,
@@ -54,7 +55,7 @@ pub(super) async fn overrides(
 
 async fn read(
     admin: &Admin,
-    view: &View,
+    view: &mut View,
     assignments: &[Assignment],
 ) -> Result<Vec<Override>, LeadershipError> {
     let names = BTreeSet::from_iter(assignments.iter().map(|it| &it.partition.0));
@@ -82,7 +83,9 @@ async fn read(
                 temporary,
             }
         });
-    Ok(overrides.collect())
+    let overrides = Vec::from_iter(overrides);
+    view.cluster.topics.extend(cluster.topics);
+    Ok(overrides)
 }
 
 /// Returns the effective min ISR of each topic for which the new replicas would raise it.

@@ -47,8 +47,9 @@ impl Procedure<'_> {
         if !self.overrides.is_empty() {
             let lower = |it: &Override| self.set_min_isr(&it.topic, Some(it.temporary));
             step(
-                "Keep the min ISR that is in effect now. New replicas raise it at once, so writes \
-                 with acks=all would otherwise fail until they are in sync:",
+                "Lower min.insync.replicas to the current number of replicas, or writes with \
+                 acks=all fail during the copy. Save these steps first: you must restore it even if \
+                 you abandon this file, and another --generate cannot know the old value:",
                 self.overrides.iter().map(lower).collect(),
             );
         }
@@ -75,14 +76,18 @@ impl Procedure<'_> {
             "Wait for the copy. Continue only once this command succeeds:",
             vec![format!("klamm reassignments --wait 24h {flags}")],
         );
-        step("Remove the throttle:", vec![format!("{tool} --verify")]);
+        step(
+            "Remove the throttle. This must report every partition as completed:",
+            vec![format!("{tool} --verify")],
+        );
         if !self.overrides.is_empty() {
             let restore = |it: &Override| self.set_min_isr(&it.topic, it.original);
             step(
-                "Restore the min ISR:",
+                "Restore min.insync.replicas:",
                 self.overrides.iter().map(restore).collect(),
             );
         }
+        step("Check the result:", vec![format!("klamm check {flags}")]);
         steps
     }
 

@@ -19,6 +19,8 @@ struct Incoming {
     is_partial: bool,
     /// An upper bound, because log directories can share a file system.
     free_bytes: Option<u64>,
+    /// The free space of the fullest log directory.
+    least_free_bytes: Option<u64>,
 }
 
 impl Volume {
@@ -28,7 +30,8 @@ impl Volume {
             let bytes = leader_bytes(view, &assignment.partition);
             for &id in &assignment.adding {
                 let incoming = brokers.entry(id).or_insert_with(|| Incoming {
-                    free_bytes: free_bytes(view, id),
+                    free_bytes: free_bytes(view, id).reduce(u64::saturating_add),
+                    least_free_bytes: free_bytes(view, id).min(),
                     ..Default::default()
                 });
                 incoming.replicas += 1;
@@ -52,6 +55,18 @@ impl Volume {
             }
         }
         Ok(())
+    }
+
+    /// Warns of each broker that may run out of space nevertheless. Logs grow, and the broker
+    /// chooses the directory of a new replica without regard to its size.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let brokers = self.0.iter();
+        let tight =
+            brokers.filter(|(_, it)| it.least_free_bytes.is_some_and(|free| it.bytes > free / 2));
+        let warnings = tight.map(|(id, _)| {
+            format!("the new replicas can take over half of the free space in a log directory of broker {id}; watch its disks")
+        });
+        warnings.collect()
     }
 
     pub(super) fn table(&self, look: Look) -> String {
@@ -79,9 +94,11 @@ fn leader_bytes(view: &View, id: &PartitionId) -> Option<u64> {
     log_dirs(view, leader)?.find_map(|dir| dir.replicas.get(id).copied())
 }
 
-fn free_bytes(view: &View, id: BrokerId) -> Option<u64> {
-    let mut usable = log_dirs(view, id)?.filter(|dir| dir.error.is_none() && !dir.is_cordoned);
-    usable.try_fold(0, |sum, dir| Some(dir.usable_bytes?.saturating_add(sum)))
+/// Iterates over the free space of the log directories that accept replicas, if it was reported.
+fn free_bytes(view: &View, id: BrokerId) -> impl Iterator<Item = u64> {
+    let dirs = log_dirs(view, id).into_iter().flatten();
+    let usable = dirs.filter(|dir| dir.error.is_none() && !dir.is_cordoned);
+    usable.filter_map(|dir| dir.usable_bytes)
 }
 
 #[cfg(test)]
@@ -108,6 +125,7 @@ mod tests {
                 &place_replicas(&view, &options, |_, _| true).unwrap(),
             );
             assert_eq!(volume.require_space().is_ok(), fits);
+            assert_eq!(volume.warnings().is_empty(), free.is_none());
             assert!(volume.table(Look::default()).contains(" 1     100 B"));
         }
     }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Partition, View};
+use klamm_plan::{Cluster, Partition, Unverified, View};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::time::{Instant, sleep};
 
@@ -61,6 +61,11 @@ pub async fn compare_followers(admin: &Admin, view: &mut View) {
             break;
         }
         earlier = later;
+    }
+    for (id, error) in sampler.failures {
+        let subject = format!("that broker {id} keeps up with the other followers");
+        view.unverified
+            .push(Unverified::new(Some(id), subject, error));
     }
     for (&id, broker) in &mut view.brokers {
         broker.trails_on = comparison.trails_on(id).unwrap_or_default();
