@@ -48,8 +48,8 @@ impl Procedure<'_> {
             let lower = |it: &Override| self.set_min_isr(&it.topic, Some(it.temporary));
             step(
                 "Lower min.insync.replicas to the current number of replicas, or writes with \
-                 acks=all fail during the copy. Save these steps first: you must restore it even if \
-                 you abandon this file, and another --generate cannot know the old value:",
+                 acks=all fail during the copy. Save these steps first: you must restore it even \
+                 if you abandon this file, and another --generate cannot know the old value:",
                 self.overrides.iter().map(lower).collect(),
             );
         }
