@@ -192,6 +192,10 @@ impl Service for BrokerService {
         }
     }
 
+    fn busy_token(&self, request: &RequestLabel) -> Option<Arc<()>> {
+        self.0.client_faults.as_ref()?.busy_token(request.api)
+    }
+
     fn held_by_pause(&self) {
         if let Some(faults) = &self.0.client_faults {
             faults.held_by_pause.fetch_add(1, Ordering::Relaxed);

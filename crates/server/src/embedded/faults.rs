@@ -40,7 +40,10 @@ impl EmbeddedCluster {
 
     /// Ends the stall of a broker's data disk. Pending appends complete.
     pub fn resume_disk(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
-        self.disk_stall(id).map(|stall| stall.set(false))
+        let stall = self.disk_stall(id)?;
+        self.brokers[&id].client_faults.on_release();
+        stall.set(false);
+        Ok(())
     }
 
     /// Whether `id` is a broker whose data disk is stalled.
@@ -139,8 +142,21 @@ impl EmbeddedCluster {
     }
 
     pub(super) fn mark_paused(&self, id: BrokerId, is_paused: bool) {
+        if !is_paused {
+            self.brokers[&id].client_faults.on_release();
+        }
         self.brokers[&id].is_paused.send_replace(is_paused);
         self.links.pause(id, is_paused);
+    }
+
+    /// Whether a broker is working off the requests that an ended fault had held up.
+    pub(super) fn is_draining(&self, id: BrokerId) -> bool {
+        let is_held = self.is_paused(id) || self.is_disk_stalled(id);
+        !is_held
+            && self
+                .brokers
+                .get(&id)
+                .is_some_and(|it| it.client_faults.is_draining())
     }
 
     fn disk_stall(&self, id: BrokerId) -> Result<&DiskStall, EmbeddedError> {

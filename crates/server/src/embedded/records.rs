@@ -82,7 +82,8 @@ impl TopicReader {
     /// Returns the committed records by partition and offset, up to 100,000 records and 32 MiB.
     ///
     /// Fails with [`ReadTopicError::Pending`] until every partition has a leader, and all records
-    /// that the leader had at the first attempt are committed or aborted.
+    /// that the leader had at the first attempt are committed or aborted. That includes the writes
+    /// that an ended fault had held up.
     pub fn try_read(
         &mut self,
         cluster: &EmbeddedCluster,
@@ -114,6 +115,9 @@ impl TopicReader {
         const LEADERLESS: &str = "has no running leader";
 
         let (leader, epoch) = (partition.leader(), partition.leader_epoch());
+        if cluster.is_draining(leader) {
+            return Err("has a leader that is still serving the requests that a fault held up");
+        }
         let leader = cluster.running_broker(leader).or(Err(LEADERLESS))?;
         let log = leader
             .replicas()

@@ -18,6 +18,7 @@ use klamm_security::server::ListenerSecurity;
 use tokio::io::AsyncRead;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::limits::ConnectionPermit;
@@ -138,6 +139,7 @@ impl<S: Service> Connection<S> {
         let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
         let mut receiving = pin!(receive(frames));
         let mut in_progress = None;
+        let mut busy_token: Option<Arc<()>> = None;
         let mut must_finish = false;
         let mut next: Option<Received> = None;
         // The timer of a throttled client. No request starts until it fires.
@@ -160,6 +162,7 @@ impl<S: Service> Connection<S> {
                     }
                 }
                 let label = RequestLabel::of(&request.frame);
+                busy_token = busy_token.or_else(|| self.service.busy_token(&label));
                 self.wait_until_reachable(&label).await;
                 must_finish = self.service.finishes_after_disconnect(&request.frame);
                 let origin = origin.clone();
@@ -206,6 +209,8 @@ impl<S: Service> Connection<S> {
                     }
                     Err(reason) => return reason,
                 },
+                // No further request is readable, even with a fresh task budget.
+                () = yield_now(), if is_idle && busy_token.is_some() => busy_token = None,
                 () = or_pending(throttle.as_mut()) => throttle = None,
                 // Behind a queued request a disconnect goes unnoticed, and the peer chooses how
                 // long a response may take.

@@ -52,6 +52,11 @@ pub(crate) trait Service: Clone + Send + Sync + 'static {
         async { false }
     }
 
+    /// A token that the connection holds from this request until it has no request left to serve.
+    fn busy_token(&self, _request: &RequestLabel) -> Option<Arc<()>> {
+        None
+    }
+
     /// Called when a request or a response starts to wait because the node is paused.
     fn held_by_pause(&self) {}
 

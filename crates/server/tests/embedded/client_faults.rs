@@ -9,7 +9,7 @@ use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, To
 use klamm_protocol::messages::{end_txn, fetch, metadata, offset_commit};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_protocol::{ApiKey, Request};
-use klamm_server::{ClientFault, EmbeddedCluster, InjectedFault};
+use klamm_server::{ClientFault, EmbeddedCluster, InjectedFault, TopicReader};
 use klamm_testkit::{Client, eventually};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -73,6 +73,17 @@ impl Fixture {
         let file = format!("broker-1/{TOPIC}-0/{:020}.log", 0);
         let bytes = std::fs::read(self.cluster.dir().join(file)).unwrap_or_default();
         bytes.len() / batch(Producer::Plain).len()
+    }
+
+    /// The number of records in the first complete read of the topic.
+    async fn committed(&self) -> usize {
+        let (mut reader, mut count) = (TopicReader::new(TOPIC), None);
+        eventually("a complete read", async || {
+            count = reader.try_read(&self.cluster).ok().map(|it| it.len());
+            count.is_some()
+        })
+        .await;
+        count.unwrap()
     }
 
     async fn wait_until_stored(&self, count: usize) {
@@ -182,6 +193,7 @@ async fn produce_delayed_by_an_injected_fault_is_appended_even_if_its_client_has
         assert_eq!(fixture.stored(), stored);
         end(&mut fixture);
         stored += 3;
+        assert_eq!(fixture.committed().await, stored);
         fixture.wait_until_stored(stored).await;
     }
     // The second fault begins while the first holds the request, and outlasts it.
@@ -391,4 +403,21 @@ async fn injected_coordinator_error_is_returned_only_if_apache_kafka_could_retur
         let response = fixture.fail(error, version, &request).await;
         assert_eq!(response.map(|it| ErrorCode(it.error_code)), expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_after_a_cut_includes_pipelined_writes() {
+    let mut fixture = Fixture::start().await;
+    fixture.inject(ClientFault::Cut);
+    let frame = encode_request(1, None, NAMED, &produce(1, Producer::Plain)).unwrap();
+    let mut stream = TcpStream::connect(fixture.address.to_string())
+        .await
+        .unwrap();
+    stream
+        .write_all(&frame.into_bytes().repeat(200))
+        .await
+        .unwrap();
+    fixture.wait_for_holds(1).await;
+    fixture.heal();
+    assert_eq!(fixture.committed().await, 200);
 }

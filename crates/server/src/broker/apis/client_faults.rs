@@ -8,6 +8,7 @@
 //! broker handles a request that the client has given up on, as it would after TCP retransmitted
 //! it. Such a request can be the hit of another fault.
 
+mod backlog;
 mod errors;
 mod failure;
 mod hit;
@@ -28,6 +29,7 @@ use tokio::sync::watch;
 
 use super::ROUTES;
 use crate::rpc::{RequestLabel, Route};
+use backlog::Backlog;
 pub use hit::{FaultHit, FaultTarget};
 pub use selector::FaultSelector;
 
@@ -108,6 +110,7 @@ pub(crate) struct ClientFaults {
     active: watch::Sender<Vec<InjectedFault>>,
     /// The source addresses of the connections from other nodes.
     exempt: Mutex<HashSet<SocketAddr>>,
+    backlog: Mutex<Backlog>,
     /// How many requests and responses have waited for a pause of the broker to end.
     pub(crate) held_by_pause: AtomicU64,
 }
@@ -232,8 +235,32 @@ impl ClientFaults {
 
     /// Ends all faults, and releases the requests and responses that they hold.
     pub(crate) fn end_all(&self) {
+        self.on_release();
         self.active
             .send_modify(|active| end_where(active, |_| true));
+    }
+
+    /// Must be called before a pause, a disk stall or a client fault releases its requests.
+    pub(crate) fn on_release(&self) {
+        lock(&self.backlog).add_busy_connections();
+    }
+
+    /// Whether the broker is still serving released requests, and no cut or delay holds them again.
+    pub(crate) fn is_draining(&self) -> bool {
+        let holds = |it: &InjectedFault| {
+            matches!(
+                it.fault(),
+                ClientFault::Cut | ClientFault::DelayResponses(_)
+            )
+        };
+        let is_holding = self.active.borrow().iter().any(holds);
+        !is_holding && !lock(&self.backlog).is_empty()
+    }
+
+    /// A consumer's long polls get no token, because they write no records.
+    pub(super) fn busy_token(&self, api: ApiKey) -> Option<Arc<()>> {
+        let is_long_poll = matches!(api, ApiKey::FETCH | ApiKey::JOIN_GROUP | ApiKey::SYNC_GROUP);
+        (!is_long_poll).then(|| lock(&self.backlog).token())
     }
 
     /// Exempts the connection with this source address until the broker has closed it. A node may

@@ -1,11 +1,13 @@
 //! Faults that select a topic, a partition or a group.
 
+use std::time::Duration;
+
 use klamm_protocol::PartitionIndex;
 use klamm_protocol::messages::{
     find_coordinator, heartbeat, init_producer_id, join_group, list_offsets, offset_fetch,
     sync_group, txn_offset_commit,
 };
-use klamm_server::{FaultSelector, TopicReader};
+use klamm_server::FaultSelector;
 
 use super::*;
 
@@ -277,4 +279,30 @@ async fn failover_errors_reach_every_version() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_client_does_not_hit_the_faults_of_a_topic() {
+    let (mut fixture, client) = Fixture::with_two_topics().await;
+    let (api, count) = (ApiKey::FETCH, 1);
+    let delay = ClientFault::DelayResponses(Duration::from_millis(1));
+    let faults = [ClientFault::DropResponses { api, count }, delay]
+        .map(|fault| fixture.inject_for(fault, topic(TOPIC, None)));
+    let poll = fetch::FetchRequest {
+        max_wait_ms: 0,
+        ..fetch_from(&[TOPIC])
+    };
+    client.call_version(NAMED, &poll).await;
+    client
+        .call(&metadata::MetadataRequest {
+            topics: None,
+            ..Default::default()
+        })
+        .await;
+    assert_eq!(faults.each_ref().map(InjectedFault::hits), [0, 0]);
+    client
+        .call_version(NAMED, &produce(1, Producer::Plain))
+        .await;
+    assert!(client.try_call_version(NAMED, &poll).await.is_err());
+    assert_eq!(faults.each_ref().map(InjectedFault::hits), [1, 1]);
 }

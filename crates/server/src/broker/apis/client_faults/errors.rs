@@ -1,4 +1,4 @@
-//! The errors that Apache Kafka returns without any effect, and the requests that can get them.
+//! Errors that Apache Kafka returns without any effect, and the requests that can get them.
 //!
 //! A client's reaction to any other error says nothing about production. The lists therefore omit:
 //!
@@ -234,7 +234,7 @@ pub(super) fn validate(api: ApiKey, error: ErrorCode) -> Result<(), String> {
     }
     let names = Vec::from_iter(errors.iter().filter_map(|error| error.name())).join(", ");
     Err(format!(
-        "Apache Kafka does not fail a valid {api} request with {error}; use one of {names}"
+        "klamm does not fail requests for {api} with {error}; use one of {names}"
     ))
 }
 

@@ -4,6 +4,8 @@
 //!   the older one hits. Otherwise a test would count a hit for an error that no client saw, or for
 //!   a request that had no effect.
 //! - A response is dropped only if the request succeeded for a selected target.
+//! - With a topic selector, an idle client causes no drop or delay: Fetch responses without records
+//!   do not count, and Metadata responses are not delayed.
 //! - An incremental Fetch request omits partitions, so the broker first resets the fetch session,
 //!   and fails the full request that follows.
 
@@ -222,6 +224,7 @@ impl<'a> Interceptor<'a> {
     async fn delay(&self, outcomes: &[Outcome]) {
         for fault in self.active() {
             if let ClientFault::DelayResponses(delay) = fault.fault()
+                && (self.label.api != ApiKey::METADATA || fault.selector().topic.is_none())
                 && self.hit(&fault, selected(&fault, outcomes, |_| true))
             {
                 let _ = timeout(delay, self.faults.wait_until_ended(&fault)).await;
@@ -266,7 +269,9 @@ fn selected(
     outcomes: &[Outcome],
     condition: fn(&Outcome) -> bool,
 ) -> Vec<FaultTarget> {
-    let outcomes = outcomes.iter();
+    let is_idle =
+        |it: &Outcome| it.is_empty_fetch && !it.has_error && fault.selector().topic.is_some();
+    let outcomes = outcomes.iter().filter(|it| !is_idle(it));
     let selected = outcomes.filter(|it| condition(it) && fault.selector().matches(&it.target));
     selected.map(|it| it.target.clone()).collect()
 }

@@ -19,6 +19,8 @@ pub(super) struct Outcome {
     pub(super) target: FaultTarget,
     /// Whether the target, or an enclosing part of the response, has an error.
     pub(super) has_error: bool,
+    /// Whether this is a partition of a Fetch response that has no records.
+    pub(super) is_empty_fetch: bool,
     topic_id: Uuid,
     is_transactional_id: bool,
 }
@@ -54,6 +56,10 @@ impl Outcome {
 
     fn partition(&mut self, index: &i32) {
         self.target.partition = Some(PartitionIndex(*index));
+    }
+
+    fn records(&mut self, records: &Option<Bytes>) {
+        self.is_empty_fetch = records.as_ref().is_none_or(Bytes::is_empty);
     }
 
     fn key_type(&mut self, key_type: &i8) {
@@ -131,7 +137,7 @@ outcomes! {
         error(error_code)
         responses {
             topic(topic) topic_id(topic_id)
-            partitions { partition(partition_index) error(error_code) }
+            partitions { partition(partition_index) error(error_code) records(records) }
         }
     }
     find_coordinator::FindCoordinatorRequest: (key_type(key_type) group(key)) {
