@@ -160,8 +160,8 @@ class Cluster:
         """Reads all committed records of a topic, ordered by partition and offset.
 
         Waits until each partition has a leader whose records are replicated, and whose open
-        transactions have ended. Client faults do not affect it. Raises `RequestError` beyond
-        100,000 records or 32 MiB.
+        transactions have ended. Writes that a fault holds back count once that fault has ended.
+        Raises `RequestError` beyond 100,000 records or 32 MiB.
         """
         response = self._process.wait("records", timeout, topic=topic)
         return [parse_record(record) for record in response["records"]]

@@ -14,7 +14,8 @@ FLUSH = "assert producer.flush"
 BUGS = {
     "test_no_record_is_lost_or_duplicated": [
         (*NOT_IDEMPOTENT, "Left contains"),
-        (IDEMPOTENT, f'{IDEMPOTENT}, "delivery.timeout.ms": 5000', "Right contains"),
+        (IDEMPOTENT, f'{IDEMPOTENT}, "delivery.timeout.ms": 5000', "_MSG_TIMED_OUT"),
+        (IDEMPOTENT, '"retries": 0', "KafkaError"),
         (FLUSH, f'producer.produce("orders", "99"); {FLUSH}', "one more item: 99"),
     ],
     "test_lost_response": [(*NOT_IDEMPOTENT, "assert 2 == 1")],

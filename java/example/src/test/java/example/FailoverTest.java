@@ -1,5 +1,6 @@
 package example;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.util.stream.IntStream;
@@ -13,20 +14,20 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 
 class FailoverTest {
     @RegisterExtension
-    final KlammCluster klamm = KlammCluster.builder().kafkaFailover().startupErrors().build();
+    final KlammCluster klamm = KlammCluster.builder().kafkaFailover().topic("orders", 1).build();
 
     @Test
     void noRecordIsLostOrDuplicated() {
-        klamm.createTopic("orders");
         int leader = klamm.leader("orders");
         var writes = Requests.of("Produce").topic("orders").untilHealed();
         var fault = klamm.dropResponses(leader, writes);
         var sent = IntStream.range(0, 100).mapToObj(String::valueOf).toList();
         try (var producer = newProducer()) {
-            sent.subList(0, 50).forEach(it -> producer.send(new ProducerRecord<>("orders", it)));
+            var records = sent.stream().map(it -> new ProducerRecord<>("orders", "key", it));
+            var results = records.map(producer::send).toList();
             fault.await(); // records are stored, but not acknowledged
             klamm.kill(leader);
-            sent.subList(50, 100).forEach(it -> producer.send(new ProducerRecord<>("orders", it)));
+            results.forEach(result -> assertDoesNotThrow(() -> result.get()));
         }
         assertEquals(sent, klamm.values("orders"));
     }

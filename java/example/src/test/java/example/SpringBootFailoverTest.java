@@ -7,6 +7,7 @@ import java.time.Duration;
 import java.util.stream.IntStream;
 import klamm.junit.KlammCluster;
 import klamm.junit.Requests;
+import org.apache.kafka.clients.admin.Admin;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -41,7 +42,7 @@ class SpringBootFailoverTest {
     }
 
     @Test
-    void eachOrderIsInvoicedOnce(@Autowired KafkaTemplate<String, String> kafka) {
+    void listenerSurvivesLeaderKill(@Autowired KafkaTemplate<String, String> kafka) {
         int leader = KLAMM.leader("invoices");
         var writes = Requests.of("Produce").topic("invoices").untilHealed();
         var fault = KLAMM.dropResponses(leader, writes);
@@ -50,8 +51,16 @@ class SpringBootFailoverTest {
                 it -> orders.stream().map(order -> it.send("orders", order)).toList());
         fault.await();
         KLAMM.kill(leader);
-        await().atMost(Duration.ofMinutes(2)).until(() -> KLAMM.values("invoices").contains("9"));
+        // Until the last offset is committed, an order can still be delivered again.
+        try (var admin = Admin.create(KLAMM.clientConfig())) {
+            await().atMost(Duration.ofMinutes(2)).until(() -> committed(admin) >= orders.size());
+        }
         assertEquals(orders, KLAMM.values("invoices"));
+    }
+
+    private static long committed(Admin admin) throws Exception {
+        var offsets = admin.listConsumerGroupOffsets("billing").partitionsToOffsetAndMetadata();
+        return offsets.get().values().stream().mapToLong(it -> it.offset()).sum();
     }
 
     /** The application under test. */

@@ -22,8 +22,9 @@ import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
  * Brokers and controllers in a {@code klamm up} process, on free ports of 127.0.0.1.
  *
  * <p>With {@code @RegisterExtension}, an instance field gives each test a new cluster, and a static
- * field gives the test class one. A failed test prints the cluster's log. Without the annotation,
- * the cluster starts on first use, and runs until {@link #close} or until the JVM exits.
+ * field gives the test class one. So does any field under {@code @TestInstance(PER_CLASS)}. A
+ * shared cluster keeps its records and faults. A failed test prints the cluster's log. Without the
+ * annotation, the cluster starts on first use, and runs until {@link #close} or the JVM's exit.
  *
  * <p>Broker ids start at 1, and controller ids at 100. A fault is in effect when its method
  * returns; one that is impossible in the node's state throws {@link RequestException}. A wait
@@ -100,6 +101,11 @@ public final class KlammCluster
         api().post("topics", Map.of("name", name, "partitions", partitions));
     }
 
+    /** Creates a topic with the given number of replicas. */
+    public void createTopic(String name, int partitions, int replicationFactor) {
+        createTopic(name, partitions, replicationFactor, Map.of());
+    }
+
     /** Creates a topic with configs such as {@code min.insync.replicas}. */
     public void createTopic(
             String name, int partitions, int replicationFactor, Map<String, ?> configs) {
@@ -123,7 +129,7 @@ public final class KlammCluster
      * Reads all committed records of a topic, ordered by partition and offset.
      *
      * <p>Waits until each partition has a leader whose records are replicated, and whose open
-     * transactions have ended. Client faults do not affect it.
+     * transactions have ended. Writes that a fault holds back count once that fault has ended.
      *
      * @throws RequestException beyond 100,000 records or 32 MiB
      */
