@@ -31,6 +31,13 @@ impl MetadataView {
         Arc::clone(&self.refresh().latest.image)
     }
 
+    /// The metadata that one broker has applied, which can be older than the latest.
+    pub fn of_broker(&self, id: BrokerId) -> Option<Arc<Image>> {
+        let sources = self.refresh();
+        let published = sources.brokers.get(&id)?.borrow();
+        Some(Arc::clone(&published.image))
+    }
+
     pub(super) fn follow(&self, id: BrokerId, broker: &BrokerNode) {
         self.refresh().brokers.insert(id, broker.published());
     }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use klamm_client::BrokerId;
 use klamm_metadata::{Image, Partition, Topic, is_internal_topic};
+use klamm_protocol::PartitionIndex;
 use klamm_server::{EmbeddedCluster, MetadataView};
 use serde::Serialize;
 
@@ -173,6 +174,18 @@ impl Monitor {
             .filter(is_live)
             .map(|it| it.id)
             .collect()
+    }
+
+    /// Whether a live broker has yet to apply a partition's latest leader epoch.
+    pub(super) fn is_behind(&self, broker: i32, topic: &str, latest: &PartitionState) -> bool {
+        let applied = self.metadata.of_broker(BrokerId(broker)).and_then(|image| {
+            let partition = image
+                .topics()
+                .by_name(topic)?
+                .partition(PartitionIndex(latest.partition))?;
+            Some(partition.leader_epoch().0)
+        });
+        applied < Some(latest.leader_epoch) && self.live_nodes().contains(&broker)
     }
 
     pub(super) fn with_timeline<T>(&self, read: impl FnOnce(&Timeline) -> T) -> T {

@@ -136,6 +136,10 @@ impl Leader {
             Some(id) if self.other_than == Some(id) => {
                 Err(not_yet(format!("broker {id} is still the leader")))
             }
+            // Until then it still follows the old leader, and a heal would let it copy lost records.
+            Some(id) if monitor.is_behind(id, &topic.name, found) => {
+                Err(not_yet(format!("broker {id} has not applied its election")))
+            }
             Some(id) => Ok(json!({ "node": id })),
         }
     }
