@@ -12,6 +12,7 @@ mod placement;
 mod reassignment;
 mod recovery;
 mod released;
+mod released_roll;
 mod risks;
 mod roll;
 mod verdict;

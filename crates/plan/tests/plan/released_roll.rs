@@ -1,0 +1,35 @@
+//! Roll plans that release 568e74e4 wrote, which must never be regenerated. The restart command
+//! failed for broker 2, and a second run then finished the roll.
+
+use std::num::NonZeroUsize;
+
+use klamm_plan::{RollPlan, RollState, View};
+
+/// Continues a stored roll to its end, and returns the nodes that it restarts.
+fn remaining_restarts(text: &str) -> Vec<i32> {
+    let stored = RollPlan::from_json(text).unwrap();
+    assert_eq!(stored.to_json(), text);
+    let mut view = View::new(crate::cluster(3, &[&[1, 2, 3]]));
+    view.cluster.id = "MkU3OEVBNTcwNTJENDM2Qg".into();
+    let mut plan = RollPlan::new(&view, &[].into(), false, Some(&stored)).unwrap();
+    assert_eq!(plan, stored);
+    Vec::from_iter(std::iter::from_fn(|| {
+        let step = plan.next_step(&view, None, NonZeroUsize::MIN);
+        assert_eq!(plan.obstacle(&step, &view, &view), None);
+        let node = plan.nodes.iter_mut().find(|it| step.contains(&it.id))?;
+        node.state = RollState::Finished;
+        Some(node.id.0)
+    }))
+}
+
+#[test]
+fn partial_roll_continues() {
+    let text = include_str!("568e74e4/roll-partial.json");
+    assert_eq!(remaining_restarts(text), [2, 3]);
+}
+
+#[test]
+fn finished_roll_restarts_nothing() {
+    let text = include_str!("568e74e4/roll-finished.json");
+    assert_eq!(remaining_restarts(text), [0; 0]);
+}
