@@ -16,6 +16,7 @@
 //! configuration needs it.
 
 mod aws;
+mod certificate;
 mod classes;
 mod client;
 mod encoding;
@@ -36,6 +37,8 @@ mod tls;
 #[path = "tls/disabled.rs"]
 mod tls;
 
+#[doc(hidden)]
+pub use certificate::CertificateReport;
 pub use client::ClientSecurity;
 pub use error::SecurityError;
 pub use sasl::gssapi::required_krb5_config;

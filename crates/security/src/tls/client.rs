@@ -1,12 +1,14 @@
 //! The client side of TLS: server verification, and the diagnosis of failed handshakes.
 
+mod inspect;
+
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
 
 use openssl::error::ErrorStack;
 use openssl::ssl::{self, Ssl, SslContext, SslRef, SslStream, SslVerifyMode};
 use openssl::x509::verify::X509CheckFlags;
-use openssl::x509::{X509Ref, X509VerifyResult};
+use openssl::x509::{X509, X509Ref, X509VerifyResult};
 
 use super::context::{self, Side};
 use super::stores::{self, Stores};
@@ -18,6 +20,11 @@ use crate::error::Invalid;
 use crate::options::Options;
 
 const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
+
+// OpenSSL's X509_V_ERR codes.
+const REJECTED_BY_CALLBACK: i32 = 50;
+const HOSTNAME_MISMATCH: i32 = 62;
+const IP_ADDRESS_MISMATCH: i32 = 64;
 
 /// A client's TLS settings, with its stores loaded.
 #[derive(Clone, Debug)]
@@ -67,7 +74,7 @@ impl TlsClient {
     #[doc(hidden)]
     pub fn stores(&self) -> Option<&ReloadableStores> {
         match &self.context {
-            ContextSource::Fixed(_) => None,
+            ContextSource::Fixed(..) => None,
             ContextSource::Reloading(stores) => Some(stores),
         }
     }
@@ -213,7 +220,8 @@ impl TlsClient {
 /// The source of the OpenSSL context for new connections.
 #[derive(Clone, Debug)]
 enum ContextSource {
-    Fixed(SslContext),
+    /// A context, and the certificates of its trust store.
+    Fixed(SslContext, Option<Vec<X509>>),
     Reloading(ReloadableStores),
 }
 
@@ -223,12 +231,13 @@ impl ContextSource {
             trusted: context::trust_store(options, env)?,
             identity: stores::identity(options)?,
         };
-        build(options, stores).map(Self::Fixed)
+        let trusted = stores.trusted.clone();
+        Ok(Self::Fixed(build(options, stores)?, trusted))
     }
 
     fn current(&self) -> SslContext {
         match self {
-            Self::Fixed(context) => context.clone(),
+            Self::Fixed(context, _) => context.clone(),
             Self::Reloading(stores) => stores.current(),
         }
     }
@@ -241,10 +250,6 @@ fn build(options: &Options, stores: Stores) -> Result<SslContext, Invalid> {
 }
 
 fn verification_failure(host: &str, ssl: &SslRef, host_check: HostCheck) -> String {
-    // OpenSSL's X509_V_ERR codes.
-    const REJECTED_BY_CALLBACK: i32 = 50;
-    const HOSTNAME_MISMATCH: i32 = 62;
-    const IP_ADDRESS_MISMATCH: i32 = 64;
     let result = ssl.verify_result();
     match result.as_raw() {
         REJECTED_BY_CALLBACK | HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH => {

@@ -11,14 +11,15 @@ use super::context::{Side, issuers};
 use super::is_issuer;
 use crate::server::distinguished_name;
 
+// OpenSSL's X509_V_ERR codes.
+pub(super) const NOT_YET_VALID: i32 = 9;
+pub(super) const EXPIRED: i32 = 10;
+const SELF_SIGNED: i32 = 18;
+const INVALID_PURPOSE: i32 = 26;
+
 /// Explains why this process rejected the chain of `peer`. Returns `None` if there is nothing to
 /// add to OpenSSL's own description.
 pub(super) fn verification_failure(ssl: &SslRef, peer: Side) -> Option<String> {
-    // OpenSSL's X509_V_ERR codes.
-    const NOT_YET_VALID: i32 = 9;
-    const EXPIRED: i32 = 10;
-    const SELF_SIGNED: i32 = 18;
-    const INVALID_PURPOSE: i32 = 26;
     let chain = Vec::from_iter(ssl.verified_chain()?);
     match ssl.verify_result().as_raw() {
         NOT_YET_VALID | EXPIRED => outside_validity(&chain, peer),
@@ -156,7 +157,7 @@ fn subject(certificate: &X509Ref) -> String {
 }
 
 /// Quotes and escapes the name, because the peer chooses it.
-fn name(name: &X509NameRef) -> String {
+pub(super) fn name(name: &X509NameRef) -> String {
     let der = name.to_der().unwrap_or_default();
     format!("{:?}", distinguished_name(&der).unwrap_or_default())
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::options::Options;
 use crate::server::PrincipalRules;
+use crate::{CertificateReport, SecurityError};
 
 const NO_TLS: &str =
     "this build has no TLS support; rebuild with the cargo feature tls or tls-vendored";
@@ -35,6 +35,15 @@ impl TlsClient {
     #[doc(hidden)]
     pub fn stores(&self) -> Option<&ReloadableStores> {
         match self.0 {}
+    }
+
+    #[doc(hidden)]
+    pub fn inspect(
+        _: Option<&Self>,
+        _: &str,
+        _: impl std::io::Read + std::io::Write,
+    ) -> Result<CertificateReport, SecurityError> {
+        Err(SecurityError::Tls(NO_TLS.to_owned()))
     }
 
     #[doc(hidden)]

@@ -523,3 +523,33 @@ fn key_and_trust_stores_keep_reloading_after_a_dynamic_config_sets_an_invalid_pa
         assert_eq!(admitted(), Some(2));
     }
 }
+
+#[test]
+fn inspection_reports_every_fault_and_sends_no_certificate() {
+    let (root, private) = (ca().issue("root", None), ca().issue("private", None));
+    let client = client([
+        presenting(&leaf().issue("admin", Some(&root))),
+        trusting(&[&root]),
+    ]);
+    for case in 0..16 {
+        let [is_trusted, is_current, matches_host, is_tls13] = [1, 2, 4, 8].map(|it| case & it > 0);
+        let template = if is_current { leaf() } else { leaf().expired() };
+        let mut node = template.issue("node", Some(if is_trusted { &root } else { &private }));
+        node.chain.truncate(1);
+        let version = if is_tls13 { "TLSv1.3" } else { "TLSv1.2" };
+        let version = settings([("ssl.enabled.protocols", version)]);
+        let server = listener([presenting(&node), trusting(&[&root]), version]);
+        let (near, far) = UnixStream::pair().unwrap();
+        let mut accepted = SslStream::new(server.session().unwrap(), far).unwrap();
+        let server = std::thread::spawn(move || accepted.accept().is_ok());
+        let host = if matches_host { HOST } else { "10.0.0.1" };
+        let expected = crate::CertificateReport {
+            issuer: format!("\"CN={}\"", if is_trusted { "root" } else { "private" }),
+            is_trusted,
+            is_current,
+            matches_host,
+        };
+        assert_eq!(TlsClient::inspect(Some(&client), host, &near), Ok(expected));
+        assert!(!server.join().unwrap());
+    }
+}
