@@ -62,7 +62,7 @@ pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,
 };
-pub use roll::{Roll, RollEvent, RollOptions};
+pub use roll::{RestartError, Roll, RollEvent, RollOptions, RollWait, WaitReason};
 #[allow(deprecated, reason = "released functions")]
 pub use view::compat::{probe_brokers, read_cluster, read_quorum};
 pub use view::{

@@ -83,6 +83,12 @@ impl Pool {
         }
     }
 
+    /// The TLS settings of the connections, if they use TLS.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn tls(&self) -> Option<&klamm_security::TlsClient> {
+        self.connector.security()?.tls()
+    }
+
     /// The servers with an open connection, least busy first.
     pub(crate) fn connected(&self) -> Vec<ServerAddress> {
         let mut peers: Vec<_> = {

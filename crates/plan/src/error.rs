@@ -72,4 +72,7 @@ pub enum PlanError {
         id_list(.0)
     )]
     FinishedRoll(Vec<BrokerId>),
+    /// A rolling restart cannot restart this node again, because it has not restarted it yet.
+    #[error("the plan file records no restart of node {0}, so it cannot be restarted again")]
+    NotRestarted(BrokerId),
 }

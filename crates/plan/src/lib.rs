@@ -60,6 +60,8 @@ pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
+#[doc(hidden)]
+pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use roll::{RollNode, RollPlan, RollState};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{

@@ -1,11 +1,16 @@
 //! The plan of a rolling restart: its nodes, how far each has got, and which ones go next.
 
+mod listeners;
+mod node;
+
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+pub use self::listeners::{Listener, ListenerBaseline, ListenerFault, Listeners};
+pub use self::node::{RollNode, RollState};
 use crate::{BrokerStatus, Cause, Controllers, FormatError, PlanError, View};
 
 const VERSION: u32 = 1;
@@ -19,60 +24,19 @@ pub struct RollPlan {
     cluster_id: String,
     /// The nodes, sorted by id.
     pub nodes: Vec<RollNode>,
+    /// The brokers' listeners before their restarts. This field is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
+    pub listeners: ListenerBaseline,
 }
-
-/// A node in a [`RollPlan`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a node object")]
-#[non_exhaustive]
-pub struct RollNode {
-    /// The node id.
-    #[serde(with = "StoredId")]
-    pub id: BrokerId,
-    /// Whether the node is a broker.
-    pub is_broker: bool,
-    /// Whether the node is a voter of the controller quorum.
-    pub is_controller: bool,
-    /// The advertised host, unless it is invalid or leads to another server. Kafka reports that of
-    /// a controller only since 3.9.
-    pub host: Option<String>,
-    /// A broker's rack.
-    pub rack: Option<String>,
-    /// How far the restart has got.
-    pub state: RollState,
-    /// Whether the client could connect to the node before its restart, and so must again.
-    pub is_reachable: bool,
-    /// When the restart was first requested, in Unix milliseconds.
-    pub requested_at_ms: Option<u64>,
-    /// How much later it was requested again. A restart command may return early, and so stop the
-    /// node a second time this long after the first.
-    pub repeated_after_ms: u64,
-}
-
-/// The progress of a [`RollNode`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum RollState {
-    /// The restart has not been requested.
-    Pending,
-    /// The restart has been requested, but there is no proof of it. A later run requests it again.
-    Restarting,
-    /// The restart command has succeeded, and the old process has ended.
-    Restarted,
-    /// The new process is in sync, and has its leadership back.
-    Finished,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "BrokerId")]
-struct StoredId(i32);
 
 impl RollPlan {
     /// Plans to restart the `named` nodes, or all brokers if there are none, and with `controllers`
-    /// also all voters. The nodes of a `stored` plan keep their progress; only its pending ones are
-    /// left out if others are named. A finished plan is not extended if that would skip a selected
-    /// node, because it is probably left over from an earlier roll.
+    /// also all voters. The nodes of a `stored` plan keep their progress; only its untouched ones
+    /// are left out if others are named, or if they are down and no longer have replicas.
+    ///
+    /// A finished plan is not extended if that would skip a selected node, because it is probably
+    /// left over from an earlier roll.
     pub fn new(
         view: &View,
         named: &BTreeSet<BrokerId>,
@@ -84,7 +48,8 @@ impl RollPlan {
         }
         let (brokers, voters) = (view.cluster.broker_ids(), voters(view));
         let mut nodes = stored.map_or_else(Vec::new, |stored| stored.nodes.clone());
-        nodes.retain(|node| named.is_empty() || node.state != RollState::Pending);
+        let exists = |node: &RollNode| node.is_controller || brokers.contains(&node.id);
+        nodes.retain(|node| node.is_touched() || named.is_empty() && exists(node));
         let mut selected = if named.is_empty() { &brokers } else { named }.clone();
         selected.extend(voters.iter().filter(|_| controllers));
         let count = selected.len();
@@ -105,13 +70,48 @@ impl RollPlan {
             is_reachable: false,
             requested_at_ms: None,
             repeated_after_ms: 0,
+            finished_at_ms: None,
+            failure: None,
         }));
         nodes.sort_by_key(|node| node.id);
         Ok(Self {
             klamm_roll_version: VERSION,
             cluster_id: view.cluster.id.clone(),
             nodes,
+            listeners: stored.map(|it| it.listeners.clone()).unwrap_or_default(),
         })
+    }
+
+    /// Plans another restart of a node, to apply a correction or a revert. It precedes the other
+    /// pending restarts, and the node need not be running.
+    pub fn repeat(&mut self, id: BrokerId) -> Result<(), PlanError> {
+        let node = self
+            .nodes
+            .iter_mut()
+            .find(|it| it.id == id && it.is_touched());
+        let node = node.ok_or(PlanError::NotRestarted(id))?;
+        (node.state, node.finished_at_ms) = (RollState::Pending, None);
+        Ok(())
+    }
+
+    /// Returns when the last node finished, in Unix milliseconds, if all nodes have. For a plan of
+    /// klamm 0.3, this is when the last restart was requested.
+    pub fn finished_at_ms(&self) -> Option<u64> {
+        let is_finished = self.nodes.iter().all(|it| it.state == RollState::Finished);
+        let times = self
+            .nodes
+            .iter()
+            .map(|it| it.finished_at_ms.or(it.requested_at_ms));
+        times
+            .map(Option::unwrap_or_default)
+            .max()
+            .filter(|_| is_finished)
+    }
+
+    /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
+    /// nothing, so it needs no check.
+    pub fn next_repair(&self, view: &View) -> Option<&RollNode> {
+        (self.in_state(RollState::Pending)).find(|node| node.is_touched() && node.is_down(view))
     }
 
     /// Fails if the plan belongs to another cluster.
@@ -128,7 +128,10 @@ impl RollPlan {
     /// Fails if no amount of waiting would make it safe to stop one of the pending nodes.
     pub fn verify_feasible(&self, view: &View) -> Result<(), PlanError> {
         let is_quorum_small = voters(view).len() < 3;
-        for node in self.in_state(RollState::Pending) {
+        for node in self
+            .in_state(RollState::Pending)
+            .filter(|it| !(it.is_touched() && it.is_down(view)))
+        {
             let mut problems = view.check_stop(&[node.id].into()).problems.into_iter();
             let permanent = problems.find(|(cause, _)| match cause {
                 Cause::NoQuorum => node.is_controller && is_quorum_small,
@@ -150,14 +153,19 @@ impl RollPlan {
     /// Returns the nodes to restart next, which is none at the end. The caller must wait until
     /// [`View::check_stop`] accepts them.
     ///
-    /// Interrupted restarts come first, then brokers by rack, dedicated controllers, and the
-    /// `active` controller. A step has up to `parallel` brokers of one rack that can stop together.
+    /// [Repairs](Self::next_repair) come first, then interrupted and repeated restarts. A running
+    /// broker that is out of sync is next if it can stop, because its peers often cannot. Brokers
+    /// follow by rack, then dedicated controllers, and the `active` controller. A step has up to
+    /// `parallel` brokers of one rack that can stop together.
     pub fn next_step(
         &self,
         view: &View,
         active: Option<BrokerId>,
         parallel: NonZeroUsize,
     ) -> BTreeSet<BrokerId> {
+        if let Some(node) = self.next_repair(view) {
+            return [node.id].into();
+        }
         let interrupted = self.in_state(RollState::Restarting);
         let mut step: BTreeSet<_> = interrupted.map(|node| node.id).collect();
         let mut pending: Vec<_> = self.in_state(RollState::Pending).collect();
@@ -165,6 +173,19 @@ impl RollPlan {
         let Some((first, others)) = pending.split_first().filter(|_| step.is_empty()) else {
             return step;
         };
+        let repeated = pending.iter().filter(|node| node.is_touched());
+        let repeated = repeated.min_by_key(|node| node.failure.is_none());
+        let impaired = impaired_brokers(view);
+        let can_stop = |node: &RollNode| {
+            node.absence(view)
+                .or_else(|| node.awaited_replica(view))
+                .is_none()
+                && view.check_stop(&[node.id].into()).problems.is_empty()
+        };
+        let mut impaired = pending.iter().filter(|node| impaired.contains(&node.id));
+        if let Some(node) = repeated.or_else(|| impaired.find(|node| can_stop(node))) {
+            return [node.id].into();
+        }
         step.insert(first.id);
         for node in others {
             let may_join = step.len() < parallel.get()
@@ -187,6 +208,9 @@ impl RollPlan {
         initial: &View,
     ) -> Option<(BrokerId, String)> {
         for node in self.nodes.iter().filter(|node| step.contains(&node.id)) {
+            if node.state == RollState::Pending && node.is_touched() {
+                continue;
+            }
             let absence = node.absence(view);
             let absence = absence.map(|it| format!("{it}; a roll restarts only running nodes"));
             if let Some(reason) = absence.or_else(|| node.awaited_replica(view)) {
@@ -218,87 +242,16 @@ impl RollPlan {
     }
 }
 
-impl RollNode {
-    /// Returns the roles as `process.roles` lists them.
-    pub fn roles(&self) -> &'static str {
-        match (self.is_broker, self.is_controller) {
-            (true, true) => "broker,controller",
-            (true, false) => "broker",
-            (false, _) => "controller",
+/// Returns the running brokers that are faulty, or are missing from an ISR outside a reassignment.
+fn impaired_brokers(view: &View) -> BTreeSet<BrokerId> {
+    let mut impaired = BTreeSet::from_iter(view.faulty_brokers().map(|(id, _)| id));
+    for (_, _, it) in view.cluster.partitions() {
+        if it.leader.is_some_and(|id| view.is_usable(id)) && !it.reassigning {
+            impaired.extend(it.replicas.iter().filter(|id| !it.isr.contains(id)));
         }
     }
-
-    /// Says why the node is not part of the cluster now, if it is not.
-    pub fn absence(&self, view: &View) -> Option<String> {
-        let id = self.id;
-        let is_caught_up = match &view.controllers {
-            Controllers::Quorum(quorum) => quorum.caught_up.contains(&id),
-            _ => false,
-        };
-        if self.is_broker && !view.brokers.contains_key(&id) {
-            Some(view.absence(id).1.detail)
-        } else if self.is_controller && !is_caught_up {
-            Some(crate::check::voter_lagging(id).detail)
-        } else {
-            None
-        }
-    }
-
-    /// Describes a replica of this node that is catching up with a partition below its min ISR. A
-    /// restart would prolong that outage, unless the broker is faulty.
-    fn awaited_replica(&self, view: &View) -> Option<String> {
-        let (id, cluster) = (self.id, &view.cluster);
-        let (name, _, partition) = cluster.partitions().find(|&(_, topic, partition)| {
-            partition.leader.is_some()
-                && partition.replicas.contains(&id)
-                && !partition.isr.contains(&id)
-                && !partition.offline.contains(&id)
-                && partition.isr.len() < cluster.min_isr(topic, partition, partition.leader)
-        })?;
-        let index = partition.index;
-        (view.fault(id).is_none())
-            .then(|| format!("{name}-{index} is below its min ISR until broker {id} catches up"))
-    }
-
-    /// Says why the node is not in sync after its restart, if it is not.
-    pub fn lag(&self, view: &View) -> Option<String> {
-        let id = self.id;
-        if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
-            return Some(reason);
-        }
-        // After a crash, the metadata lists the old process until its session expires.
-        if self.is_reachable && view.status(id) == Some(BrokerStatus::Unreachable) {
-            return Some(format!("broker {id} does not respond"));
-        }
-        let mut behind = view.cluster.partitions().filter(|&(name, _, partition)| {
-            let reassignment = || view.reassignments.get(&(name.clone(), partition.index));
-            partition.replicas.contains(&id)
-                && !partition.isr.contains(&id)
-                && (partition.leader.is_some() || partition.offline.contains(&id))
-                && !reassignment().is_some_and(|it| it.adding.contains(&id))
-        });
-        let (name, _, partition) = behind.next()?;
-        let more = match behind.count() {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        let index = partition.index;
-        Some(format!(
-            "broker {id} is not in the ISR of {name}-{index}{more}"
-        ))
-    }
-}
-
-impl RollState {
-    /// Returns a stable identifier for use in reports, such as `finished`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Restarting => "restarting",
-            Self::Restarted => "restarted",
-            Self::Finished => "finished",
-        }
-    }
+    impaired.retain(|&id| view.status(id) != Some(BrokerStatus::Silent));
+    impaired
 }
 
 fn voters(view: &View) -> BTreeSet<BrokerId> {

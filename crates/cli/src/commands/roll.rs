@@ -1,112 +1,37 @@
 //! `klamm roll`: restarts nodes in steps, with the user's restart command.
 
+mod advice;
+mod args;
 mod report;
 mod shell;
+mod terminal;
 
-use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use clap::Args;
-use klamm_client::leadership::{LeadershipError, Roll, RollFile, RollOptions};
-use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cause, Controllers, PlanError, RollNode, RollState};
+use jiff::Timestamp;
+use klamm_client::leadership::{LeadershipError, Roll, RollFile};
+use klamm_plan::{Controllers, PlanError, RollNode, RollState};
 
+use advice::{Advisor, extent};
+pub(crate) use args::RollArgs;
 use report::{Progress, Report};
+use shell::Shell;
 
-use crate::connect::{ConnectionArgs, Target, block_on, broker_target, read_problem};
+use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
 use crate::engines::leadership::{
     conclude, execution_problem, open_problem, save_problem, warn_if_unmatched,
 };
-use crate::ui::duration;
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::number::{between, node_id};
 use crate::ui::output::{Format, Output, show};
-use crate::ui::patterns::TopicArg;
 use crate::ui::table::plural;
-use crate::ui::unverified::StrictArgs;
 
 const UNCHANGED: &str = "no node was restarted";
 
-/// Restart brokers and controllers in turn, without making a partition unavailable.
-///
-/// Each step waits until its nodes can stop, runs the restart command, and continues only when the
-/// old process has ended, the new one is in sync and the cluster is stable. It then returns the
-/// nodes' leadership. The active controller goes last.
-#[derive(Debug, Args)]
-#[command(
-    mut_arg("bootstrap_controller", |arg| arg.hide(true)),
-    after_long_help = "\
-Example:
-  klamm roll --plan roll.json --bootstrap-server kafka-1:9092 \\
-      --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'
-
-Exit status:
-  0         every node was restarted, or this was a dry run
-  1         a restart failed, or a wait expired; run the command again to continue
-  2         invalid arguments or an unreadable plan file
-  128+N     interrupted by signal N; run the command again to continue
-
-Reference: docs/guides/rolling-restart.md"
-)]
-pub(crate) struct RollArgs {
-    /// Ids of the nodes to restart. The default is all brokers.
-    #[arg(value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
-    nodes: Vec<BrokerId>,
-
-    /// Shell command that restarts one node; required unless this is a dry run.
-    ///
-    /// It finds the node in KLAMM_NODE_ID, KLAMM_NODE_HOST, KLAMM_NODE_RACK and KLAMM_NODE_ROLES.
-    #[arg(long, value_name = "COMMAND", required_unless_present = "dry_run")]
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    restart: Option<String>,
-
-    /// Record the progress here, for a repeated command; required unless this is a dry run.
-    #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
-    plan: Option<PathBuf>,
-
-    /// Restart all controllers too.
-    #[arg(long)]
-    controllers: bool,
-
-    /// Restart up to this many brokers of one rack together, if they can stop together.
-    #[arg(long, value_name = "COUNT", default_value = "1")]
-    #[arg(value_parser = between(NonZeroUsize::MIN, NonZeroUsize::MIN.saturating_add(999)))]
-    parallel: NonZeroUsize,
-
-    /// Accept an outage of topics that match this name or pattern (* and ?); may be repeated.
-    #[arg(long, value_name = "PATTERN")]
-    exclude_topic: Vec<TopicArg>,
-
-    /// Limit of each wait: for a safe stop, for the restart, and for the node to be in sync.
-    #[arg(long, value_name = "DURATION", default_value = "30m")]
-    #[arg(value_parser = duration::parse_positive)]
-    wait: Duration,
-
-    /// How long the cluster must be stable after each restart.
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
-    settle: Duration,
-
-    #[command(flatten)]
-    evidence: StrictArgs,
-
-    /// Show the steps, without restarting a node.
-    #[arg(long)]
-    dry_run: bool,
-
-    /// Do not prompt for confirmation. There is no prompt without a terminal.
-    #[arg(long)]
-    yes: bool,
-
-    /// Output format.
-    #[arg(long, value_name = "FORMAT", default_value = "table")]
-    output: Format,
-
-    #[command(flatten)]
-    connection: ConnectionArgs,
-}
+/// For this long after a roll has finished, the same command may be a retry, and so succeeds.
+const RETRY_WINDOW: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn run(args: &RollArgs, out: &Output) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
@@ -125,9 +50,19 @@ async fn roll(
     let interrupted = |by| Problem::interrupted(by, UNCHANGED);
     let admin = interrupt.race(target.connect()).await;
     let admin = admin.map_err(interrupted)??;
-    let planned = interrupt.race(plan(args, &admin, file.as_ref(), out)).await;
+    let advisor = Advisor {
+        args,
+        admin: &admin,
+        flags: connection_flags(&args.connection, target),
+    };
+    let planned = interrupt.race(plan(&advisor, file.as_ref(), out)).await;
     let mut roll = planned.map_err(interrupted)??;
 
+    if let (Some(at_ms), Some(path)) = (roll.finished_at_ms(), &args.plan) {
+        let report = Report::new(roll.nodes(), &[], args.dry_run);
+        show(&report.render(args.output, out.look()), out)?;
+        return already_finished(path, at_ms, args.dry_run, out);
+    }
     let steps = roll.forecast();
     let forecast = Report::new(roll.nodes(), &steps, true);
     let (false, Some(command), Some(path), Some(mut file)) =
@@ -137,16 +72,9 @@ async fn roll(
     };
     let is_finished = |node: &&RollNode| node.state == RollState::Finished;
     if let finished @ 1.. = roll.nodes().iter().filter(is_finished).count() {
-        let recorded = match finished == roll.nodes().len() {
-            true => "a finished roll".to_owned(),
-            false => format!(
-                "the restart of {}, which is not repeated",
-                plural(finished, "node")
-            ),
-        };
-        let path = path.display();
+        let (path, nodes) = (path.display(), plural(finished, "node"));
         out.warn(&format!(
-            "{path} records {recorded}; delete it to roll again"
+            "{path} records the restart of {nodes}, which is not repeated"
         ));
     }
     if !steps.is_empty() && !args.yes && out.can_ask() {
@@ -158,9 +86,12 @@ async fn roll(
     }
 
     let mut progress = Progress::new(out);
-    let restart = |node: &_| shell::restart(command, node);
-    let result = roll.run(&mut file, restart, |event| progress.update(event));
+    let shell = Shell::new(args.parallel.get() == 1);
+    let restart = |node: &_| shell.restart(command, node);
+    let verify = |node: &_| shell.verify(args.verify.as_deref(), node);
+    let result = roll.run_verified(&mut file, restart, verify, |event| progress.update(event));
     let result = interrupt.race(result).await;
+    drop(shell);
     let mut report = Report::new(roll.nodes(), &progress.steps, false);
     report.interrupted = result.is_err();
     let shown = show(&report.render(args.output, out.look()), out);
@@ -168,63 +99,80 @@ async fn roll(
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
-            let mut nodes = roll.nodes().iter();
-            let next = match nodes.any(|it| it.id == node && it.state == RollState::Pending) {
-                true => format!(
-                    "follow the advice of 'klamm check' and 'klamm check --stop {node}', then {repeat}"
-                ),
-                false => {
-                    format!("run 'klamm check', start node {node} if it is down, then {repeat}")
-                }
-            };
-            let what = format!("the roll stopped at node {node}");
-            Err(Problem::failure(what).because(cause).next(next))
+            let problem = interrupt
+                .race(advisor.stopped(roll.nodes(), node, &cause))
+                .await;
+            Err(problem.unwrap_or_else(|by| Problem::interrupted(by, what).because(cause)))
         }
         Ok(Err(LeadershipError::Journal(error))) => Err(save_problem(path, &error)),
         Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
         Err(by) => {
-            let restarting = roll
-                .nodes()
-                .iter()
-                .filter(|it| it.state == RollState::Restarting);
-            let checks = restarting.map(|it| format!("make sure that node {} runs, then ", it.id));
-            Err(Problem::interrupted(by, what).next(String::from_iter(checks) + repeat))
+            let problem = Problem::interrupted(by, format!("{what}; {}", extent(roll.nodes())));
+            Err(advisor.interrupted(problem, roll.nodes()))
         }
     };
     conclude(result, shown, out)
 }
 
+/// Reports a plan that an earlier run has finished. A scheduled roll must not pass unnoticed.
+fn already_finished(path: &Path, at_ms: u64, dry_run: bool, out: &Output) -> Result<Exit, Problem> {
+    let at = Timestamp::from_second((at_ms / 1000).cast_signed()).unwrap_or(Timestamp::MAX);
+    let text = format!(
+        "{UNCHANGED}: {} records a finished roll from {at}; to start a new roll, delete that file \
+         or choose another --plan",
+        path.display()
+    );
+    if !dry_run && Timestamp::now().duration_since(at).unsigned_abs() > RETRY_WINDOW {
+        return Err(Problem::misuse(text));
+    }
+    out.warn(&text);
+    Ok(Exit::Done)
+}
+
 async fn plan<'a>(
-    args: &'a RollArgs,
-    admin: &'a Admin,
+    advisor: &Advisor<'a>,
     file: Option<&RollFile>,
     out: &Output,
 ) -> Result<Roll<'a>, Problem> {
-    let mut options = RollOptions::default();
-    options.nodes.extend(&args.nodes);
-    (options.controllers, options.parallel) = (args.controllers, args.parallel);
-    (options.wait, options.settle) = (args.wait, args.settle);
-    options.strict = args.evidence.strict;
-    let is_checked = |topic: &str| !args.exclude_topic.iter().any(|it| it.matches(topic));
-    let roll = Roll::plan(admin, options, is_checked, file.and_then(RollFile::plan)).await;
-    let roll = roll.map_err(|error| match error {
-        LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. }) => {
-            let alternative = match cause {
-                Cause::NoQuorum => "leave that node out",
-                _ => "accept the outage with --exclude-topic",
-            };
-            let next = format!("run 'klamm check --stop {id}' for the remedy, or {alternative}");
-            Problem::failure(UNCHANGED)
-                .because(error.to_string())
-                .next(next)
+    let (args, stored) = (advisor.args, file.and_then(RollFile::plan));
+    let roll = Roll::plan(
+        advisor.admin,
+        args.options(),
+        |it| args.is_checked(it),
+        stored,
+    );
+    let roll = match roll.await {
+        Ok(roll) => roll,
+        Err(LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. })) => {
+            let remedy = advisor.infeasible(id, cause).await;
+            let problem = Problem::failure(UNCHANGED).because(error.to_string());
+            return Err(problem.next(remedy.advice).commands(remedy.commands));
         }
-        LeadershipError::Plan(error) => plan_problem(error),
-        error => read_problem(error),
-    })?;
-    let pending = roll
+        Err(LeadershipError::Plan(error @ PlanError::NotRestarted(_))) => {
+            let next = "pass the stopped roll's file to --plan, or remove the node from --again";
+            return Err(Problem::misuse(error.to_string()).next(next));
+        }
+        Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),
+        Err(error) => return Err(read_problem(error)),
+    };
+    for node in roll
         .nodes()
         .iter()
-        .filter(|it| it.state == RollState::Pending);
+        .filter(|it| it.state != RollState::Pending)
+    {
+        if let (id, Some(failure)) = (node.id, &node.failure) {
+            out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
+        }
+    }
+    let listeners = roll.listeners();
+    for name in &args.exclude_listener {
+        if !listeners.iter().any(|it| it.eq_ignore_ascii_case(name)) {
+            out.warn(&format!(
+                "--exclude-listener {name} matches no listener from before the roll"
+            ));
+        }
+    }
+    let pending = roll.nodes().iter().filter(|it| !it.is_touched());
     for absence in pending.filter_map(|node| node.absence(roll.view())) {
         out.warn(&format!("{absence}; the roll waits until it runs"));
     }

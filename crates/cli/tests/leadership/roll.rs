@@ -1,8 +1,12 @@
 //! `klamm roll`. The restart command hands each restart to the test, which owns the nodes.
 
+#[cfg(feature = "tls")]
+mod changes;
+mod stops;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
@@ -30,9 +34,31 @@ struct Request {
 }
 
 impl Request {
+    fn next(dir: &Path) -> Option<Self> {
+        let mut paths = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+        let path = paths.find(|path| path.extension().is_some_and(|it| it == "request"))?;
+        let text = fs::read_to_string(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        let (node, environment) = text.trim().split_once(' ').unwrap();
+        Some(Self {
+            node: BrokerId(node.parse().unwrap()),
+            environment: environment.to_owned(),
+            path,
+        })
+    }
+
     fn exit(&self, status: u8) {
         fs::write(self.path.with_extension("status"), status.to_string()).unwrap();
     }
+}
+
+fn write_script(path: impl AsRef<Path>, text: &str) {
+    fs::write(&path, text).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+fn is_full() -> bool {
+    std::env::var("KLAMM_FULL").is_ok_and(|it| it != "0")
 }
 
 impl Fixture {
@@ -50,30 +76,14 @@ impl Fixture {
         let builder =
             (properties.iter()).fold(builder, |it, &(key, value)| it.property(key, value));
         let f = Self::on(builder.start().await.unwrap(), EVEN).await;
-        fs::write(f.expand("@hook"), HOOK).unwrap();
-        fs::set_permissions(f.expand("@hook"), fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(f.expand("@hook"), HOOK);
         f
-    }
-
-    fn next_request(&self) -> Option<Request> {
-        let mut paths = fs::read_dir(self.cluster.dir())
-            .unwrap()
-            .map(|it| it.unwrap().path());
-        let path = paths.find(|path| path.extension().is_some_and(|it| it == "request"))?;
-        let text = fs::read_to_string(&path).unwrap();
-        fs::remove_file(&path).unwrap();
-        let (node, environment) = text.trim().split_once(' ').unwrap();
-        Some(Request {
-            node: BrokerId(node.parse().unwrap()),
-            environment: environment.to_owned(),
-            path,
-        })
     }
 
     /// Returns the next restart that `roll` requests, or `None` once it has exited.
     async fn request_of(&self, roll: &mut Child) -> Option<Request> {
         eventually("a restart or the end of the roll", async || {
-            let request = self.next_request();
+            let request = Request::next(self.cluster.dir());
             (request.is_some() || roll.try_wait().unwrap().is_some()).then_some(request)
         })
         .await
@@ -291,7 +301,7 @@ impl SeededRoll {
                 this.log
             );
             this.run_scheduled().await;
-            if let Some(request) = this.f.next_request() {
+            if let Some(request) = Request::next(this.f.cluster.dir()) {
                 this.handle(&request, &mut roll).await;
             } else if roll.try_wait().unwrap().is_some() {
                 let finished = finish(roll).await;
@@ -405,8 +415,7 @@ impl SeededRoll {
 /// `KLAMM_FULL=1` runs 100 seeds, ten at a time.
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_restart_with_random_faults_never_stops_a_node_while_a_peer_is_down() {
-    let is_full = std::env::var("KLAMM_FULL").is_ok_and(|it| it != "0");
-    let seeds = Vec::from_iter(if is_full { 0..100 } else { 0..2 });
+    let seeds = Vec::from_iter(if is_full() { 0..100 } else { 0..2 });
     for seeds in seeds.chunks(10) {
         let (tasks, mut rolls) = (LocalSet::new(), JoinSet::new());
         for &seed in seeds {

@@ -1,9 +1,16 @@
 //! Restarts the nodes of a cluster in steps, with a function that the caller supplies.
 //!
-//! Each step waits until its nodes can stop, saves the plan, restarts them, waits for proof that
-//! their old processes have ended and for the new ones to be in sync, and returns their leadership.
+//! Each step waits until its nodes can stop, saves the plan, restarts them, and awaits proof that
+//! their old processes have ended (`restart`). It then checks the new processes and returns their
+//! leadership (`finish`). A restarted node that fails later still ends the run (`monitor`).
 
-mod step;
+mod event;
+mod finish;
+mod listeners;
+mod monitor;
+mod restart;
+mod rivals;
+mod run;
 mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +18,14 @@ use std::fmt;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Controllers, Partition, RollNode, RollPlan, RollState, Unverified, View};
+use klamm_plan::{
+    Controllers, Partition, PlanError, RollNode, RollPlan, RollState, Unverified, View,
+};
 use klamm_protocol::BrokerId;
+use tokio::task::JoinSet;
 
-use self::step::Run;
+pub use self::event::{RollEvent, RollWait, WaitReason};
+use self::run::Run;
 use super::view::forwarder;
 use super::{Election, LeadershipError, RollFile, ViewOptions, read_view};
 use crate::{Admin, ClientError, ElectionType, ServerAddress};
@@ -29,14 +40,20 @@ pub struct RollOptions {
     pub controllers: bool,
     /// The most brokers of one rack to restart together. The default is 1.
     pub parallel: NonZeroUsize,
-    /// The limit of each wait: for a safe stop, for the restart, and for the node to be in sync.
-    /// The default is 30 minutes.
+    /// The limit of each wait: for a safe stop, for the restart, for the node to be in sync, and
+    /// for its verification. Elections do not count towards it. The default is 30 minutes.
     pub wait: Duration,
-    /// How long the cluster must be stable after a restart or a failed check. The default is 10
-    /// seconds.
+    /// How long the cluster must be stable after a restart, after leadership has returned, and
+    /// after a failed check. The default is 10 seconds.
     pub settle: Duration,
-    /// Whether missing evidence keeps a node from being stopped.
+    /// Whether missing evidence keeps a node from being stopped, or from finishing.
     pub strict: bool,
+    /// Whether to [pace](super::ExecuteOptions::pace) the elections. The default is true.
+    pub pace: bool,
+    /// The nodes of the stored plan to [restart again](RollPlan::repeat).
+    pub again: BTreeSet<BrokerId>,
+    /// The names of the listeners whose faults and changes are accepted.
+    pub excluded_listeners: BTreeSet<String>,
 }
 
 impl Default for RollOptions {
@@ -48,24 +65,24 @@ impl Default for RollOptions {
             wait: Duration::from_secs(30 * 60),
             settle: Duration::from_secs(10),
             strict: false,
+            pace: true,
+            again: BTreeSet::new(),
+            excluded_listeners: BTreeSet::new(),
         }
     }
 }
 
-/// A progress notification of a [`Roll`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a restart did not succeed. Either kind ends the roll.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum RollEvent {
-    /// A step begins to restart these nodes.
-    Restarting(BTreeSet<BrokerId>),
-    /// The node has reached [`RollState::Restarted`].
-    Restarted(BrokerId),
-    /// The node has reached [`RollState::Finished`].
-    Finished(BrokerId),
-    /// The roll cannot continue yet, for this reason. This is repeated while it waits.
-    Waiting(String),
-    /// A step proceeds without this evidence.
-    Unverified(Unverified),
+pub enum RestartError {
+    /// The restart failed. A later run requests it again.
+    #[error("{0}")]
+    Failed(String),
+    /// The connection to the node's host was lost, as in a reboot. If the node stops within a
+    /// minute, a later run does not request the restart again.
+    #[error("{0}")]
+    Disconnected(String),
 }
 
 /// A rolling restart.
@@ -117,7 +134,14 @@ impl<'a> Roll<'a> {
         if let Controllers::Unavailable(error) = &view.controllers {
             return Err(LeadershipError::unreadable("the controller quorum", error));
         }
-        let plan = RollPlan::new(&view, &options.nodes, options.controllers, stored)?;
+        let mut stored = stored.cloned();
+        for &id in &options.again {
+            stored
+                .as_mut()
+                .ok_or(PlanError::NotRestarted(id))?
+                .repeat(id)?;
+        }
+        let plan = RollPlan::new(&view, &options.nodes, options.controllers, stored.as_ref())?;
         let mut checked = view.clone();
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
@@ -131,12 +155,27 @@ impl<'a> Roll<'a> {
             addresses: BTreeMap::new(),
         };
         roll.locate_nodes(&checked).await?;
+        roll.record_listeners(&checked, |_| true).await;
         Ok(roll)
     }
 
     /// The nodes and their progress.
     pub fn nodes(&self) -> &[RollNode] {
         &self.plan.nodes
+    }
+
+    /// When the roll finished, in Unix milliseconds, if it has. A run then restarts nothing.
+    pub fn finished_at_ms(&self) -> Option<u64> {
+        self.plan.finished_at_ms()
+    }
+
+    /// The names of the listeners that the brokers advertised before their restarts.
+    pub fn listeners(&self) -> BTreeSet<&str> {
+        let recorded = self
+            .nodes()
+            .iter()
+            .filter_map(|it| self.plan.listeners.of(it.id));
+        recorded.flatten().map(|(name, _)| name.as_str()).collect()
     }
 
     /// The view that the plan was made with, including the topics that are not checked.
@@ -168,26 +207,86 @@ impl<'a> Roll<'a> {
     where
         F: Future<Output = Result<(), String>> + Send + 'static,
     {
+        let restart = |node: &RollNode| {
+            let command = restart(node);
+            async { command.await.map_err(RestartError::Failed) }
+        };
+        self.run_verified(file, restart, |_| std::future::ready(Ok(())), notify)
+            .await
+    }
+
+    /// Like [`Self::run`], but calls `verify` for each node once it has its leadership back and
+    /// the cluster has settled. An error ends the roll, and a later run verifies the node again.
+    pub async fn run_verified<F, V>(
+        &mut self,
+        file: &mut RollFile,
+        mut restart: impl FnMut(&RollNode) -> F,
+        mut verify: impl FnMut(&RollNode) -> V,
+        notify: impl FnMut(RollEvent),
+    ) -> Result<(), LeadershipError>
+    where
+        F: Future<Output = Result<(), RestartError>> + Send + 'static,
+        V: Future<Output = Result<(), String>>,
+    {
         let is_open = |node: &RollNode| node.state != RollState::Finished;
         if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
             // A user that may not return leadership must not find that out after a restart.
             let mut election = Election::new(self.admin, ElectionType::Preferred);
             election.run(&[], Default::default(), |_| {}).await?;
         }
-        let mut run = Run {
-            roll: self,
-            file,
-            notify,
-        };
+        let mut run = Run::new(self, file, notify);
         run.save()?;
+        let mut failures = run.monitor.failures();
         loop {
-            run.finish_restarted().await?;
-            if !run.roll.nodes().iter().any(is_open) {
-                return Ok(());
+            let next_step = async {
+                if let Some(watch) = run.find_repair().await? {
+                    return Ok(vec![watch]);
+                }
+                run.finish_restarted(&mut verify).await?;
+                match run.roll.nodes().iter().any(is_open) {
+                    true => run.wait_for_safe_stop().await,
+                    false => Ok(Vec::new()),
+                }
+            };
+            // A failure interrupts every phase except a restart, whose outcome must be recorded.
+            let watches = tokio::select! {
+                _ = failures.changed() => Ok(Vec::new()),
+                watches = next_step => watches,
+            };
+            run.require_no_failure()?;
+            match watches? {
+                watches if watches.is_empty() => return Ok(()),
+                watches => {
+                    let result = run.restart(watches, &mut restart).await;
+                    result.and(run.require_no_failure())?;
+                }
             }
-            let watches = run.wait_for_safe_stop().await?;
-            run.restart(watches, &mut restart).await?;
         }
+    }
+
+    /// Records the listeners of the selected brokers that are untouched and have no baseline yet.
+    /// Returns the brokers whose listeners could not be listed.
+    async fn record_listeners(
+        &mut self,
+        view: &View,
+        is_selected: impl Fn(BrokerId) -> bool,
+    ) -> Vec<Unverified> {
+        let mut probes = JoinSet::new();
+        for &id in view.brokers.keys().filter(|&&id| is_selected(id)) {
+            let is_touched = self.nodes().iter().any(|it| it.id == id && it.is_touched());
+            if !is_touched && self.plan.listeners.of(id).is_none() {
+                let probe = listeners::probe(self.admin, view, id);
+                probes.spawn(async move { (id, probe.await) });
+            }
+        }
+        let mut unverified = Vec::new();
+        for (id, result) in probes.join_all().await {
+            match result {
+                Ok(listeners) => self.plan.listeners.record(id, listeners),
+                Err(unlisted) => unverified.push(unlisted.item),
+            }
+        }
+        unverified
     }
 
     async fn read(&self, topics: Topics) -> Result<View, LeadershipError> {
@@ -212,12 +311,23 @@ impl<'a> Roll<'a> {
             let cluster = admin.describe_cluster(Default::default()).await?;
             self.active_controller = cluster.controller;
         } else {
-            let quorum = admin.describe_quorum().await?;
-            self.active_controller = Some(quorum.leader);
-            let voters = quorum.voters.into_iter();
-            let voters = voters.filter_map(|it| Some((it.id, it.endpoints.into_values().next()?)));
-            self.addresses.extend(voters);
+            self.locate_voters().await?;
         }
+        self.locate_brokers(view);
+        Ok(())
+    }
+
+    async fn locate_voters(&mut self) -> Result<(), ClientError> {
+        let quorum = forwarder(self.admin).describe_quorum().await?;
+        self.active_controller = Some(quorum.leader);
+        let voters = quorum.voters.into_iter();
+        let voters = voters.filter_map(|it| Some((it.id, it.endpoints.into_values().next()?)));
+        self.addresses.extend(voters);
+        Ok(())
+    }
+
+    /// Takes the brokers' addresses and racks from `view`, and updates the host of every node.
+    fn locate_brokers(&mut self, view: &View) {
         let brokers = view.cluster.addresses.iter();
         let brokers = brokers.filter_map(|(&id, address)| Some((id, address.parse().ok()?)));
         self.addresses.extend(brokers);
@@ -233,7 +343,6 @@ impl<'a> Roll<'a> {
                 node.rack = rack.as_ref().map(ToString::to_string);
             }
         }
-        Ok(())
     }
 }
 

@@ -15,6 +15,7 @@ mod released;
 mod released_roll;
 mod risks;
 mod roll;
+mod roll_listeners;
 mod verdict;
 
 use std::collections::BTreeSet;

@@ -32,4 +32,6 @@ fn partial_roll_continues() {
 fn finished_roll_restarts_nothing() {
     let text = include_str!("568e74e4/roll-finished.json");
     assert_eq!(remaining_restarts(text), [0; 0]);
+    let finished_at_ms = RollPlan::from_json(text).unwrap().finished_at_ms();
+    assert_eq!(finished_at_ms, Some(1_798_523_740_981));
 }

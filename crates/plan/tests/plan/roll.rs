@@ -124,3 +124,39 @@ fn rolling_restart_waits_for_another_broker_that_has_become_unreachable() {
     assert_eq!(blocker(2, &initial), None);
     assert_eq!(blocker(1, &view), None, "a firewall may have hidden it");
 }
+
+#[test]
+fn broker_that_is_out_of_sync_restarts_first_only_if_it_runs() {
+    let mut view = view();
+    let plan = plan(&view, &[], false, None);
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[3]));
+    view.brokers.remove(&BrokerId(3));
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[1]));
+}
+
+#[test]
+fn repeated_restarts_begin_with_the_failed_node() {
+    let view = view();
+    let mut stored = plan(&view, &[1, 3, 6], false, None);
+    for node in &mut stored.nodes[1..] {
+        (node.state, node.requested_at_ms) = (RollState::Finished, Some(1));
+    }
+    stored.nodes[2].fail("crash".to_owned());
+    let results = [1, 3, 6].map(|id| stored.repeat(BrokerId(id)).is_ok());
+    assert_eq!(results, [false, true, true]);
+    let stored = RollPlan::from_json(&stored.to_json()).unwrap();
+    let resumed = |named| steps(plan(&view, named, false, Some(&stored)), &view, 10, 3);
+    assert_eq!(resumed(&[1, 3, 6]), "6 3 1");
+    assert_eq!(resumed(&[3, 6]), "6 3");
+}
+
+#[test]
+fn removed_broker_leaves_the_plan() {
+    let mut view = view();
+    let stored = plan(&view, &[], false, None);
+    view.cluster.brokers.remove(&BrokerId(8));
+    assert_eq!(plan(&view, &[], false, Some(&stored)).nodes.len(), 9);
+    view.cluster.partition_mut("t", 2).unwrap().replicas = ids(&[7, 9]);
+    assert_eq!(plan(&view, &[], false, Some(&stored)).nodes.len(), 8);
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use klamm_client::leadership::RollEvent;
+use klamm_client::leadership::{RollEvent, WaitReason};
 use klamm_plan::{BrokerId, RollNode, RollState};
 use serde::Serialize;
 
@@ -23,6 +23,8 @@ pub(super) struct Progress<'a> {
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
     warned: BTreeSet<String>,
     next_report: Instant,
+    /// The reason of the latest wait in this phase of a step.
+    waiting_for: Option<WaitReason>,
 }
 
 impl<'a> Progress<'a> {
@@ -32,10 +34,12 @@ impl<'a> Progress<'a> {
             steps: Vec::new(),
             warned: BTreeSet::new(),
             next_report: Instant::now(),
+            waiting_for: None,
         }
     }
 
     pub(super) fn update(&mut self, event: RollEvent) {
+        let is_due = Instant::now() >= self.next_report;
         let (line, pause) = match event {
             RollEvent::Restarting(step) => {
                 let nodes = Vec::from_iter(step.iter().map(|id| format!("node {id}"))).join(", ");
@@ -45,17 +49,42 @@ impl<'a> Progress<'a> {
             }
             RollEvent::Restarted(id) => (format!("  node {id} has stopped"), FIRST_REPORT),
             RollEvent::Finished(id) => (format!("  node {id} is back in sync"), FIRST_REPORT),
-            RollEvent::Waiting(reason) if Instant::now() >= self.next_report => (
-                format!("  waiting: {}", printable(&reason)),
+            RollEvent::Electing { done: 0, total } => (
+                format!(
+                    "  returning the leadership of {}",
+                    plural(total, "partition")
+                ),
+                FIRST_REPORT,
+            ),
+            RollEvent::Electing { done, total } if is_due => (
+                format!("  {done} of {total} leaders elected"),
                 REPORT_INTERVAL,
             ),
+            RollEvent::WaitingFor(wait) => {
+                // A setback may last for only one check.
+                let previous = self.waiting_for.replace(wait.reason);
+                let is_new =
+                    previous.map_or(wait.reason == WaitReason::Degraded, |it| it != wait.reason);
+                if is_due || is_new {
+                    self.out
+                        .talk(&format!("  waiting: {}", printable(&wait.detail)));
+                    self.next_report = Instant::now() + REPORT_INTERVAL;
+                }
+                return;
+            }
+            RollEvent::ForeignRestart(id) => {
+                return self.out.warn(&format!(
+                    "node {id} has returned, but this roll did not restart it; make sure that no \
+                     other roll is running"
+                ));
+            }
             RollEvent::Unverified(item) if self.warned.insert(item.subject.clone()) => {
                 return unverified::warn(&[item], self.out);
             }
             _ => return,
         };
         self.out.talk(&line);
-        self.next_report = Instant::now() + pause;
+        (self.next_report, self.waiting_for) = (Instant::now() + pause, None);
     }
 }
 
@@ -76,6 +105,7 @@ struct Row<'a> {
     /// The step of this run, from 1.
     step: Option<usize>,
     state: &'static str,
+    failure: Option<&'a str>,
 }
 
 impl<'a> Report<'a> {
@@ -87,6 +117,7 @@ impl<'a> Report<'a> {
             rack: node.rack.as_deref(),
             step: (steps.iter().position(|step| step.contains(&node.id))).map(|index| index + 1),
             state: node.state.name(),
+            failure: node.failure.as_deref(),
         }));
         // The nodes of earlier runs come first, and those that this run has not reached last.
         let is_pending = |row: &Row<'_>| row.state == RollState::Pending.name();
@@ -123,7 +154,10 @@ impl<'a> Report<'a> {
                 row.roles.into(),
                 row.host.unwrap_or("-").into(),
                 row.rack.unwrap_or("-").into(),
-                row.state.into(),
+                match row.failure {
+                    Some(_) => format!("{} (failed)", row.state).into(),
+                    None => row.state.into(),
+                },
             ]);
         }
         first_rows(table.render(look), look)
@@ -142,7 +176,8 @@ impl<'a> Report<'a> {
         let finished = count(|row| row.state == RollState::Finished.name());
         let style = [Style::Bad, Style::Bold][usize::from(finished == self.nodes.len())];
         let nodes = plural(self.nodes.len(), "node");
-        let mut text = format!("roll: {finished} of {nodes} restarted");
+        let verb = ["finished", "restarted"][usize::from(finished == self.nodes.len())];
+        let mut text = format!("roll: {finished} of {nodes} {verb}");
         let is_earlier =
             |row: &&Row<'_>| row.state == RollState::Finished.name() && row.step.is_none();
         if let earlier @ 1.. = count(is_earlier) {

@@ -21,6 +21,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::RestartError;
 use crate::client::Route;
 use crate::leadership::observe;
 use crate::leadership::view::{fetch_age, find_replica};
@@ -35,15 +36,21 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// restart could fit into the pause.
 const PROMPT_RECONNECTS: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The poll interval for restarted nodes, of which there can be many.
+const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node has to stop after [`RestartError::Disconnected`].
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A controller that has not fetched the metadata log for this long has left the quorum.
 const MAX_FETCH_AGE: Duration = Duration::from_secs(2);
 /// A broken connection and the loss of the node are one event if they are at most this far apart.
 const COINCIDENCE: Duration = Duration::from_secs(10);
 
-/// A node that is about to be restarted.
+/// The process of a node.
 pub(super) struct Watch {
     pub(super) node: BrokerId,
     is_broker: bool,
+    /// Whether the node was down already, so that there is nothing to prove.
+    is_down: bool,
     connection: Option<(ServerAddress, TcpStream)>,
     /// A partition that the node leads. Its epoch shows even a restart between two polls.
     led: Option<(PartitionId, Option<LeaderEpoch>)>,
@@ -63,6 +70,8 @@ struct Session {
 pub(super) struct Stop {
     /// Whether the restart command had returned before.
     pub(super) is_after_command: bool,
+    /// The error of a restart command that lost its connection.
+    pub(super) disconnect: Option<String>,
 }
 
 impl Watch {
@@ -74,7 +83,9 @@ impl Watch {
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
         let (id, is_broker) = (node.id, node.is_broker);
-        let address = address.filter(|_| view.status(id) != Some(BrokerStatus::Unreachable));
+        let is_down = node.is_down(view);
+        let address =
+            address.filter(|_| !is_down && view.status(id) != Some(BrokerStatus::Unreachable));
         let (admin, address) = (admin.clone(), address.cloned());
         let mut partitions = view.cluster.partitions();
         let led = partitions.find(|(_, _, partition)| partition.leader == Some(id));
@@ -91,6 +102,7 @@ impl Watch {
             Self {
                 node: id,
                 is_broker,
+                is_down,
                 // Without a connection, a mere election would count as a restart.
                 led: led.filter(|_| stream.is_some()),
                 connection: address.zip(stream),
@@ -100,6 +112,44 @@ impl Watch {
         }
     }
 
+    /// Waits until a process of a restarted node responds, and then until that process ends.
+    pub(super) async fn next_exit(admin: &Admin, node: &RollNode, address: Option<ServerAddress>) {
+        loop {
+            match Self::attach(admin, node, address.clone()).await {
+                Some(watch) => return watch.ended(admin, MONITOR_INTERVAL).await,
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn attach(
+        admin: &Admin,
+        node: &RollNode,
+        address: Option<ServerAddress>,
+    ) -> Option<Self> {
+        let no_topics = TopicSelection::Named(Vec::new());
+        let (address, session) = if node.is_broker {
+            let cluster = observe(admin, &no_topics).await.ok()?;
+            let address: ServerAddress = cluster.addresses.get(&node.id)?.parse().ok()?;
+            let session = Session::open(admin, address.clone()).await?;
+            // A pooled connection may still be one to the old process.
+            observe(&session.admin, &no_topics).await.ok()?;
+            (address, Some(session))
+        } else {
+            (address?, None)
+        };
+        let stream = connect(&address).await.ok()?;
+        Some(Self {
+            node: node.id,
+            is_broker: node.is_broker,
+            is_down: false,
+            connection: Some((address, stream)),
+            led: None,
+            session,
+            last_fetch: Instant::now(),
+        })
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
@@ -107,33 +157,51 @@ impl Watch {
     /// Waits up to `wait` until `command` has succeeded and the process has ended, in either order.
     pub(super) async fn supervise(
         self,
-        command: impl Future<Output = Result<(), String>>,
+        command: impl Future<Output = Result<(), RestartError>>,
         admin: Admin,
         wait: Duration,
     ) -> Result<Stop, String> {
         let (deadline, waited) = (Deadline::after(wait).at, klamm_net::seconds(wait));
         let mut command = pin!(async {
             let result = timeout_at(deadline, command).await;
-            result.unwrap_or_else(|_| Err(format!("the restart command still runs after {waited}")))
-        });
-        let mut ended = pin!(self.ended(&admin));
-        let is_after_command = tokio::select! {
-            biased;
-            () = &mut ended => command.await.map(|()| false)?,
-            result = &mut command => {
-                result?;
-                timeout_at(deadline, ended).await.map(|()| true).map_err(|_| {
-                    format!("the restart command succeeded, but the node still runs after {waited}")
-                })?
+            let expired = format!("the restart command still runs after {waited}");
+            match result.map_err(|_| expired)? {
+                Ok(()) => Ok(None),
+                Err(RestartError::Disconnected(cause)) => Ok(Some(cause)),
+                Err(RestartError::Failed(cause)) => Err(cause),
             }
+        });
+        let mut ended = pin!(self.ended(&admin, POLL_INTERVAL));
+        let (disconnect, is_after_command) = tokio::select! {
+            biased;
+            () = &mut ended => (command.await?, false),
+            result = &mut command => (result?, true),
         };
-        Ok(Stop { is_after_command })
+        if is_after_command {
+            let (deadline, cause) = match &disconnect {
+                Some(cause) => (
+                    deadline.min(Instant::now() + SHUTDOWN_TIMEOUT),
+                    cause.clone(),
+                ),
+                None => (
+                    deadline,
+                    format!(
+                        "the restart command succeeded, but the node still runs after {waited}"
+                    ),
+                ),
+            };
+            timeout_at(deadline, ended).await.map_err(|_| cause)?;
+        }
+        Ok(Stop {
+            is_after_command,
+            disconnect,
+        })
     }
 
-    async fn ended(mut self, admin: &Admin) {
+    async fn ended(mut self, admin: &Admin, interval: Duration) {
         let Some((address, mut stream)) = self.connection.take() else {
-            while !self.is_lost(admin).await {
-                sleep(POLL_INTERVAL).await;
+            while !self.is_down && !self.is_lost(admin).await {
+                sleep(interval).await;
             }
             return;
         };
@@ -172,7 +240,7 @@ impl Watch {
                 if is_recent(lost_at) && is_recent(broken_at) {
                     return;
                 }
-                sleep(POLL_INTERVAL).await;
+                sleep(interval).await;
             }
         };
         tokio::select! {
@@ -270,12 +338,13 @@ mod tests {
         let fenced = Watch {
             node: BrokerId(2),
             is_broker: true,
+            is_down: false,
             connection: Some((address, stream)),
             led: None,
             session: None,
             last_fetch: Instant::now(),
         };
-        let mut ended = pin!(fenced.ended(&admin));
+        let mut ended = pin!(fenced.ended(&admin, POLL_INTERVAL));
         assert!(timeout(COINCIDENCE, &mut ended).await.is_err());
         drop(listener);
         assert!(timeout(COINCIDENCE, ended).await.is_ok());

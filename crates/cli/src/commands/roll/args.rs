@@ -1,0 +1,237 @@
+//! The arguments of `klamm roll`, and the command lines that continue a roll.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use klamm_client::BrokerId;
+use klamm_client::leadership::RollOptions;
+
+use crate::connect::ConnectionArgs;
+use crate::ui::duration::{self, Shown};
+use crate::ui::escape::quoted;
+use crate::ui::number::{between, node_id};
+use crate::ui::output::Format;
+use crate::ui::patterns::TopicArg;
+use crate::ui::unverified::StrictArgs;
+
+/// Restart brokers and controllers in turn, without making a partition unavailable.
+///
+/// Each step waits until its nodes can stop, and runs the restart command. Once the new process is
+/// in sync and its listeners work, klamm returns its leadership, and waits until the cluster is
+/// stable. The roll stops if a node that it has restarted fails. The active controller goes last.
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("bootstrap_controller", |arg| arg.hide(true)),
+    after_long_help = "\
+Example:
+  klamm roll --plan roll.json --bootstrap-server kafka-1:9092 \\
+      --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'
+
+Exit status:
+  0         every node was restarted, or this was a dry run
+  1         a node or a command failed, or a wait expired; the error lists the next commands
+  2         invalid arguments, or a plan file that is unreadable or finished over an hour ago
+  128+N     interrupted by signal N; run the command again to continue
+
+Reference: docs/guides/rolling-restart.md"
+)]
+pub(crate) struct RollArgs {
+    /// Ids of the nodes to restart. The default is all brokers.
+    #[arg(value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
+    pub(super) nodes: Vec<BrokerId>,
+
+    /// Shell command that restarts one node; required unless this is a dry run.
+    ///
+    /// It finds the node in KLAMM_NODE_ID, KLAMM_NODE_HOST, KLAMM_NODE_RACK and KLAMM_NODE_ROLES.
+    #[arg(long, value_name = "COMMAND", required_unless_present = "dry_run")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(super) restart: Option<String>,
+
+    /// Shell command that tests one node after its leadership has returned.
+    ///
+    /// It has the restart command's environment. A failure stops the roll.
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) verify: Option<String>,
+
+    /// Record the progress here, for a repeated command; required unless this is a dry run.
+    #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
+    pub(super) plan: Option<PathBuf>,
+
+    /// Restart these nodes of the plan file again, after a correction or a revert.
+    ///
+    /// They go first, and need not be running.
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = node_id)]
+    #[arg(requires = "plan")]
+    again: Vec<BrokerId>,
+
+    /// Restart all controllers too.
+    #[arg(long)]
+    pub(super) controllers: bool,
+
+    /// Restart up to this many brokers of one rack together, if they can stop together.
+    #[arg(long, value_name = "COUNT", default_value = "1")]
+    #[arg(value_parser = between(NonZeroUsize::MIN, NonZeroUsize::MIN.saturating_add(999)))]
+    pub(super) parallel: NonZeroUsize,
+
+    /// Accept an outage of topics that match this name or pattern (* and ?); may be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    pub(super) exclude_topic: Vec<TopicArg>,
+
+    /// Accept that this listener changes or fails; may be repeated.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) exclude_listener: Vec<String>,
+
+    /// Limit of each wait: for a safe stop, for each command, and for the node to be in sync.
+    #[arg(long, value_name = "DURATION", default_value = "30m")]
+    #[arg(value_parser = duration::parse_positive)]
+    wait: Duration,
+
+    /// How long the cluster must be stable after each restart, and after leadership has returned.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
+    settle: Duration,
+
+    /// Return a broker's leadership all at once. This is faster, but stalls applications longer.
+    #[arg(long)]
+    no_pace: bool,
+
+    #[command(flatten)]
+    evidence: StrictArgs,
+
+    /// Show the steps, without restarting a node.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+
+    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    #[arg(long)]
+    pub(super) yes: bool,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub(super) output: Format,
+
+    #[command(flatten)]
+    pub(super) connection: ConnectionArgs,
+}
+
+impl RollArgs {
+    pub(super) fn options(&self) -> RollOptions {
+        let mut options = RollOptions::default();
+        options.nodes.extend(&self.nodes);
+        options.again.extend(&self.again);
+        options
+            .excluded_listeners
+            .extend(self.exclude_listener.clone());
+        (options.controllers, options.parallel) = (self.controllers, self.parallel);
+        (options.wait, options.settle) = (self.wait, self.settle);
+        (options.strict, options.pace) = (self.evidence.strict, !self.no_pace);
+        options
+    }
+
+    /// Whether a topic must stay available.
+    pub(super) fn is_checked(&self, topic: &str) -> bool {
+        !self.exclude_topic.iter().any(|it| it.matches(topic))
+    }
+
+    /// The command that restarts some nodes `again`, and then the remaining ones.
+    pub(super) fn continuation(&self, again: &BTreeSet<BrokerId>, connection: &str) -> String {
+        let mut words = Vec::from_iter(self.nodes.iter().map(ToString::to_string));
+        words.extend(self.controllers.then(|| "--controllers".to_owned()));
+        words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
+        words.extend(self.common_flags());
+        format!("klamm roll {} {connection}", words.join(" "))
+    }
+
+    /// The command that restarts the `changed` nodes again, and no others.
+    pub(super) fn reversal(&self, changed: &BTreeSet<BrokerId>, connection: &str) -> String {
+        let (ids, flags) = (id_list(changed), self.common_flags().join(" "));
+        format!("klamm roll {ids} --again {ids} {flags} {connection}")
+    }
+
+    /// Omits `--yes` and `--output`, because a person runs the command.
+    fn common_flags(&self) -> Vec<String> {
+        let defaults = RollOptions::default();
+        let changed = |value, default| (value != default).then(|| Shown(value).to_string());
+        let mut values = vec![
+            (
+                "plan",
+                self.plan.as_ref().map(|it| it.display().to_string()),
+            ),
+            ("restart", self.restart.clone()),
+            ("verify", self.verify.clone()),
+            (
+                "parallel",
+                (self.parallel != defaults.parallel).then(|| self.parallel.to_string()),
+            ),
+            ("wait", changed(self.wait, defaults.wait)),
+            ("settle", changed(self.settle, defaults.settle)),
+            (
+                "timeout",
+                self.connection.timeout.map(|it| Shown(it).to_string()),
+            ),
+        ];
+        values.extend(
+            self.exclude_topic
+                .iter()
+                .map(|it| ("exclude-topic", Some(it.to_string()))),
+        );
+        values.extend(
+            self.exclude_listener
+                .iter()
+                .map(|it| ("exclude-listener", Some(it.clone()))),
+        );
+        let mut flags = Vec::from_iter(
+            values
+                .into_iter()
+                .filter_map(|(name, it)| Some(flag(name, &it?))),
+        );
+        flags.extend(self.evidence.strict.then(|| "--strict".to_owned()));
+        flags.extend(self.no_pace.then(|| "--no-pace".to_owned()));
+        flags
+    }
+}
+
+pub(super) fn id_list(ids: &BTreeSet<BrokerId>) -> String {
+    Vec::from_iter(ids.iter().map(ToString::to_string)).join(",")
+}
+
+/// Formats a flag for a shell, on one line.
+fn flag(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    let value = quoted(value)
+        .replace('\n', r"'$'\n''")
+        .replace('\t', r"'$'\t''");
+    format!("--{name}{separator}{value}")
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: RollArgs,
+    }
+
+    #[test]
+    fn printed_command_keeps_every_option() {
+        let words = "roll|3|1|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
+            --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
+            --exclude-listener=A|--no-pace";
+        let line = Line::parse_from(words.split('|'));
+        let printed = line.args.continuation(&[BrokerId(1)].into(), "");
+        let script = printed.replacen("klamm", "printf '%s|'", 1);
+        let output = std::process::Command::new("bash")
+            .args(["-c", &script])
+            .output();
+        let words = String::from_utf8(output.unwrap().stdout).unwrap();
+        let parsed = Line::parse_from(words.split_terminator('|'));
+        assert_eq!(format!("{parsed:?}"), format!("{line:?}"));
+    }
+}

@@ -1,0 +1,303 @@
+//! Seeded rolls of good and bad changes. The nodes are processes, so that a crash is real and each
+//! broker has its own configuration. klamm uses one listener, and applications use two others.
+
+use std::net::TcpListener;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use klamm_client::TopicSelection;
+use klamm_client::leadership::observe;
+use klamm_security::server::LoopbackCertificates;
+use tokio::process::Command;
+
+use super::*;
+
+const CONTROLLER: i32 = 9;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Change {
+    None,
+    NewCa,
+    NewPort,
+    CrashAfterStart,
+    CrashAsLeader,
+    CrashLoop,
+    ExpiredCertificate,
+    ClosedPort,
+}
+
+impl Change {
+    const GOOD: [Self; 3] = [Self::NewCa, Self::NewPort, Self::None];
+    const BAD: [Self; 5] = [
+        Self::CrashAfterStart,
+        Self::CrashAsLeader,
+        Self::CrashLoop,
+        Self::ExpiredCertificate,
+        Self::ClosedPort,
+    ];
+}
+
+struct Node {
+    ports: [u16; 4],
+    process: Option<Child>,
+    change: Change,
+    crash_at: Option<Instant>,
+}
+
+struct Campaign {
+    nodes: BTreeMap<i32, Node>,
+    dir: tempfile::TempDir,
+    rng: Rng,
+    /// When a node first crashed, or started with a broken listener.
+    broken_at: Option<Instant>,
+    label: String,
+}
+
+/// Returns a port below the ephemeral range, which no connection takes while its node restarts.
+fn free_port() -> u16 {
+    static TAKEN: AtomicU16 = AtomicU16::new(0);
+    let first = 10_000 + (std::process::id() % 20) as u16 * 1_000;
+    let mut ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
+    ports
+        .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
+        .unwrap()
+}
+
+impl Campaign {
+    async fn run(seed: u64, change: Change) {
+        let mut this = Self::start(seed, change).await;
+        let servers = [1, 2, 3].map(|id| format!("127.0.0.1:{}", this.nodes[&id].ports[0]));
+        let servers = servers.join(",");
+        let admin = eventually("the topic", async || {
+            let admin = Admin::connect(config(&servers)).await.ok()?;
+            let live = observe(&admin, &TopicSelection::All)
+                .await
+                .ok()?
+                .brokers
+                .len();
+            (live == 3).then_some(())?;
+            let topics = [NewTopic::new("t", 3, 3)];
+            admin
+                .create_topics(&topics, Default::default())
+                .await
+                .ok()?;
+            let view = read_view(&admin, ViewOptions::METADATA).await.ok()?;
+            view.cluster.topics.contains_key("t").then_some(admin)
+        })
+        .await;
+        let line = format!(
+            "klamm roll --restart ./hook --plan roll.json --settle 500ms --wait 40s \
+             --bootstrap-server {servers}"
+        );
+        let first_changed = this.rng.i32(1..=2);
+        let (code, text, restarted) = this.roll(&admin, &line, change, first_changed).await;
+        let context = format!("{}: {text}", this.label);
+        if Change::GOOD.contains(&change) {
+            assert_eq!((code, restarted), (Some(0), vec![1, 2, 3]), "{context}");
+            let is_named = text.contains("not verified: listener SSL of broker 3");
+            return assert_eq!(is_named, change == Change::NewCa, "{context}");
+        }
+        assert!(code == Some(1) && this.broken_at.is_some(), "{context}");
+        if matches!(change, Change::ExpiredCertificate | Change::ClosedPort) {
+            let leaders = usable_cluster(&admin).await.leader_counts();
+            assert_eq!(leaders[&BrokerId(first_changed)], 0, "{context}");
+            assert!(text.contains("--exclude-listener"), "{context}");
+        }
+
+        // The printed commands must repair the cluster, even if a node is down.
+        for node in this.nodes.values_mut() {
+            (node.change, node.crash_at) = (Change::None, None);
+        }
+        this.broken_at = None;
+        let is_revert = this.rng.bool();
+        let heading = if is_revert {
+            "# after reverting"
+        } else {
+            "# after correcting"
+        };
+        let line = text.lines().skip_while(|it| !it.contains(heading)).nth(1);
+        let (code, text, again) = this.roll(&admin, line.unwrap(), Change::None, 1).await;
+        let context = format!("{context}{text}");
+        assert_eq!(code, Some(0), "{context}");
+        assert!(again.contains(&first_changed), "{context}");
+        let (restarted, again) = (BTreeSet::from_iter(restarted), BTreeSet::from_iter(again));
+        match is_revert {
+            true => assert_eq!(again, restarted, "{context}"),
+            false => assert_eq!(&again | &restarted, [1, 2, 3].into(), "{context}"),
+        }
+    }
+
+    async fn start(seed: u64, change: Change) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        write_script(dir.path().join("hook"), HOOK);
+        for (name, days) in [("old", 1), ("new", 1), ("expired", -1)] {
+            let store = LoopbackCertificates::generate("test", None, days)
+                .unwrap()
+                .key_store;
+            fs::write(dir.path().join(name), store).unwrap();
+        }
+        let node = || Node {
+            ports: std::array::from_fn(|_| free_port()),
+            process: None,
+            change: Change::None,
+            crash_at: None,
+        };
+        let mut this = Self {
+            nodes: [CONTROLLER, 1, 2, 3].map(|id| (id, node())).into(),
+            dir,
+            rng: Rng::with_seed(seed),
+            broken_at: None,
+            label: format!("seed {seed}, {change:?}"),
+        };
+        for id in [CONTROLLER, 1, 2, 3] {
+            let file = this.configure(id);
+            let formatted = klamm(&format!("format -t AAAAAAAAAAAAAAAAAAAAAw -c {file}")).await;
+            assert_eq!(formatted.code, Some(0), "{formatted}");
+            this.start_node(id);
+        }
+        this
+    }
+
+    /// Writes a node's file. With the default min ISR of 1, a crash does not make a stop unsafe.
+    fn configure(&self, id: i32) -> String {
+        let (dir, Node { ports, change, .. }) = (self.dir.path().display(), &self.nodes[&id]);
+        let [own, tls, plain, spare] = ports.map(|port| format!("127.0.0.1:{port}"));
+        let (bound, advertised, store) = match change {
+            Change::NewPort => (&spare, &spare, "old"),
+            Change::ClosedPort => (&spare, &plain, "old"),
+            Change::NewCa => (&plain, &plain, "new"),
+            Change::ExpiredCertificate => (&plain, &plain, "expired"),
+            _ => (&plain, &plain, "old"),
+        };
+        let role = match id {
+            CONTROLLER => format!("process.roles=controller\nlisteners=CONTROLLER://{own}"),
+            _ => format!(
+                "process.roles=broker
+                 listeners=PLAINTEXT://{own},SSL://{tls},APP://{bound}
+                 advertised.listeners=PLAINTEXT://{own},SSL://{tls},APP://{advertised}
+                 ssl.keystore.type=PEM
+                 ssl.keystore.location={dir}/{store}"
+            ),
+        };
+        let voter = self.nodes[&CONTROLLER].ports[0];
+        let text = format!(
+            "node.id={id}
+             log.dirs={dir}/{id}
+             controller.listener.names=CONTROLLER
+             controller.quorum.voters={CONTROLLER}@127.0.0.1:{voter}
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
+             APP:PLAINTEXT
+             auto.leader.rebalance.enable=false
+             {role}"
+        );
+        let file = format!("{dir}/{id}.properties");
+        fs::write(&file, text).unwrap();
+        file
+    }
+
+    fn start_node(&mut self, id: i32) {
+        let role = if id == CONTROLLER {
+            "controller"
+        } else {
+            "broker"
+        };
+        let mut command = Command::new(env!("CARGO_BIN_EXE_klamm"));
+        command.args([role, "--config", &self.configure(id)]);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        self.nodes.get_mut(&id).unwrap().process =
+            Some(command.kill_on_drop(true).spawn().unwrap());
+    }
+
+    async fn stop_node(&mut self, id: i32, how: Signal) {
+        if let Some(mut process) = self.nodes.get_mut(&id).unwrap().process.take() {
+            signal(&process, how);
+            process.wait().await.unwrap();
+        }
+    }
+
+    /// Runs a command line, and applies `change` to the brokers from `first_changed` on. Returns
+    /// the exit code, standard error and the restarted nodes.
+    async fn roll(
+        &mut self,
+        admin: &Admin,
+        line: &str,
+        change: Change,
+        first_changed: i32,
+    ) -> (Option<i32>, String, Vec<i32>) {
+        let words = line.trim().strip_prefix("klamm ").unwrap();
+        let mut roll = crate::support::start_with_env(words, self.dir.path(), &[]);
+        let mut restarted = Vec::new();
+        while roll.try_wait().unwrap().is_none() {
+            if let Some(request) = Request::next(self.dir.path()) {
+                let (id, since) = (request.node.0, self.broken_at.map(|at| at.elapsed()));
+                assert!(
+                    since.is_none_or(|it| it <= SeededRoll::BLIND_SPOT),
+                    "{}: node {id} was restarted {since:?} after a failure",
+                    self.label
+                );
+                self.stop_node(id, Signal::TERM).await;
+                let change = if id < first_changed {
+                    Change::None
+                } else {
+                    change
+                };
+                self.nodes.get_mut(&id).unwrap().change = change;
+                self.start_node(id);
+                if matches!(change, Change::ExpiredCertificate | Change::ClosedPort) {
+                    self.broken_at.get_or_insert_with(Instant::now);
+                }
+                request.exit(0);
+                restarted.push(id);
+            }
+            self.crash_if_due(admin, first_changed).await;
+            sleep(5 * TICK).await;
+        }
+        let finished = finish(roll).await;
+        (finished.code, finished.stderr, restarted)
+    }
+
+    async fn crash_if_due(&mut self, admin: &Admin, id: i32) {
+        let node = self.nodes.get_mut(&id).unwrap();
+        let change = node.change;
+        let delay_ms = match change {
+            Change::CrashAfterStart | Change::CrashAsLeader => 0..2_000,
+            Change::CrashLoop => 500..3_000,
+            _ => return,
+        };
+        if node.crash_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.broken_at.get_or_insert_with(Instant::now);
+            self.stop_node(id, Signal::KILL).await;
+            if change == Change::CrashLoop {
+                self.start_node(id);
+            }
+        } else if node.crash_at.is_none()
+            && let Ok(cluster) = observe(admin, &TopicSelection::All).await
+            && let Some(&led) = cluster.leader_counts().get(&BrokerId(id))
+            && (led > 0 || change != Change::CrashAsLeader)
+        {
+            node.crash_at = Some(Instant::now() + Duration::from_millis(self.rng.u64(delay_ms)));
+        }
+    }
+}
+
+/// `KLAMM_FULL=1` runs 50 seeds, five at a time.
+async fn campaign(changes: &[Change], quick: usize) {
+    let rolls = (0..).zip(changes.iter().cycle());
+    for rolls in Vec::from_iter(rolls.take(if is_full() { 50 } else { quick })).chunks(5) {
+        let (tasks, mut running) = (LocalSet::new(), JoinSet::new());
+        for &(seed, &change) in rolls {
+            running.spawn_local_on(Campaign::run(seed, change), &tasks);
+        }
+        tasks.run_until(running.join_all()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_change_stops_the_roll() {
+    campaign(&Change::BAD, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn good_change_reaches_every_broker() {
+    campaign(&Change::GOOD, 2).await;
+}

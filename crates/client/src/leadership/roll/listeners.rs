@@ -1,0 +1,193 @@
+//! Finds a broker's listeners with DescribeConfigs, and probes them without credentials.
+
+use std::time::Duration;
+
+use klamm_net::{Connection, TcpConnector, VersionsError};
+use klamm_plan::{Listener, ListenerFault, Listeners, Unverified, View};
+use klamm_protocol::BrokerId;
+use klamm_security::{CertificateReport, TlsClient};
+use tokio::net::TcpStream;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, timeout};
+
+use crate::leadership::view::{evidence_timeout, forwarder};
+use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
+
+const KEYS: [&str; 4] = [
+    "advertised.listeners",
+    "listeners",
+    "listener.security.protocol.map",
+    "controller.listener.names",
+];
+
+/// Why a broker's listeners are unknown.
+pub(super) struct Unlisted {
+    pub(super) item: Unverified,
+    /// Whether the request failed, so that another one may succeed.
+    pub(super) is_transient: bool,
+}
+
+/// Probes each advertised listener of a broker, except the one that `admin` uses.
+pub(super) fn probe(
+    admin: &Admin,
+    view: &View,
+    id: BrokerId,
+) -> impl Future<Output = Result<Listeners, Unlisted>> + use<> {
+    let (limit, admin) = (evidence_timeout(admin), forwarder(admin));
+    let address = view.cluster.addresses.get(&id);
+    let address = address.and_then(|it| it.parse::<ServerAddress>().ok());
+    let is_reachable = view.status(id) == Some(klamm_plan::BrokerStatus::Responding);
+    let unlisted = move |reason: String, is_transient| Unlisted {
+        item: Unverified::new(
+            Some(id),
+            format!("the other listeners of broker {id}"),
+            reason,
+        ),
+        is_transient,
+    };
+    async move {
+        let Some(address) = address.filter(|_| is_reachable) else {
+            return Err(unlisted("it does not respond".to_owned(), false));
+        };
+        let tls = admin.client.pool().tls().cloned();
+        let client = admin.client.pinned_to(address.clone());
+        let options = DescribeConfigsOptions {
+            keys: Some(KEYS.map(Into::into).into()),
+            ..Default::default()
+        };
+        let (broker, resource) = (Admin { client }, [ConfigResource::broker(id)]);
+        let results = broker.describe_configs(&resource, &options).await;
+        let mut results = results.map_err(|error| unlisted(error.to_string(), true))?;
+        let configs = results.remove(&resource[0]).transpose();
+        let configs =
+            configs.map_err(|it| unlisted(format!("DescribeConfigs failed: {it}"), false))?;
+        let value = |key: &str| configs.as_ref()?.get(key)?.value.as_deref();
+        let listeners = parse(KEYS.map(|key| value(key).unwrap_or_default()), &address);
+        if listeners.is_empty() {
+            return Err(unlisted("its configuration lists none".to_owned(), false));
+        }
+        let probes = listeners.into_iter().map(|(name, mut listener)| {
+            let tls = tls.clone();
+            async move {
+                if !listener.is_in_use {
+                    let result = timeout(limit, connect(&listener, tls, limit)).await;
+                    let expired =
+                        |_| Err(format!("no response within {}", klamm_net::seconds(limit)));
+                    record(&mut listener, result.unwrap_or_else(expired));
+                }
+                (name, listener)
+            }
+        });
+        Ok(Listeners::from_iter(
+            JoinSet::from_iter(probes).join_all().await,
+        ))
+    }
+}
+
+/// Lists the listeners for clients, from the values of [`KEYS`]. `own` is the address in use.
+fn parse([advertised, bound, protocols, controllers]: [&str; 4], own: &ServerAddress) -> Listeners {
+    let entries = if advertised.is_empty() {
+        bound
+    } else {
+        advertised
+    };
+    let listeners = entries.split(',').filter_map(|entry| {
+        let (name, address) = entry.trim().split_once("://")?;
+        let is_named = |other: &str| other.trim().eq_ignore_ascii_case(name);
+        let mut protocols = protocols.split(',').filter_map(|it| it.split_once(':'));
+        let protocol = protocols.find(|it| is_named(it.0)).map_or(name, |it| it.1);
+        let mut listener = Listener::default();
+        listener.protocol = protocol.trim().to_uppercase();
+        listener.address = match address.strip_prefix(':').map(str::parse) {
+            // The broker advertises its own host name.
+            Some(Ok(port)) => ServerAddress::new(own.host(), port).to_string(),
+            _ => address.to_owned(),
+        };
+        listener.is_in_use = listener.address == own.to_string();
+        (!controllers.split(',').any(is_named)).then(|| (name.to_uppercase(), listener))
+    });
+    let mut listeners = Listeners::from_iter(listeners);
+    // The addresses differ if the port is 0, or if a proxy rewrites the metadata.
+    if listeners.len() == 1 {
+        listeners.values_mut().for_each(|it| it.is_in_use = true);
+    }
+    listeners
+}
+
+/// Performs a TLS handshake, or else sends ApiVersions, which a broker serves before SASL.
+async fn connect(
+    listener: &Listener,
+    tls: Option<TlsClient>,
+    limit: Duration,
+) -> Result<Option<CertificateReport>, String> {
+    let address = listener.address.parse::<ServerAddress>();
+    let address = address.map_err(|error| error.to_string())?;
+    if !listener.protocol.ends_with("SSL") {
+        let (tcp, options) = (TcpConnector::default(), Default::default());
+        let opened = Connection::open_negotiated(&tcp, &address, &options, Instant::now() + limit);
+        return match opened.await {
+            Ok(_) => Ok(None),
+            Err(VersionsError::Net(error)) => Err(error.cause.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+    }
+    let stream = TcpStream::connect((address.host(), address.port())).await;
+    let inspect = move || {
+        let stream = stream?.into_std()?;
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(limit))?;
+        TlsClient::inspect(tls.as_ref(), address.host(), stream).map_err(std::io::Error::other)
+    };
+    let report = spawn_blocking(inspect)
+        .await
+        .unwrap_or_else(|error| Err(error.into()));
+    report.map(Some).map_err(|error| error.to_string())
+}
+
+fn record(listener: &mut Listener, result: Result<Option<CertificateReport>, String>) {
+    let mut add = |fault, detail: &str| drop(listener.faults.insert(fault, detail.to_owned()));
+    let report = match result {
+        Ok(Some(report)) => report,
+        Ok(None) => return,
+        Err(error) => return add(ListenerFault::Unreachable, &error),
+    };
+    if !report.matches_host {
+        add(
+            ListenerFault::WrongHost,
+            "its certificate is not valid for this host",
+        );
+    }
+    if !report.is_current {
+        add(
+            ListenerFault::Expired,
+            "its certificate has expired, or is not valid yet",
+        );
+    }
+    if !report.is_trusted {
+        let issuer = &report.issuer;
+        let detail = format!("klamm does not trust its new certificate, issued by {issuer}");
+        add(ListenerFault::Untrusted, &detail);
+    }
+    listener.issuer = Some(report.issuer);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_are_resolved_as_kafka_does() {
+        let probed = |advertised, bound| {
+            let values = [advertised, bound, "in:PLAINTEXT, OUT:sasl_ssl", "CTL"];
+            let listeners = parse(values, &ServerAddress::new("k", 1)).into_iter();
+            let probed = listeners.filter(|(_, it)| !it.is_in_use);
+            Vec::from_iter(
+                probed.map(|(name, it)| format!("{name} {} {}", it.protocol, it.address)),
+            )
+        };
+        let bound = "IN://:1, out://:2,CTL://:3";
+        assert_eq!(probed("", bound), ["OUT SASL_SSL k:2"]);
+        assert_eq!(probed("IN://k:1,SSL://[::1]:4", bound), ["SSL SSL [::1]:4"]);
+        assert_eq!(probed("", "IN://k:0,ctl://k:3"), [""; 0]);
+    }
+}

@@ -1,0 +1,115 @@
+//! Decides whether a restart has broken one of a broker's listeners.
+//!
+//! klamm is not the application: a firewall may hide a listener from it, and it may lack the CA. A
+//! fault therefore counts only if it is new, compared with the broker's own baseline or with those
+//! of all other brokers.
+
+use std::collections::BTreeMap;
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use crate::Unverified;
+
+/// A broker's advertised listeners by name.
+pub type Listeners = BTreeMap<String, Listener>;
+
+/// The result of probing a listener without credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a listener object")]
+#[non_exhaustive]
+pub struct Listener {
+    /// The advertised `host:port`.
+    pub address: String,
+    /// The security protocol.
+    pub protocol: String,
+    /// Whether the client uses this listener. The view verifies it, so it was not probed.
+    pub is_in_use: bool,
+    /// The CA that a TLS client must trust.
+    pub issuer: Option<String>,
+    /// The faults, each with a description.
+    pub faults: BTreeMap<ListenerFault, String>,
+}
+
+/// A reason why a client may fail to use a [`Listener`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ListenerFault {
+    /// The connection, the TLS handshake or the first request failed.
+    Unreachable,
+    /// The certificate is not valid for the advertised host.
+    WrongHost,
+    /// A certificate has expired, or is not valid yet.
+    Expired,
+    /// The certificate chain does not lead to a CA that klamm trusts.
+    Untrusted,
+}
+
+/// The listeners of each broker before a roll restarted it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListenerBaseline(BTreeMap<i32, Listeners>);
+
+impl ListenerBaseline {
+    /// Returns a broker's recorded listeners.
+    pub fn of(&self, broker: BrokerId) -> Option<&Listeners> {
+        self.0.get(&broker.0)
+    }
+
+    /// Records a broker's listeners, unless they have been recorded before.
+    pub fn record(&mut self, broker: BrokerId, listeners: Listeners) {
+        self.0.entry(broker.0).or_insert(listeners);
+    }
+
+    /// Fails with a new fault in the `current` listeners of a restarted broker. Otherwise returns
+    /// the old faults, and the changes that may be intended.
+    pub fn compare(
+        &self,
+        broker: BrokerId,
+        current: &Listeners,
+        is_checked: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
+        let subject = |name: &str| format!("listener {name} of broker {broker}");
+        let mut doubts = Vec::new();
+        for (name, now) in current.iter().filter(|(name, _)| is_checked(name)) {
+            let before = self.of(broker).and_then(|it| it.get(name));
+            let peers = self.0.iter().filter(|&(&id, _)| id != broker.0);
+            let peers = Vec::from_iter(peers.filter_map(|(_, it)| it.get(name)));
+            for (&fault, detail) in &now.faults {
+                if before.is_some_and(|it| it.rules_out(fault))
+                    || !peers.is_empty() && peers.iter().all(|it| it.rules_out(fault))
+                {
+                    let (subject, address) = (subject(name), &now.address);
+                    return Err((fault, format!("{subject} at {address} is broken: {detail}")));
+                }
+                // Applications that trusted this CA before the roll still do.
+                let mut known = before.iter().chain(&peers);
+                if fault != ListenerFault::Untrusted || !known.any(|it| it.issuer == now.issuer) {
+                    doubts.push((name, format!("{}: {detail}", now.address)));
+                }
+            }
+            if let Some(before) = before.filter(|it| it.protocol != now.protocol) {
+                let (old, new) = (&before.protocol, &now.protocol);
+                doubts.push((name, format!("its protocol changed from {old} to {new}")));
+            }
+        }
+        let names = self.of(broker).into_iter().flat_map(Listeners::keys);
+        let removed = names.filter(|&name| is_checked(name) && !current.contains_key(name));
+        doubts.extend(removed.map(|name| (name, "it was removed".to_owned())));
+        let unverified =
+            |(name, why): (&String, _)| Unverified::new(Some(broker), subject(name), why);
+        Ok(doubts.into_iter().map(unverified).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Listener {
+    /// Whether the probe tested for `fault`, and did not find it.
+    fn rules_out(&self, fault: ListenerFault) -> bool {
+        let was_tested = fault == ListenerFault::Unreachable || self.issuer.is_some();
+        was_tested && !self.faults.contains_key(&fault)
+    }
+}

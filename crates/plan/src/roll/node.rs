@@ -1,0 +1,180 @@
+//! A node of a rolling restart: its progress, and what a view shows about it.
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use crate::{BrokerStatus, Controllers, View};
+
+/// A node in a [`RollPlan`](crate::RollPlan).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a node object")]
+#[non_exhaustive]
+pub struct RollNode {
+    /// The node id.
+    #[serde(with = "StoredId")]
+    pub id: BrokerId,
+    /// Whether the node is a broker.
+    pub is_broker: bool,
+    /// Whether the node is a voter of the controller quorum.
+    pub is_controller: bool,
+    /// The advertised host, unless it is invalid or leads to another server. Kafka reports that of
+    /// a controller only since 3.9.
+    pub host: Option<String>,
+    /// A broker's rack.
+    pub rack: Option<String>,
+    /// How far the restart has got.
+    pub state: RollState,
+    /// Whether the client could connect to the node before its restart, and so must again.
+    pub is_reachable: bool,
+    /// When the restart was first requested, in Unix milliseconds.
+    pub requested_at_ms: Option<u64>,
+    /// How much later it was requested again. A restart command may return early, and so stop the
+    /// node a second time this long after the first.
+    pub repeated_after_ms: u64,
+    /// When the node reached [`RollState::Finished`], in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_at_ms: Option<u64>,
+    /// The fault of this node that stopped the roll, until the node finishes or restarts again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+/// The progress of a [`RollNode`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RollState {
+    /// The restart has not been requested, or is to be repeated.
+    Pending,
+    /// The restart has been requested, but there is no proof of it. A later run requests it again.
+    Restarting,
+    /// The restart command has succeeded, and the old process has ended.
+    Restarted,
+    /// The new process is in sync, has its leadership back, has been stable, and is verified.
+    Finished,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "BrokerId")]
+struct StoredId(i32);
+
+impl RollNode {
+    /// Returns the roles as `process.roles` lists them.
+    pub fn roles(&self) -> &'static str {
+        match (self.is_broker, self.is_controller) {
+            (true, true) => "broker,controller",
+            (true, false) => "broker",
+            (false, _) => "controller",
+        }
+    }
+
+    /// Whether the roll has ever requested a restart of this node, so that it may have the change.
+    pub fn is_touched(&self) -> bool {
+        self.state != RollState::Pending || self.requested_at_ms.is_some()
+    }
+
+    /// Records a fault. A finished node must then pass the checks after its restart again.
+    pub fn fail(&mut self, cause: String) {
+        if self.state == RollState::Finished {
+            (self.state, self.finished_at_ms) = (RollState::Restarted, None);
+        }
+        self.failure = Some(cause);
+    }
+
+    /// Describes a failure of a restarted broker. Unless its new process `was_in_sync`, most
+    /// evidence could be about the old process, or about a start that takes its time.
+    pub fn fault(&self, view: &View, was_in_sync: bool) -> Option<String> {
+        let Some(broker) = view.brokers.get(&self.id) else {
+            return (self.is_broker && was_in_sync).then(|| view.absence(self.id).1.detail);
+        };
+        let has_failed = match broker.status {
+            BrokerStatus::TlsFailed => true,
+            BrokerStatus::Hung | BrokerStatus::Silent => was_in_sync && broker.suspect.is_none(),
+            _ => false,
+        };
+        Some(view.fault(self.id).filter(|_| has_failed)?.detail)
+    }
+
+    /// Whether the node serves in none of its roles.
+    pub fn is_down(&self, view: &View) -> bool {
+        !view.brokers.contains_key(&self.id)
+            && !view.cluster.unlisted_brokers().contains(&self.id)
+            && match &view.controllers {
+                Controllers::Quorum(_) => !self.is_voting(view),
+                _ => !self.is_controller,
+            }
+    }
+
+    fn is_voting(&self, view: &View) -> bool {
+        matches!(&view.controllers, Controllers::Quorum(it) if it.caught_up.contains(&self.id))
+    }
+
+    /// Says why the node is not part of the cluster now, if it is not.
+    pub fn absence(&self, view: &View) -> Option<String> {
+        let id = self.id;
+        if self.is_broker && !view.brokers.contains_key(&id) {
+            Some(view.absence(id).1.detail)
+        } else if self.is_controller && !self.is_voting(view) {
+            Some(crate::check::voter_lagging(id).detail)
+        } else {
+            None
+        }
+    }
+
+    /// Describes a replica of this node that is catching up with a partition below its min ISR. A
+    /// restart would prolong that outage, unless the broker is faulty.
+    pub(super) fn awaited_replica(&self, view: &View) -> Option<String> {
+        let (id, cluster) = (self.id, &view.cluster);
+        let (name, _, partition) = cluster.partitions().find(|&(_, topic, partition)| {
+            partition.leader.is_some()
+                && partition.replicas.contains(&id)
+                && !partition.isr.contains(&id)
+                && !partition.offline.contains(&id)
+                && partition.isr.len() < cluster.min_isr(topic, partition, partition.leader)
+        })?;
+        let index = partition.index;
+        (view.fault(id).is_none())
+            .then(|| format!("{name}-{index} is below its min ISR until broker {id} catches up"))
+    }
+
+    /// Says why the node is not in sync after its restart, if it is not.
+    pub fn lag(&self, view: &View) -> Option<String> {
+        let id = self.id;
+        if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
+            return Some(reason);
+        }
+        // After a crash, the metadata lists the old process until its session expires.
+        if self.is_reachable && view.status(id) == Some(BrokerStatus::Unreachable) {
+            let reason = &view.brokers[&id].reason;
+            return Some(format!("broker {id} does not respond: {reason}"));
+        }
+        let mut behind = view.cluster.partitions().filter(|&(name, _, partition)| {
+            let reassignment = || view.reassignments.get(&(name.clone(), partition.index));
+            partition.replicas.contains(&id)
+                && !partition.isr.contains(&id)
+                && (partition.leader.is_some() || partition.offline.contains(&id))
+                && !reassignment().is_some_and(|it| it.adding.contains(&id))
+        });
+        let (name, _, partition) = behind.next()?;
+        let more = match behind.count() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let index = partition.index;
+        Some(format!(
+            "broker {id} is not in the ISR of {name}-{index}{more}"
+        ))
+    }
+}
+
+impl RollState {
+    /// Returns a stable identifier for use in reports, such as `finished`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Restarting => "restarting",
+            Self::Restarted => "restarted",
+            Self::Finished => "finished",
+        }
+    }
+}

@@ -1,0 +1,58 @@
+use klamm_plan::{BrokerId, Listener, ListenerBaseline, ListenerFault, Listeners};
+
+/// A TLS listener with the properties that `words` lists, or no listener for `none`.
+fn listeners(words: &str) -> Listeners {
+    let mut listener = Listener::default();
+    let issuer = if words.contains("new-ca") {
+        "new"
+    } else {
+        "old"
+    };
+    listener.issuer = (words != "refused" && words != "plain").then(|| issuer.to_owned());
+    listener.protocol = if words == "plain" { "PLAINTEXT" } else { "SSL" }.to_owned();
+    for (word, fault) in [
+        ("refused", ListenerFault::Unreachable),
+        ("host", ListenerFault::WrongHost),
+        ("expired", ListenerFault::Expired),
+        ("private", ListenerFault::Untrusted),
+    ] {
+        listener
+            .faults
+            .extend(words.contains(word).then(|| (fault, word.to_owned())));
+    }
+    Listeners::from_iter((words != "none").then(|| ("APP".to_owned(), listener)))
+}
+
+#[test]
+fn only_a_new_listener_fault_stops_a_roll() {
+    for (before, peer, now, expected) in [
+        ("ok", "ok", "new-ca", "passes"),
+        ("private", "private", "private", "passes"),
+        ("expired", "expired", "ok", "passes"),
+        ("ok", "refused", "refused", "stops"),
+        ("ok", "ok", "private new-ca", "stops"),
+        ("private", "private", "private host", "stops"),
+        ("host", "host", "host expired", "stops"),
+        ("host", "ok", "host", "stops"),
+        ("none", "ok", "refused", "stops"),
+        ("private", "private", "private new-ca", "unverified"),
+        ("refused", "refused", "refused", "unverified"),
+        ("refused", "refused", "private", "unverified"),
+        ("none", "none", "host", "unverified"),
+        ("plain", "plain", "ok", "unverified"),
+        ("ok", "ok", "none", "unverified"),
+    ] {
+        let mut baseline = ListenerBaseline::default();
+        for (id, words) in [(1, before), (2, peer), (1, now)] {
+            baseline.record(BrokerId(id), listeners(words));
+        }
+        let compare = |is_checked| baseline.compare(BrokerId(1), &listeners(now), |_| is_checked);
+        let verdict = match compare(true).as_deref() {
+            Ok([]) => "passes",
+            Ok(_) => "unverified",
+            Err(_) => "stops",
+        };
+        assert_eq!(verdict, expected, "{before}, {peer}, {now}");
+        assert_eq!(compare(false), Ok(Vec::new()));
+    }
+}
