@@ -50,13 +50,14 @@ async fn roll(
     let interrupted = |by| Problem::interrupted(by, UNCHANGED);
     let admin = interrupt.race(target.connect()).await;
     let admin = admin.map_err(interrupted)??;
-    let advisor = Advisor {
+    let mut advisor = Advisor {
         args,
         admin: &admin,
         flags: connection_flags(&args.connection, target),
     };
     let planned = interrupt.race(plan(&advisor, file.as_ref(), out)).await;
     let mut roll = planned.map_err(interrupted)??;
+    advisor.add_bootstrap_servers(target, roll.view());
 
     if let (Some(at_ms), Some(path)) = (roll.finished_at_ms(), &args.plan) {
         let report = Report::new(roll.nodes(), &[], args.dry_run);
@@ -153,6 +154,11 @@ async fn plan<'a>(
             return Err(Problem::misuse(error.to_string()).next(next));
         }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),
+        Err(error @ LeadershipError::Unreadable { .. }) if !args.again.is_empty() => {
+            let next = "without a controller quorum, klamm restarts no node; start the nodes that \
+                        are down yourself, then repeat this command";
+            return Err(read_problem(error).next(next));
+        }
         Err(error) => return Err(read_problem(error)),
     };
     for node in roll

@@ -21,6 +21,8 @@ pub type Listeners = BTreeMap<String, Listener>;
 pub struct Listener {
     /// The advertised `host:port`.
     pub address: String,
+    /// In a baseline, the other address that the broker advertises since its restart.
+    moved_to: Option<String>,
     /// The security protocol.
     pub protocol: String,
     /// Whether the client uses this listener. The view verifies it, so it was not probed.
@@ -44,6 +46,8 @@ pub enum ListenerFault {
     Expired,
     /// The certificate chain does not lead to a CA that klamm trusts.
     Untrusted,
+    /// Another broker advertises the same address.
+    SharedAddress,
 }
 
 /// The listeners of each broker before a roll restarted it.
@@ -56,9 +60,12 @@ impl ListenerBaseline {
         self.0.get(&broker.0)
     }
 
-    /// Records a broker's listeners, unless they have been recorded before.
+    /// Records a broker's listeners. If it has a baseline, only their addresses are noted.
     pub fn record(&mut self, broker: BrokerId, listeners: Listeners) {
-        self.0.entry(broker.0).or_insert(listeners);
+        for (name, old) in self.0.entry(broker.0).or_insert_with(|| listeners.clone()) {
+            let address = listeners.get(name).map(|it| it.address.clone());
+            old.moved_to = address.filter(|it| *it != old.address);
+        }
     }
 
     /// Fails with a new fault in the `current` listeners of a restarted broker. Otherwise returns
@@ -75,12 +82,20 @@ impl ListenerBaseline {
             let before = self.of(broker).and_then(|it| it.get(name));
             let peers = self.0.iter().filter(|&(&id, _)| id != broker.0);
             let peers = Vec::from_iter(peers.filter_map(|(_, it)| it.get(name)));
+            // The probe shows only that some broker responds.
+            let is_same =
+                |peer: &&Listener| peer.moved_to.as_ref().unwrap_or(&peer.address) == &now.address;
+            let (subject, address) = (subject(name), &now.address);
+            let broken = |detail: &str| format!("{subject} at {address} is broken: {detail}");
+            if before.is_some_and(|it| it.address != now.address) && peers.iter().any(is_same) {
+                let detail = broken("another broker advertises the same address");
+                return Err((ListenerFault::SharedAddress, detail));
+            }
             for (&fault, detail) in &now.faults {
                 if before.is_some_and(|it| it.rules_out(fault))
                     || !peers.is_empty() && peers.iter().all(|it| it.rules_out(fault))
                 {
-                    let (subject, address) = (subject(name), &now.address);
-                    return Err((fault, format!("{subject} at {address} is broken: {detail}")));
+                    return Err((fault, broken(detail)));
                 }
                 // Applications that trusted this CA before the roll still do.
                 let mut known = before.iter().chain(&peers);

@@ -56,3 +56,25 @@ fn only_a_new_listener_fault_stops_a_roll() {
         assert_eq!(compare(false), Ok(Vec::new()));
     }
 }
+
+#[test]
+fn listener_must_not_move_to_a_peers_address() {
+    let at = |address: &str| {
+        let mut listeners = listeners("ok");
+        listeners.get_mut("APP").unwrap().address = address.to_owned();
+        listeners
+    };
+    let mut baseline = ListenerBaseline::default();
+    for (id, address) in [(1, "a"), (2, "b"), (3, "c"), (1, "moved")] {
+        baseline.record(BrokerId(id), at(address));
+    }
+    let passes = |address| {
+        baseline
+            .compare(BrokerId(2), &at(address), |_| true)
+            .is_ok()
+    };
+    assert_eq!(
+        ["a", "b", "c", "moved"].map(passes),
+        [true, true, false, false]
+    );
+}

@@ -7,8 +7,10 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, RollNode, RollState, View};
 
 use super::args::{RollArgs, id_list};
+use crate::connect::Target;
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
@@ -18,6 +20,22 @@ pub(super) struct Advisor<'a> {
 }
 
 impl Advisor<'_> {
+    /// Adds brokers to the printed commands, because a bad change may take the given ones down.
+    pub(super) fn add_bootstrap_servers(&mut self, target: &Target, view: &View) {
+        const ENOUGH: usize = 3;
+        let given = target.client().config.bootstrap.servers().iter();
+        let mut servers = Vec::from_iter(given.map(ToString::to_string));
+        let given = servers.join(",");
+        for address in view.cluster.addresses.values().rev() {
+            if servers.len() < ENOUGH && !servers.contains(address) {
+                servers.push(address.clone());
+            }
+        }
+        self.flags = self
+            .flags
+            .replacen(&*quoted(&given), &quoted(&servers.join(",")), 1);
+    }
+
     /// Returns the next step for a node that could not stop even in a healthy cluster.
     pub(super) async fn infeasible(&self, node: BrokerId, cause: &Cause) -> Remedy {
         if *cause == Cause::TooFewReplicas
@@ -42,12 +60,22 @@ impl Advisor<'_> {
         let failed = select(nodes, |it| {
             it.failure.is_some() && it.state != RollState::Pending
         });
-        let mut commands = Vec::new();
+        let mut commands = vec![format!("klamm check {}", self.flags)];
         let next = if failed.contains(&node) {
-            format!("read the log of node {node} and run 'klamm check'; then choose one command:")
+            let is_restarted_broker =
+                |it: &RollNode| it.is_broker && it.state == RollState::Restarted;
+            if select(nodes, is_restarted_broker).contains(&node) {
+                commands.extend([
+                    format!(
+                        "# if broker {node} runs but fails clients, drain it; restore it later"
+                    ),
+                    format!("klamm drain {node} --plan drain-{node}.json {}", self.flags),
+                ]);
+            }
+            format!("read the log of node {node}, check the cluster, and choose how to continue:")
         } else {
             commands.extend(self.replacements(nodes).await);
-            format!("follow the advice of 'klamm check' and 'klamm check --stop {node}'; then:")
+            format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
         // A restart may be the cause even if another node shows the fault.
         let suspects = select(nodes, |it| {
@@ -132,14 +160,22 @@ pub(super) fn extent(nodes: &[RollNode]) -> String {
     let restarted = select(nodes, |it| {
         matches!(it.state, RollState::Restarted | RollState::Finished)
     });
+    let is_repeating = nodes
+        .iter()
+        .any(|it| it.state == RollState::Pending && it.is_touched());
+    let label = if is_repeating {
+        "restarted"
+    } else {
+        "restarted with the change"
+    };
     let groups = [
-        ("restarted with the change", restarted),
+        (label, restarted),
         (
             "restart not confirmed",
             select(nodes, |it| it.state == RollState::Restarting),
         ),
         (
-            "not yet restarted again",
+            "still with the earlier change",
             select(nodes, |it| {
                 it.state == RollState::Pending && it.is_touched()
             }),

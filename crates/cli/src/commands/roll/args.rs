@@ -33,8 +33,8 @@ Example:
 
 Exit status:
   0         every node was restarted, or this was a dry run
-  1         a node or a command failed, or a wait expired; the error lists the next commands
-  2         invalid arguments, or a plan file that is unreadable or finished over an hour ago
+  1         a node or a command failed, or a wait expired; see the next step
+  2         invalid arguments, an unreadable plan, or one finished over 1 h ago
   128+N     interrupted by signal N; run the command again to continue
 
 Reference: docs/guides/rolling-restart.md"
@@ -63,10 +63,10 @@ pub(crate) struct RollArgs {
 
     /// Restart these nodes of the plan file again, after a correction or a revert.
     ///
-    /// They go first, and need not be running.
+    /// They go first, and need not be running if the controllers have a quorum.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = node_id)]
     #[arg(requires = "plan")]
-    again: Vec<BrokerId>,
+    pub(super) again: Vec<BrokerId>,
 
     /// Restart all controllers too.
     #[arg(long)]

@@ -86,8 +86,9 @@ impl Campaign {
         })
         .await;
         let line = format!(
-            "klamm roll --restart ./hook --plan roll.json --settle 500ms --wait 40s \
-             --bootstrap-server {servers}"
+            "klamm roll --restart ./hook --plan roll.json --settle 500ms --wait 2m \
+             --bootstrap-server 127.0.0.1:{}",
+            this.nodes[&1].ports[0]
         );
         let first_changed = this.rng.i32(1..=2);
         let (code, text, restarted) = this.roll(&admin, &line, change, first_changed).await;

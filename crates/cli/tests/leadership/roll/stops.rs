@@ -51,6 +51,9 @@ async fn failed_verification_stops_the_roll_until_it_passes() {
         .await;
     fs::write(f.expand("@verify.ok"), "").unwrap();
     f.serve("1 2 --verify @verify --no-pace", 0, 0, &[2]).await;
+    // A revert reaches every node before any is verified.
+    f.serve("1 2 --again 1,2 --verify false", 0, 1, &[1, 2])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

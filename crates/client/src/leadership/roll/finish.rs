@@ -17,7 +17,7 @@ use crate::leadership::{Event, ExecuteOptions, Executor, LeadershipError, Outcom
 const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Takes the restarted nodes to [`RollState::Finished`].
+    /// Takes the restarted nodes to [`RollState::Finished`], once no repeated restart is pending.
     pub(super) async fn finish_restarted<V>(
         &mut self,
         verify: &mut impl FnMut(&RollNode) -> V,
@@ -34,6 +34,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.return_leadership(view, &nodes).await?;
             // Some faults appear only once the broker serves clients.
             view = self.settle(first, self.roll.options.settle).await?;
+        }
+        // A test of the whole cluster fails until the last node has its correction or revert.
+        if self
+            .roll
+            .plan
+            .in_state(RollState::Pending)
+            .any(RollNode::is_touched)
+        {
+            return Ok(());
         }
         let settled_at = Instant::now();
         self.check_listeners(&view, &nodes).await?;
@@ -107,7 +116,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 let is_checked =
                     |name: &str| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name));
                 let compared = match listeners::probe(self.roll.admin, view, id).await {
-                    Ok(current) => self.roll.plan.listeners.compare(id, &current, is_checked),
+                    Ok(current) => {
+                        let baseline = &mut self.roll.plan.listeners;
+                        let compared = baseline.compare(id, &current, is_checked);
+                        if compared.is_ok() && baseline.of(id).is_some() {
+                            baseline.record(id, current);
+                        }
+                        compared
+                    }
                     Err(unlisted) if !unlisted.is_transient => Ok(vec![unlisted.item]),
                     Err(unlisted) => Err((
                         ListenerFault::Unreachable,

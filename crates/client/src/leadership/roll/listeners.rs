@@ -13,6 +13,9 @@ use tokio::time::{Instant, timeout};
 use crate::leadership::view::{evidence_timeout, forwarder};
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
 
+/// Limits a whole probe, which may have to load the trusted roots. Each read has a shorter limit.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+
 const KEYS: [&str; 4] = [
     "advertised.listeners",
     "listeners",
@@ -70,9 +73,8 @@ pub(super) fn probe(
             let tls = tls.clone();
             async move {
                 if !listener.is_in_use {
-                    let result = timeout(limit, connect(&listener, tls, limit)).await;
-                    let expired =
-                        |_| Err(format!("no response within {}", klamm_net::seconds(limit)));
+                    let result = timeout(PROBE_TIMEOUT, connect(&listener, tls, limit)).await;
+                    let expired = |_| Err("the probe timed out".to_owned());
                     record(&mut listener, result.unwrap_or_else(expired));
                 }
                 (name, listener)
@@ -131,7 +133,8 @@ async fn connect(
             Err(error) => Err(error.to_string()),
         };
     }
-    let stream = TcpStream::connect((address.host(), address.port())).await;
+    let stream = timeout(limit, TcpStream::connect((address.host(), address.port()))).await;
+    let stream = stream.map_err(|_| "the connection timed out".to_owned())?;
     let inspect = move || {
         let stream = stream?.into_std()?;
         stream.set_nonblocking(false)?;

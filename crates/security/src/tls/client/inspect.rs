@@ -2,10 +2,10 @@
 //! is closed after the handshake, so an unverified server receives no data.
 
 use std::io::{Read, Write};
-use std::sync::mpsc;
+use std::sync::{LazyLock, mpsc};
 
 use openssl::ssl::{SslStream, SslVerifyMode};
-use openssl::x509::X509Ref;
+use openssl::x509::{X509, X509Ref};
 
 use super::{
     ContextSource, HOSTNAME_MISMATCH, HostCheck, IP_ADDRESS_MISMATCH, TlsClient, build,
@@ -17,6 +17,10 @@ use crate::tls::stores::Stores;
 use crate::tls::{is_issuer, reason};
 use crate::{CertificateReport, SecurityError};
 
+/// Parsing the system's roots costs far more than a handshake.
+static SYSTEM: LazyLock<Result<TlsClient, SecurityError>> =
+    LazyLock::new(|| TlsClient::anonymous(None));
+
 impl TlsClient {
     /// Performs a blocking handshake without a client certificate. It uses the trust store of
     /// `client`, or else the system's roots. This function is only for `klamm-client`.
@@ -26,7 +30,10 @@ impl TlsClient {
         host: &str,
         stream: impl Read + Write,
     ) -> Result<CertificateReport, SecurityError> {
-        let anonymous = Self::anonymous(client)?;
+        let anonymous = match client.map(|client| &client.context) {
+            Some(ContextSource::Fixed(_, Some(trusted))) => Self::anonymous(Some(trusted.clone()))?,
+            _ => SYSTEM.clone()?,
+        };
         let mut ssl = anonymous.session(host)?;
         let (sender, errors) = mpsc::channel();
         ssl.set_verify_callback(SslVerifyMode::PEER, move |is_verified, chain| {
@@ -63,13 +70,10 @@ impl TlsClient {
         Ok(report)
     }
 
-    fn anonymous(client: Option<&Self>) -> Result<Self, SecurityError> {
+    fn anonymous(trusted: Option<Vec<X509>>) -> Result<Self, SecurityError> {
         let stores = Stores {
             identity: None,
-            trusted: client.and_then(|client| match &client.context {
-                ContextSource::Fixed(_, trusted) => trusted.clone(),
-                ContextSource::Reloading(_) => None,
-            }),
+            trusted,
         };
         let context = build(&Options::default(), stores);
         let context = context.map_err(|invalid| SecurityError::Tls(invalid.message))?;
