@@ -153,6 +153,10 @@ async fn plan<'a>(
             let next = "pass the stopped roll's file to --plan, or remove the node from --again";
             return Err(Problem::misuse(error.to_string()).next(next));
         }
+        Err(LeadershipError::Plan(error @ PlanError::FinishedRoll(_))) => {
+            let next = "after a revert, delete the file, because its nodes lack the change";
+            return Err(plan_problem(error).next(next));
+        }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),
         Err(error @ LeadershipError::Unreadable { .. }) if !args.again.is_empty() => {
             let next = "without a controller quorum, klamm restarts no node; start the nodes that \

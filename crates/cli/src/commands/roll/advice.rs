@@ -77,29 +77,16 @@ impl Advisor<'_> {
             commands.extend(self.replacements(nodes).await);
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
-        // A restart may be the cause even if another node shows the fault.
-        let suspects = select(nodes, |it| {
-            matches!(it.state, RollState::Restarting | RollState::Restarted)
-        });
-        if !suspects.is_empty() {
-            let names = named(&suspects);
-            commands.push(format!(
-                "# after correcting the change, restart {names} again and continue"
-            ));
-            commands.push(self.args.continuation(&suspects, &self.flags));
-            let finished = select(nodes, |it| it.state == RollState::Finished);
-            if !finished.is_empty() {
-                let names = named(&finished);
-                commands.push(format!(
-                    "# (to correct {names} too, extend the list of --again)"
-                ));
-            }
-        }
-        commands.extend(self.continue_or_revert(nodes));
-        let waiver = match cause {
-            _ if cause.contains("not verified: ") => "\nto accept this, omit --strict",
-            _ if cause.starts_with("listener ") => "\nto accept this, add --exclude-listener NAME",
-            _ => "",
+        commands.extend(self.choices(nodes));
+        let listener = cause
+            .strip_prefix("listener ")
+            .and_then(|it| it.split(' ').next());
+        let waiver = match listener {
+            Some(name) => format!(
+                "\n'klamm check' does not test it; --exclude-listener {name} accepts the fault"
+            ),
+            None if cause.contains("not verified: ") => "\nto accept this, omit --strict".into(),
+            None => String::new(),
         };
         Problem::failure(format!("the roll stopped at node {node}"))
             .because(format!("{cause}{waiver}\n{}", extent(nodes)))
@@ -113,19 +100,24 @@ impl Advisor<'_> {
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
             .next(String::from_iter(checks) + "choose one command:")
-            .commands(self.continue_or_revert(nodes))
+            .commands(self.choices(nodes))
     }
 
-    fn continue_or_revert(&self, nodes: &[RollNode]) -> Vec<String> {
+    /// A correction restarts every changed node, because none may keep the faulty version.
+    fn choices(&self, nodes: &[RollNode]) -> Vec<String> {
         let mut commands = vec![
             "# if the change is good and the nodes are running, continue".to_owned(),
             self.args.continuation(&BTreeSet::new(), &self.flags),
         ];
         let changed = select(nodes, RollNode::is_touched);
         if !changed.is_empty() {
+            let names = named(&changed);
             commands.push(format!(
-                "# after reverting the change, restart only {}",
-                named(&changed)
+                "# after correcting the change, restart {names} again and continue"
+            ));
+            commands.push(self.args.continuation(&changed, &self.flags));
+            commands.push(format!(
+                "# after reverting the change, restart only {names}"
             ));
             commands.push(self.args.reversal(&changed, &self.flags));
         }

@@ -16,6 +16,9 @@ use crate::ui::unverified;
 const FIRST_REPORT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 
+/// A node that is not in sync after this long may have failed to start.
+const SLOW_START: Duration = Duration::from_secs(60);
+
 /// Prints a line for each event. Nothing is redrawn, because the restart command prints too.
 pub(super) struct Progress<'a> {
     out: &'a Output,
@@ -23,6 +26,7 @@ pub(super) struct Progress<'a> {
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
     warned: BTreeSet<String>,
     next_report: Instant,
+    phase_started: Instant,
     /// The reason of the latest wait in this phase of a step.
     waiting_for: Option<WaitReason>,
 }
@@ -34,6 +38,7 @@ impl<'a> Progress<'a> {
             steps: Vec::new(),
             warned: BTreeSet::new(),
             next_report: Instant::now(),
+            phase_started: Instant::now(),
             waiting_for: None,
         }
     }
@@ -66,8 +71,15 @@ impl<'a> Progress<'a> {
                 let is_new =
                     previous.map_or(wait.reason == WaitReason::Degraded, |it| it != wait.reason);
                 if is_due || is_new {
+                    let is_overdue = self.phase_started.elapsed() > SLOW_START;
+                    let hint = match wait.reason {
+                        WaitReason::NotInSync if is_overdue => {
+                            "; read its log, and press Ctrl-C to correct or revert the change"
+                        }
+                        _ => "",
+                    };
                     self.out
-                        .talk(&format!("  waiting: {}", printable(&wait.detail)));
+                        .talk(&format!("  waiting: {}{hint}", printable(&wait.detail)));
                     self.next_report = Instant::now() + REPORT_INTERVAL;
                 }
                 return;
@@ -84,6 +96,7 @@ impl<'a> Progress<'a> {
             _ => return,
         };
         self.out.talk(&line);
+        self.phase_started = Instant::now();
         (self.next_report, self.waiting_for) = (Instant::now() + pause, None);
     }
 }
