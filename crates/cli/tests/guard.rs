@@ -1,14 +1,19 @@
 //! `klamm guard` beside klamm's own broker processes. A freeze and a hung disk need privileges, so
 //! their tests are in the interop suite.
 
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use klamm_testkit::eventually;
+use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use klamm_testkit::{call, eventually};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 
 use crate::support::{Signal, klamm, signal, start};
 
@@ -17,6 +22,8 @@ struct Cluster {
     dir: TempDir,
     _controller: Running,
     config: String,
+    /// The properties that all brokers share.
+    common: String,
 }
 
 /// A process and its log.
@@ -36,19 +43,28 @@ impl Cluster {
         let any_port = "--override listeners=CONTROLLER://127.0.0.1:0";
         let controller = Running::start(&format!("controller --config {config} {any_port}"));
         let address = controller.field("listening", "address").await;
-        let broker = format!(
-            "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:0\n\
+        let common = format!(
+            "process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:0\n\
              broker.heartbeat.interval.ms=200\ncontroller.quorum.bootstrap.servers={address}\n"
         );
+        let broker = format!("{common}node.id=1\n");
         Self {
             config: format(&dir, "broker", &broker, "").await,
             _controller: controller,
             dir,
+            common,
         }
     }
 
     fn broker(&self) -> Running {
         Running::start(&format!("broker --config {}", self.config))
+    }
+
+    /// Changes the file of the broker.
+    fn set(&self, lines: &str) {
+        let file = std::fs::File::options().append(true).open(&self.config);
+        file.and_then(|mut it| writeln!(it, "{lines}"))
+            .expect("failed to write the config file");
     }
 
     fn guard(&self, flags: &str) -> Running {
@@ -266,5 +282,90 @@ async fn guard_accepts_only_a_kraft_broker_config_file() {
         .await;
         assert_eq!(finished.code, Some(2), "{finished}");
         assert!(finished.stderr.contains(expected), "{finished}");
+    }
+}
+
+#[tokio::test]
+async fn guard_rereads_the_file_for_each_process() {
+    let cluster = Cluster::start().await;
+    let (broker, guard) = (cluster.broker(), cluster.guard(""));
+    guard.armed(&broker).await;
+    broker.stop(Signal::TERM).await;
+
+    let [old, new] = ["broker", "moved"].map(|name| cluster.dir.path().join(name));
+    std::fs::rename(old, &new).unwrap();
+    cluster.set(&format!("log.dirs={}", new.display()));
+    let broker = cluster.broker();
+    guard.armed(&broker).await;
+    broker.stop(Signal::KILL).await;
+    guard.line("the broker is fenced").await;
+}
+
+#[tokio::test]
+async fn unreachable_peer_is_an_obstacle() {
+    let cluster = Cluster::start().await;
+    let peer = format!("{}node.id=2\n", cluster.common);
+    let peer = format(&cluster.dir, "peer", &peer, "").await;
+    let peer = Running::start(&format!("broker --config {peer}"));
+    let (broker, guard) = (cluster.broker(), cluster.guard(""));
+    guard.armed(&broker).await;
+    let address = broker.field("bound broker listener", "address").await;
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: "orders".into(),
+            num_partitions: 1,
+            replication_factor: 2,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let create = async || call(&address.parse().unwrap(), &request).await;
+    eventually("the topic", async || {
+        create().await.topics[0].error_code == 0
+    })
+    .await;
+
+    // The controller keeps the peer unfenced and in sync.
+    peer.stop(Signal::KILL).await;
+    let check = klamm(&format!("guard --config {} --check", cluster.config)).await;
+    let obstacles = check
+        .stdout
+        .matches("not covered: failed to connect to broker 2");
+    assert_eq!((obstacles.count(), check.code), (3, Some(1)), "{check}");
+}
+
+#[tokio::test]
+async fn pause_cannot_outlast_the_guard() {
+    for ending in ["lease", "resume", "close", "sigterm"] {
+        let target = Command::new("sleep")
+            .arg("600")
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let pid = target.id().unwrap().cast_signed();
+        let pidfd = pidfd_open(Pid::from_raw(pid).unwrap(), PidfdFlags::empty()).unwrap();
+        let (socket, child_socket) = UnixStream::pair().unwrap();
+        let pauser = Command::new(env!("CARGO_BIN_EXE_klamm"))
+            .args(["guard", &format!("--child-pause={pid}")])
+            .stdin(OwnedFd::from(child_socket))
+            .stdout(pidfd)
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let is_stopped_after = |message: &[u8]| {
+            // The child process exits in two of the cases.
+            let _ = (&socket).write_all(message);
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+            status.contains("State:\tT")
+        };
+        eventually("the pause", async || is_stopped_after(b"p")).await;
+        match ending {
+            "resume" => (&socket).write_all(b"r").unwrap(),
+            "close" => socket.shutdown(std::net::Shutdown::Both).unwrap(),
+            "sigterm" => signal(&pauser, Signal::TERM),
+            _ => {}
+        }
+        let renewal: &[u8] = if ending == "lease" { b"" } else { b"l" };
+        eventually(ending, async || !is_stopped_after(renewal)).await;
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use klamm_metadata::BrokerEpoch;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 
 /// What the driver must do until the next step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +14,8 @@ pub struct Decision {
     pub pause: bool,
     /// Reset the broker's connections again.
     pub reset: bool,
+    /// Also drain its accept queues, because it does not run.
+    pub drain: bool,
     /// Send the active controller one heartbeat that fences this broker epoch.
     pub fence: Option<BrokerEpoch>,
     /// Take a new [`SendSample`](crate::SendSample).
@@ -87,17 +89,26 @@ pub enum Evidence {
         /// How long the process has sent no data.
         silence: Duration,
     },
-    /// A disk blocks the broker.
+    /// A disk completes no writes.
     HungDisk {
         /// The log directory.
         directory: String,
         /// How long the probe write has been pending.
         pending: Duration,
-        /// The name of a thread that has been blocked for the whole timeout.
-        thread: String,
+        /// The work that the disk blocks. There is none while the page cache absorbs all writes.
+        blocked: Option<Blocked>,
         /// Whether the directory has a block device, which then has completed no write.
         has_device: bool,
     },
+}
+
+/// Work of the broker that has made no progress for the whole timeout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// The request handler or replica fetcher with this name waits for I/O.
+    Thread(String),
+    /// The broker stays at this metadata offset, although the log has later records.
+    Metadata(Offset),
 }
 
 /// Why the guard does not act.
@@ -109,18 +120,29 @@ pub enum Refusal {
     /// The guard has no recent metadata from an active controller.
     #[error("the metadata is not current")]
     StaleMetadata,
-    /// The broker may never apply its fencing, so the resets could outlast a short freeze by far.
-    #[error("the broker was behind in the metadata log when it last responded")]
-    MetadataLag,
+    /// The page cache still absorbs the broker's writes.
+    #[error("the disk does not block the broker yet")]
+    NotBlocked,
+    /// The guard cannot tell whether the other directories work.
+    #[error("the broker has {registered} log directories, but the guard probes {probed}")]
+    UnprobedDirectory {
+        /// The online directories in the broker's registration.
+        registered: usize,
+        /// Those among them that the guard's settings name.
+        probed: usize,
+    },
     /// The driver cannot reset connections.
     #[error("the guard cannot reset connections: {0}")]
     CannotReset(String),
     /// The driver cannot pause the broker.
     #[error("the guard cannot pause the broker: {0}")]
     CannotPause(String),
-    /// A pause would also stop a voter of the controller quorum.
-    #[error("the node is also a controller, and is never paused")]
-    Controller,
+    /// The controller quorum cannot spare this combined node.
+    #[error("the other controllers are not known to form a caught-up majority")]
+    NoMajority,
+    /// Each further attempt could interrupt the controller quorum again.
+    #[error("the guard has already paused this controller twice for this fault")]
+    PauseLimit,
     /// The broker has closed its listener, or is in controlled shutdown.
     #[error("the broker is shutting down")]
     ShuttingDown,
@@ -199,6 +221,11 @@ impl Action {
 }
 
 impl Evidence {
+    /// Whether the fault affects the broker, and so justifies an action.
+    pub(crate) fn is_complete(&self) -> bool {
+        !matches!(self, Self::HungDisk { blocked: None, .. })
+    }
+
     /// The fault that this proves.
     pub fn fault(&self) -> Fault {
         match self {
@@ -224,18 +251,24 @@ impl fmt::Display for Evidence {
             Self::HungDisk {
                 directory,
                 pending,
-                thread,
+                blocked,
                 has_device,
             } => {
                 let device = match has_device {
                     true => "its block device completes no write",
-                    false => "it has no block device",
+                    false => "no block device counts its writes",
                 };
-                write!(
-                    f,
-                    "a write to {directory} is pending for {pending:.1?}, {device}, and thread \
-                     {thread} is blocked in I/O"
-                )
+                write!(f, "a write to {directory} is pending for {pending:.1?}, ")?;
+                match blocked {
+                    None => write!(f, "and {device}"),
+                    Some(Blocked::Thread(name)) => {
+                        write!(f, "{device}, and thread {name} is blocked in I/O")
+                    }
+                    Some(Blocked::Metadata(Offset(offset))) => write!(
+                        f,
+                        "{device}, and the broker is stalled at metadata offset {offset}"
+                    ),
+                }
             }
         }
     }

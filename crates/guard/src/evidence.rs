@@ -2,11 +2,16 @@
 //!
 //! An overloaded broker also leaves probes unanswered, and a background fsync also blocks threads
 //! on a healthy disk. Each fault therefore needs all of its signs, for the whole timeout.
+//!
+//! Under XFS, appends to a hung device reach the page cache for minutes, so no request thread
+//! blocks. The first thread to block is often the one that applies or replicates the metadata log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{BlockedThread, Decision, Evidence, Observation, Responsiveness, Settings};
+use klamm_protocol::Offset;
+
+use crate::{Blocked, BlockedThread, Decision, Evidence, Observation, Responsiveness, Settings};
 
 /// How long a probe write is pending before the guard samples the broker's I/O.
 const SUSPICION: Duration = Duration::from_millis(100);
@@ -29,6 +34,8 @@ pub(crate) struct Detector {
     since: Duration,
     sampled_at: Duration,
     threads: Unchanged<BlockedThread>,
+    /// The broker's metadata offset, while the guard knows a later one.
+    lagging_offset: Unchanged<Offset>,
     writes: Unchanged<PendingWrite>,
 }
 
@@ -55,6 +62,7 @@ impl Detector {
             since: now,
             sampled_at: now,
             threads: Unchanged(BTreeMap::new()),
+            lagging_offset: Unchanged(BTreeMap::new()),
             writes: Unchanged(BTreeMap::new()),
         }
     }
@@ -75,10 +83,14 @@ impl Detector {
             });
             self.writes.update(writes, sample.at);
             self.threads.update(sample.blocked.clone(), sample.at);
+            let offset = seen.process.metadata_offset;
+            let lagging = offset.filter(|_| offset < seen.latest_offset());
+            self.lagging_offset.update(lagging, sample.at);
             self.sampled_at = sample.at;
         }
         if !is_suspect {
             self.threads.0.clear();
+            self.lagging_offset.0.clear();
             self.writes.0.clear();
         }
         decision.sample_io = is_suspect && seen.age(self.sampled_at) >= IO_INTERVAL;
@@ -120,7 +132,9 @@ impl Detector {
             return None;
         }
         let start = self.sampled_at.checked_sub(self.timeout)?;
-        let thread = self.threads.since(start).next()?;
+        let thread = self.threads.since(start).next();
+        let thread = thread.map(|it| Blocked::Thread(it.name.clone()));
+        let offset = self.lagging_offset.since(start).next();
         let write = self.writes.since(start).find(|write| {
             seen.directories[write.directory].pending_since == Some(write.since)
                 && is_online(write.directory)
@@ -128,7 +142,7 @@ impl Detector {
         let evidence = Evidence::HungDisk {
             directory: seen.directories[write.directory].path.clone(),
             pending: seen.age(write.since),
-            thread: thread.name.clone(),
+            blocked: thread.or(offset.copied().map(Blocked::Metadata)),
             has_device: write.device_writes.is_some(),
         };
         Some((write.directory, evidence))

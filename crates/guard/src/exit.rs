@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::guard::Context;
+use crate::context::Context;
 use crate::incident::{PATIENCE, Report};
 use crate::{Decision, Evidence, Fault, Refusal};
 

@@ -5,39 +5,20 @@ use std::time::Duration;
 use klamm_metadata::{Broker, BrokerEpoch};
 use klamm_protocol::BrokerId;
 
-use crate::evidence::{Detector, MAX_AGE};
+use crate::context::Context;
+use crate::evidence::Detector;
 use crate::exit::Exit;
 use crate::incident::Incident;
 use crate::quarantine::Quarantine;
-use crate::safety::{Membership, PeerHealth};
+use crate::safety::PeerHealth;
 use crate::{
-    Decision, Directory, Event, Fault, Observation, ProcessState, Refusal, Responsiveness,
-    Resumption,
+    Decision, Event, Fault, Observation, ProcessState, Refusal, Responsiveness, Resumption,
+    Settings,
 };
 
 /// How long a pause lasts unless a step renews it. If two steps are further apart, the guard itself
 /// was stalled, perhaps together with the broker, and it discards its evidence.
 pub const LEASE: Duration = Duration::from_millis(750);
-
-/// The age up to which an idle guard's metadata counts as current.
-const MAX_IDLE_AGE: Duration = Duration::from_secs(3);
-
-/// The guard's configuration.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The broker's `node.id`.
-    pub broker: BrokerId,
-    /// Whether the node is also a controller.
-    pub is_controller: bool,
-    /// The `min.insync.replicas` in the broker's file.
-    pub min_isr: usize,
-    /// The `broker.heartbeat.interval.ms` in the broker's file.
-    pub heartbeat_interval: Duration,
-    /// How long a freeze or a hung disk must last.
-    pub timeout: Duration,
-    /// Whether to report actions without taking them.
-    pub dry_run: bool,
-}
 
 /// Guards one process of a broker. A restarted broker needs a new value.
 #[derive(Debug)]
@@ -49,8 +30,8 @@ pub struct Guard {
     controller: Option<(i32, Duration)>,
     detector: Detector,
     peers: PeerHealth,
-    /// Whether the broker was behind in the metadata log when it last responded.
-    was_behind: bool,
+    /// When the other voters were last known to form a caught-up majority.
+    majority_at: Option<Duration>,
     exit: Option<Exit>,
     freeze: Option<Incident>,
     hung_disk: Option<HungDisk>,
@@ -80,16 +61,6 @@ struct HungDisk {
     pending_since: Option<Duration>,
 }
 
-/// What the rules of an armed guard can read.
-#[derive(Debug)]
-pub(crate) struct Context<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) seen: &'a Observation,
-    pub(crate) epoch: BrokerEpoch,
-    peers: &'a PeerHealth,
-    was_behind: bool,
-}
-
 impl Guard {
     /// Creates the guard of a process that was alive at `now`.
     pub fn new(settings: Settings, now: Duration) -> Self {
@@ -102,7 +73,7 @@ impl Guard {
             controller: None,
             detector: Detector::new(&settings, now),
             peers: PeerHealth::new(settings.timeout),
-            was_behind: false,
+            majority_at: None,
             exit: None,
             freeze: None,
             hung_disk: None,
@@ -129,10 +100,10 @@ impl Guard {
         {
             self.controller = Some((epoch, seen.now));
         }
-        // The response may be older than this step's metadata.
-        if seen.process.responded_at > Some(self.last_step) {
-            self.was_behind = self.peers.is_behind(seen.process.metadata_offset);
-        }
+        // A new active controller does not know when the voters last fetched from the old one.
+        self.majority_at = self
+            .majority_at
+            .max(seen.majority_without(self.settings.broker));
         self.peers.observe(seen);
         self.arm(seen, &mut decision);
         match self.epoch() {
@@ -143,35 +114,34 @@ impl Guard {
         if std::mem::replace(&mut self.is_resetting, decision.reset) && !decision.reset {
             decision.events.push(Event::StoppedResetting);
         }
+        let is_reset = decision.reset && seen.process.reset_at.is_some();
+        debug_assert!(
+            decision.fence.is_none() || has_exited || is_reset,
+            "a live broker must be reset before it is fenced"
+        );
         self.last_step = seen.now;
         decision
     }
 
-    /// Checks whether the guard would act if `fault` happened now, and the other brokers were
-    /// healthy. For a hung disk, that must hold for each log directory.
-    pub fn check_coverage(&self, fault: Fault, seen: &Observation) -> Result<(), Refusal> {
+    /// Every reason why the guard could not fail the broker over if `fault` happened now.
+    /// `is_healthy` selects the brokers that would respond to the guard.
+    pub fn obstacles(
+        &self,
+        fault: Fault,
+        seen: &Observation,
+        is_healthy: impl Fn(BrokerId) -> bool,
+    ) -> Vec<Refusal> {
+        let Some(epoch) = self.epoch() else {
+            return vec![Refusal::NotArmed];
+        };
         let cx = Context {
             settings: &self.settings,
             seen,
-            epoch: self.epoch().ok_or(Refusal::NotArmed)?,
+            epoch,
             peers: &self.peers,
-            was_behind: self.was_behind,
+            majority_at: self.majority_at,
         };
-        cx.check_means(fault)?;
-        let membership = cx.membership_since(seen.ago(MAX_IDLE_AGE));
-        let membership = membership.ok_or(Refusal::StaleMetadata)?;
-        let online = seen.directories.iter();
-        let online: Vec<_> = online.filter(|it| membership.is_online(it)).collect();
-        match fault {
-            Fault::Exit => membership.check_exit(|_| true),
-            // With two or more directories, each one works while another is hung.
-            Fault::HungDisk if online.len() > 1 => {
-                membership.check_hung_disk(&online, Duration::ZERO, |_| true)
-            }
-            Fault::HungDisk => membership.check_hung_disk(&[], Duration::ZERO, |_| true),
-            Fault::Freeze if self.was_behind => Err(Refusal::MetadataLag),
-            Fault::Freeze => membership.check_freeze(|_| true),
-        }
+        cx.obstacles(fault, is_healthy)
     }
 
     fn arm(&mut self, seen: &Observation, decision: &mut Decision) {
@@ -232,7 +202,7 @@ impl Guard {
             seen,
             epoch,
             peers: &self.peers,
-            was_behind: self.was_behind,
+            majority_at: self.majority_at,
         };
         let elected_at = self.controller.map(|(_, at)| at).unwrap_or_default();
         let exit = self.exit.get_or_insert(Exit::new(self.last_step, seen.now));
@@ -245,7 +215,7 @@ impl Guard {
             seen,
             epoch,
             peers: &self.peers,
-            was_behind: self.was_behind,
+            majority_at: self.majority_at,
         };
         let was_stalled = seen.age(self.last_step) > LEASE;
         let was_pausing = self.hung_disk.as_ref();
@@ -274,7 +244,7 @@ impl Guard {
         if let Some(incident) = &mut self.freeze {
             incident.step(&cx, freeze, decision);
             decision.sample_sends &= !incident.is_resetting();
-            decision.reset = incident.is_resetting();
+            decision.drain = incident.is_resetting();
             decision.fault = Some(Fault::Freeze);
         }
 
@@ -302,74 +272,11 @@ impl Guard {
             }
             incident.step(&cx, hung_disk.map(|(_, evidence)| evidence), decision);
             decision.pause = incident.is_pausing();
-            decision.reset |= incident.is_resetting();
+            decision.drain |= incident.is_resetting();
             decision.fault.get_or_insert(Fault::HungDisk);
         }
 
+        decision.reset |= decision.drain;
         self.quarantine.step(&cx, decision);
-    }
-}
-
-impl<'a> Context<'a> {
-    /// The broker's registration, if the metadata is at least as recent as `time`.
-    pub(crate) fn membership_since(&self, time: Duration) -> Option<Membership<'a>> {
-        let image = &*self.seen.metadata_since(time)?.image;
-        let broker = image.cluster().broker(self.settings.broker);
-        Some(Membership {
-            settings: self.settings,
-            image,
-            broker: broker.filter(|it| it.epoch == self.epoch)?,
-        })
-    }
-
-    /// The broker's registration, if the metadata is recent enough to act on.
-    pub(crate) fn current_membership(&self) -> Option<Membership<'a>> {
-        self.membership_since(self.seen.ago(MAX_AGE))
-    }
-
-    /// Checks that the guard can and may take every action that `fault` needs.
-    pub(crate) fn check_means(&self, fault: Fault) -> Result<(), Refusal> {
-        let process = &self.seen.process;
-        match (fault, &process.reset_error, &process.pause_error) {
-            (Fault::Exit, ..) => Ok(()),
-            (Fault::HungDisk, ..) if self.settings.is_controller => Err(Refusal::Controller),
-            (_, Some(error), _) => Err(Refusal::CannotReset(error.clone())),
-            (Fault::HungDisk, _, Some(error)) => Err(Refusal::CannotPause(error.clone())),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the cluster can spare the broker, on recent reads from `since` or later.
-    pub(crate) fn check_removal(&self, fault: Fault, since: Duration) -> Result<(), Refusal> {
-        let since = since.max(self.seen.ago(MAX_AGE));
-        let membership = self.membership_since(since);
-        let membership = membership.ok_or(Refusal::StaleMetadata)?;
-        if membership.broker.in_controlled_shutdown {
-            return Err(Refusal::ShuttingDown);
-        }
-        let is_healthy = |id| self.peers.is_healthy(self.seen, id, since);
-        match fault {
-            Fault::HungDisk => {
-                let pending = self
-                    .seen
-                    .directories
-                    .iter()
-                    .filter_map(|it| it.pending_since);
-                let stalled_for = self.seen.age(pending.min().unwrap_or(self.seen.now));
-                membership.check_hung_disk(&self.working(membership), stalled_for, is_healthy)
-            }
-            Fault::Freeze if self.was_behind => Err(Refusal::MetadataLag),
-            Fault::Freeze => membership.check_freeze(is_healthy),
-            Fault::Exit => membership.check_exit(is_healthy),
-        }
-    }
-
-    /// The log directories that still complete writes.
-    pub(crate) fn working(&self, membership: Membership<'_>) -> Vec<&'a Directory> {
-        let is_stalled = |since| self.seen.age(since) >= self.settings.timeout / 2;
-        let directories = self.seen.directories.iter();
-        directories
-            .filter(|it| membership.is_online(it) && !it.pending_since.is_some_and(is_stalled))
-            .collect()
     }
 }

@@ -11,12 +11,15 @@
 //! Guards do not coordinate. But a guard fences its broker only if the peers have responded since
 //! that broker stopped responding. Of two guards that act at the same time, at least one therefore
 //! sees that the other's broker is out. The stagger lets the first of them succeed.
+//!
+//! Pausing a combined node also stops a voter. The other voters must be a caught-up majority before
+//! the pause, again after it, and for as long as it lasts.
 
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
+use crate::context::Context;
 use crate::evidence::MAX_AGE;
-use crate::guard::Context;
 use crate::{
     Action, Decision, Event, Evidence, Fault, ProcessState, Refusal, Responsiveness, Resumption,
 };
@@ -27,8 +30,10 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most heartbeats for one fault.
 const MAX_HEARTBEATS: u8 = 2;
-/// How long a broker stays paused without metadata that shows it fenced. This outlasts a controller
-/// failover, but not the broker's session.
+/// The most pauses of a combined node for one fault.
+const MAX_VOTER_PAUSES: usize = 2;
+/// How long a broker stays paused without metadata that shows it fenced, or a combined node without
+/// a majority of other voters. This outlasts a controller failover, but not the broker's session.
 const MAX_UNCONFIRMED: Duration = Duration::from_secs(5);
 
 /// A freeze or a hung disk, from its first evidence to its end.
@@ -39,6 +44,10 @@ pub(crate) struct Incident {
     opened_at: Duration,
     /// Whether something else has taken control of the process.
     is_overridden: bool,
+    /// Whether the evidence has been complete at any time.
+    was_proven: bool,
+    was_reset: bool,
+    pauses: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +83,9 @@ impl Incident {
             report: Report::new(evidence),
             opened_at: now,
             is_overridden: false,
+            was_proven: false,
+            was_reset: false,
+            pauses: 0,
         }
     }
 
@@ -95,16 +107,20 @@ impl Incident {
         self.report.was_fenced && membership.is_some_and(|it| !it.broker.fenced)
     }
 
-    /// Advances the incident. `evidence` is `None` if it is not complete at the moment.
+    /// Advances the incident. `evidence` is `None` if there is none at the moment.
     pub(crate) fn step(
         &mut self,
         cx: &Context<'_>,
         evidence: Option<Evidence>,
         decision: &mut Decision,
     ) {
-        let is_proven = evidence.is_some();
+        let is_proven = evidence.as_ref().is_some_and(Evidence::is_complete);
+        self.was_proven |= is_proven;
         if let Some(evidence) = evidence {
             self.report.evidence = evidence;
+            if !self.was_proven && cx.seen.age(self.opened_at) > cx.settings.timeout {
+                self.report.refuse(Refusal::NotBlocked, decision);
+            }
         }
         let membership = cx.membership_since(self.opened_at);
         let is_fenced = membership.is_some_and(|it| it.broker.fenced);
@@ -124,6 +140,9 @@ impl Incident {
             }
             Phase::Waiting(turn) => match self.check(cx, turn, is_fenced) {
                 Ok(()) => self.act(cx, is_fenced, decision),
+                Err(Refusal::Fenced) if cx.peers.is_behind(cx.seen.process.metadata_offset) => {
+                    self.reset_stale_leader(cx, decision);
+                }
                 Err(refusal) if now > turn + PATIENCE => self.report.refuse(refusal, decision),
                 Err(_) => {}
             },
@@ -131,14 +150,7 @@ impl Incident {
                 self.phase = Phase::Paused(now);
                 self.report.act(Action::Pause, decision);
             }
-            Phase::Paused(since) => match cx.check_removal(self.fault(), since) {
-                Ok(()) => self.reset(now, decision),
-                Err(refusal) if now > since + PATIENCE => {
-                    self.report.refuse(refusal.clone(), decision);
-                    self.resume(Resumption::Refused(refusal), decision);
-                }
-                Err(_) => {}
-            },
+            Phase::Paused(since) => self.confirm_pause(cx, since, decision),
             Phase::Resetting(since) => self.fence(cx, since, decision),
             Phase::Pausing(_) | Phase::Reported => {}
         }
@@ -180,6 +192,11 @@ impl Incident {
             if is_fenced {
                 return Err(Refusal::Fenced);
             }
+            if cx.settings.is_controller && self.pauses == MAX_VOTER_PAUSES {
+                return Err(Refusal::PauseLimit);
+            }
+            // Waiting for the voters' next fetch would make all guards act at the same moment.
+            cx.check_quorum(cx.seen.ago(MAX_AGE))?;
         }
         if self.report.heartbeats == MAX_HEARTBEATS {
             return Err(Refusal::HeartbeatLimit);
@@ -196,14 +213,43 @@ impl Incident {
             }
             self.phase = Phase::Reported;
         } else if is_hung {
+            self.pauses += 1;
             self.phase = Phase::Pausing(cx.seen.now);
         } else {
             self.reset(cx.seen.now, decision);
         }
     }
 
+    /// Checks the rules again on reads from after the pause, which began at `since`.
+    fn confirm_pause(&mut self, cx: &Context<'_>, since: Duration, decision: &mut Decision) {
+        // If this node was the active controller, the others must first elect a new one.
+        let patience = match cx.settings.is_controller {
+            true => MAX_UNCONFIRMED,
+            false => PATIENCE,
+        };
+        let quorum = cx.check_quorum(since);
+        match quorum.and_then(|()| cx.check_removal(self.fault(), since)) {
+            Ok(()) => self.reset(cx.seen.now, decision),
+            Err(refusal) if cx.seen.age(since) > patience => {
+                self.report.refuse(refusal.clone(), decision);
+                self.resume(Resumption::Refused(refusal), decision);
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Resets a broker whose session has expired, and whose hung disk keeps it from learning that.
+    /// It would otherwise hold on to the clients of the partitions that it used to lead.
+    fn reset_stale_leader(&mut self, cx: &Context<'_>, decision: &mut Decision) {
+        if !std::mem::replace(&mut self.was_reset, true) {
+            self.report.act(Action::Reset, decision);
+        }
+        decision.reset |= !cx.settings.dry_run;
+    }
+
     fn reset(&mut self, now: Duration, decision: &mut Decision) {
         self.phase = Phase::Resetting(now);
+        self.was_reset = true;
         self.report.act(Action::Reset, decision);
     }
 
@@ -246,12 +292,16 @@ impl Incident {
         if membership.is_some_and(|it| it.broker.in_controlled_shutdown) {
             return refused(Refusal::ShuttingDown);
         }
-        if let Some(Err(refusal)) = membership.map(|it| it.check_pause(&cx.working(it))) {
+        if let Some(refusal) = membership.and_then(|it| it.pause_objections(&cx.working(it)).pop())
+        {
             return refused(refusal);
         }
         let Phase::Resetting(since) = self.phase else {
             return None;
         };
+        if let Err(refusal) = cx.check_quorum(seen.ago(MAX_UNCONFIRMED)) {
+            return refused(refusal);
+        }
         // Only the partitions in working directories can come to need a fenced broker.
         let is_useless = membership.is_some_and(|it| cx.working(it).is_empty());
         let recent = cx.membership_since(seen.ago(MAX_UNCONFIRMED));

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | Exit | The process has exited, and the broker is unfenced | fence |
 //! | Freeze | A probe is unanswered, and the process sends no data | reset, fence |
-//! | Hung disk | A probe write, a request thread and the device all stall | pause, reset, fence |
+//! | Hung disk | A probe write, the device and the broker all stall | pause, reset, fence |
 //!
 //! - **Fence:** a BrokerHeartbeat with WantFence makes the controller elect new leaders at once.
 //! - **Reset:** destroying the broker's connections makes clients fail over, and keeps a broker
@@ -20,6 +20,7 @@
 //! the broker, and `incident` orders the actions. When in doubt the guard does nothing, and Kafka's
 //! own timeouts apply.
 
+mod context;
 mod decision;
 mod evidence;
 mod exit;
@@ -28,13 +29,15 @@ mod incident;
 mod observation;
 mod quarantine;
 mod safety;
+mod settings;
 
 #[doc(hidden)]
 pub use {
-    decision::{Action, Decision, Event, Evidence, Fault, Refusal, Resumption},
-    guard::{Guard, LEASE, Settings},
+    decision::{Action, Blocked, Decision, Event, Evidence, Fault, Refusal, Resumption},
+    guard::{Guard, LEASE},
     observation::{
         BlockedThread, Directory, IoSample, Metadata, Observation, PeerResponse, Process,
         ProcessState, Responsiveness, SendSample,
     },
+    settings::Settings,
 };

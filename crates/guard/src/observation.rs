@@ -20,6 +20,9 @@ pub struct Observation {
     pub metadata: Option<Metadata>,
     /// The latest response of each broker in [`Decision::peers`](crate::Decision::peers).
     pub peers: BTreeMap<BrokerId, PeerResponse>,
+    /// On a combined node, each voter of the controller quorum, and when it last had all records of
+    /// the active controller.
+    pub voters: BTreeMap<BrokerId, Option<Duration>>,
 }
 
 /// The broker's process.
@@ -144,6 +147,14 @@ impl Observation {
     /// The offset of the last metadata record that the guard has read.
     pub(crate) fn latest_offset(&self) -> Option<Offset> {
         self.metadata.as_ref()?.offset
+    }
+
+    /// When a majority of the voters that does not include `node` was last caught up.
+    pub(crate) fn majority_without(&self, node: BrokerId) -> Option<Duration> {
+        let others = self.voters.iter().filter(|(id, _)| **id != node);
+        let mut times = Vec::from_iter(others.filter_map(|(_, time)| *time));
+        times.sort_unstable();
+        times.into_iter().nth_back(self.voters.len() / 2)
     }
 
     /// The time that has passed since `time`.

@@ -8,20 +8,22 @@ use std::time::Duration;
 
 use klamm_protocol::Offset;
 
-use crate::guard::Context;
-use crate::{Decision, Observation, Responsiveness};
+use crate::context::Context;
+use crate::{Decision, Observation};
 
 /// How long a heartbeat that does not show in the metadata may still take effect.
 const MAX_IN_FLIGHT: Duration = Duration::from_secs(3);
-/// How long the resets continue if the proof cannot arrive, because the metadata log has no later
-/// record or the broker rejects the probe. It allows the probe to reconnect.
-const MAX_UNPROVEN: Duration = Duration::from_secs(3);
+/// How long the resets outlast the fault at most. The proof may never arrive, for example if the
+/// metadata log has no later record or the broker rejects the probe.
+const MAX_UNPROVEN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
     /// When the guard sent a heartbeat that has not taken effect yet.
     heartbeat_at: Option<Duration>,
     fencing: Option<Fencing>,
+    /// When a fault was last in progress.
+    fault_at: Duration,
 }
 
 /// A fencing that the broker is not known to have applied.
@@ -29,10 +31,8 @@ pub(crate) struct Quarantine {
 struct Fencing {
     /// A metadata offset at which the broker was fenced.
     offset: Offset,
-    /// The first offset from there on that the broker reported, and when.
-    reached: Option<(Offset, Duration)>,
-    /// When the probe was first rejected since its last response.
-    rejected_at: Option<Duration>,
+    /// The first offset from there on that the broker reported.
+    reached: Option<Offset>,
 }
 
 impl Quarantine {
@@ -49,33 +49,23 @@ impl Quarantine {
             self.fencing = seen.latest_offset().map(|offset| Fencing {
                 offset,
                 reached: None,
-                rejected_at: None,
             });
         }
-        let has_fault = decision.fault.is_some();
-        self.fencing.take_if(|it| !it.is_pending(seen, has_fault));
+        if decision.fault.is_some() {
+            self.fault_at = seen.now;
+        }
+        let is_overdue = seen.age(self.fault_at) > MAX_UNPROVEN;
+        self.fencing
+            .take_if(|it| is_overdue || !it.is_pending(seen));
         decision.read_metadata |= self.heartbeat_at.is_some();
         decision.reset |= self.heartbeat_at.is_some() || self.fencing.is_some();
     }
 }
 
 impl Fencing {
-    /// Records the state of the probe, and returns whether the resets must continue.
-    fn is_pending(&mut self, seen: &Observation, has_fault: bool) -> bool {
-        let process = &seen.process;
-        let Some(reported) = process.metadata_offset else {
-            return false;
-        };
-        self.rejected_at
-            .take_if(|at| process.responded_at > Some(*at));
-        if process.probe == Responsiveness::Rejected {
-            return seen.age(*self.rejected_at.get_or_insert(seen.now)) <= MAX_UNPROVEN;
-        }
-        if reported < self.offset {
-            return true;
-        }
-        let (reached, at) = *self.reached.get_or_insert((reported, seen.now));
-        let is_log_idle = seen.latest_offset() <= Some(reached) && seen.age(at) > MAX_UNPROVEN;
-        reported == reached && (has_fault || !is_log_idle)
+    /// Records the broker's offset, and returns whether the resets must continue.
+    fn is_pending(&mut self, seen: &Observation) -> bool {
+        let reported = seen.process.metadata_offset;
+        reported.is_some_and(|it| it < self.offset || it == *self.reached.get_or_insert(it))
     }
 }

@@ -1,6 +1,7 @@
 //! Decides whether the cluster can spare the broker.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use klamm_metadata::{Broker, ConfigResource, Image, Partition, Topic};
@@ -45,19 +46,18 @@ pub(crate) struct PeerHealth {
 }
 
 impl Membership<'_> {
-    /// Checks that every partition keeps its min ISR without a frozen broker.
-    pub(crate) fn check_freeze(
-        &self,
-        is_healthy: impl Fn(BrokerId) -> bool,
-    ) -> Result<(), Refusal> {
-        self.check_each(|partition, min_isr| {
+    /// The topics that cannot spare a frozen broker.
+    pub(crate) fn freeze_objections(&self, is_healthy: impl Fn(BrokerId) -> bool) -> Vec<Refusal> {
+        self.shortfalls(|partition, min_isr| {
             let healthy = self.count(partition.isr(), &is_healthy);
-            self.is_replicating(partition).then_some((healthy, min_isr))
+            let counts =
+                self.is_replicating(partition) && !has_every_other_replica(partition, healthy);
+            counts.then_some((healthy, min_isr))
         })
     }
 
-    /// Checks that every partition keeps its min ISR without a broker of which only the `working`
-    /// directories complete writes. A replica in one of those counts even while it catches up.
+    /// The topics that cannot spare a broker of which only the `working` directories complete
+    /// writes. A replica in one of those counts even while it catches up.
     ///
     /// Shared storage can stall the peers' disks too, without a sign that the guard could see yet.
     /// Two more rules keep a disk that never recovers from holding other brokers' partitions:
@@ -66,17 +66,18 @@ impl Membership<'_> {
     /// - No replica can join the ISR of a leader with a hung disk. So if the disk has been stalled
     ///   for [`LASTING_STALL`] and an ISR member can take over, the healthy replicas that wait to
     ///   join count too.
-    pub(crate) fn check_hung_disk(
+    pub(crate) fn hung_disk_objections(
         &self,
         working: &[&Directory],
         stalled_for: Duration,
         is_healthy: impl Fn(BrokerId) -> bool,
-    ) -> Result<(), Refusal> {
+    ) -> Vec<Refusal> {
         let is_lasting = stalled_for >= LASTING_STALL;
-        self.check_each(|partition, min_isr| {
+        self.shortfalls(|partition, min_isr| {
             let works = self.is_in(partition, working);
             let blocks_replication = !works && partition.leader() == self.broker.id;
             let healthy = match self.count(partition.isr(), &is_healthy) {
+                in_sync if !works && has_every_other_replica(partition, in_sync) => return None,
                 1.. if blocks_replication && is_lasting => {
                     self.count(partition.replicas(), &is_healthy)
                 }
@@ -87,35 +88,47 @@ impl Membership<'_> {
         })
     }
 
-    /// Checks that no partition needs the replicas in the `working` directories of a paused broker.
-    pub(crate) fn check_pause(&self, working: &[&Directory]) -> Result<(), Refusal> {
+    /// The topics that need the replicas in the `working` directories of a paused broker.
+    pub(crate) fn pause_objections(&self, working: &[&Directory]) -> Vec<Refusal> {
         if working.is_empty() {
-            return Ok(());
+            return Vec::new();
         }
-        self.check_each(|partition, min_isr| {
+        self.shortfalls(|partition, min_isr| {
             let in_sync = self.count(partition.isr(), |_| true);
             self.is_in(partition, working).then_some((in_sync, min_isr))
         })
     }
 
-    /// Checks that fencing a broker that has exited is no worse than waiting for its session to
-    /// expire.
+    /// The topics for which fencing a broker that has exited is worse than waiting for its session
+    /// to expire.
     ///
     /// If the other ISR members have failed too, the order of fencing decides which of them must
     /// return. If there are none, the controller may elect an out-of-sync replica; whether it would
     /// depends on the controller's own file.
-    pub(crate) fn check_exit(&self, is_healthy: impl Fn(BrokerId) -> bool) -> Result<(), Refusal> {
+    pub(crate) fn exit_objections(&self, is_healthy: impl Fn(BrokerId) -> bool) -> Vec<Refusal> {
         let has_peer = |brokers: &[BrokerId]| brokers.iter().any(|id| self.is_peer(*id));
-        for (topic, index, partition) in self.partitions() {
+        let mut refusals = self.first_of_each_topic(|topic, index, partition| {
             let is_last = **partition.isr() == [self.broker.id];
-            if is_last && has_peer(partition.replicas()) && !has_peer(partition.elr()) {
-                return Err(Refusal::UncleanElection(name(topic, index)));
-            }
-        }
-        self.check_each(|partition, _| {
+            let is_unclean =
+                is_last && has_peer(partition.replicas()) && !has_peer(partition.elr());
+            is_unclean.then(|| Refusal::UncleanElection(name(topic, index)))
+        });
+        refusals.extend(self.shortfalls(|partition, _| {
             let is_shared = self.is_replicating(partition) && partition.isr().len() > 1;
             is_shared.then(|| (self.count(partition.isr(), &is_healthy), 1))
-        })
+        }));
+        refusals
+    }
+
+    /// Checks that the broker has registered no log directory beyond those that the guard probes.
+    pub(crate) fn check_probed(&self, directories: &[Directory]) -> Result<(), Refusal> {
+        let probed = directories.iter().filter(|it| self.is_online(it)).count();
+        match self.broker.log_dirs.len() {
+            registered if registered > probed => {
+                Err(Refusal::UnprobedDirectory { registered, probed })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The active brokers that share a partition with the guarded one.
@@ -143,10 +156,10 @@ impl Membership<'_> {
 
     /// Passes each partition and its min ISR to `assess`. If the partition depends on the broker,
     /// that returns how many other replicas it has, and how many it needs.
-    fn check_each(
+    fn shortfalls(
         &self,
         assess: impl Fn(&Partition, usize) -> Option<(usize, usize)>,
-    ) -> Result<(), Refusal> {
+    ) -> Vec<Refusal> {
         let (brokers, configs) = (self.image.cluster().brokers(), self.image.configs());
         // An invalid value requires every replica.
         let parse = |value: &str| value.trim().parse().unwrap_or(usize::MAX);
@@ -154,27 +167,34 @@ impl Membership<'_> {
         let defaults = brokers.map(|it| configs.node_value(it.id, MIN_ISR));
         let defaults = defaults.map(|value| value.map_or(self.settings.min_isr, parse));
         let default = defaults.max().unwrap_or(self.settings.min_isr);
-        for (topic, index, partition) in self.partitions() {
+        self.first_of_each_topic(|topic, index, partition| {
             let configured = configs.value(&ConfigResource::topic(topic.name()), MIN_ISR);
             let configured = configured.map_or(default, parse);
             let min_isr = configured.min(partition.replicas().len()).max(1);
-            if let Some((healthy, needed)) = assess(partition, min_isr)
-                && healthy < needed
-            {
-                return Err(Refusal::MinIsr {
-                    partition: name(topic, index),
-                    healthy,
-                    needed,
-                });
-            }
-        }
-        Ok(())
+            let (healthy, needed) = assess(partition, min_isr)?;
+            (healthy < needed).then(|| Refusal::MinIsr {
+                partition: name(topic, index),
+                healthy,
+                needed,
+            })
+        })
     }
 
-    fn partitions(&self) -> impl Iterator<Item = (&Topic, PartitionIndex, &Partition)> {
-        let topics = self.image.topics();
-        let partitions = topics.of_broker(self.broker.id);
-        partitions.filter_map(|(place, it)| Some((topics.by_id(place.topic)?, place.index, it)))
+    /// Passes the broker's partitions to `refuse`, and keeps one refusal for each topic.
+    fn first_of_each_topic(
+        &self,
+        refuse: impl Fn(&Topic, PartitionIndex, &Partition) -> Option<Refusal>,
+    ) -> Vec<Refusal> {
+        let (topics, mut refusals) = (self.image.topics(), BTreeMap::new());
+        for (place, partition) in topics.of_broker(self.broker.id) {
+            if let Some(topic) = topics.by_id(place.topic)
+                && let Entry::Vacant(entry) = refusals.entry(topic.name())
+                && let Some(refusal) = refuse(topic, place.index, partition)
+            {
+                entry.insert(refusal);
+            }
+        }
+        refusals.into_values().collect()
     }
 
     /// Whether the broker is in the ISR of a replicated partition. A single replica that has failed
@@ -243,6 +263,12 @@ impl PeerHealth {
         let offsets = offset.zip(self.offsets.front());
         offsets.is_some_and(|(offset, (_, required))| offset < *required)
     }
+}
+
+/// Whether all replicas but the failed one are `in_sync`. If the min ISR needs the failed one too,
+/// the partition cannot take `acks=all` writes either way, so it must not hold up the others.
+fn has_every_other_replica(partition: &Partition, in_sync: usize) -> bool {
+    in_sync + 1 == partition.replicas().len()
 }
 
 fn name(topic: &Topic, index: PartitionIndex) -> String {

@@ -36,6 +36,12 @@ impl ClientSecurity {
         self.tls.as_ref()
     }
 
+    /// Replaces the TLS settings. This method is only for `klamm guard`.
+    #[doc(hidden)]
+    pub fn with_tls(self, tls: Option<TlsClient>) -> Self {
+        Self { tls, ..self }
+    }
+
     /// The SASL settings, for `SASL_PLAINTEXT` and `SASL_SSL`.
     pub fn sasl(&self) -> Option<&SaslClient> {
         self.sasl.as_ref()

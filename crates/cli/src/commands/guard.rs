@@ -17,10 +17,15 @@ use crate::ui::{duration, properties};
 
 /// Fail over the broker on this host as soon as it exits, freezes or its disk hangs.
 ///
-/// Run one guard beside each KRaft broker, on Linux, as the broker's user. It reads the broker's own
-/// file, waits for the broker, and follows it through restarts. A freeze and a hung disk need
-/// CAP_NET_ADMIN. The guard acts on a live broker only if every replicated partition keeps its
-/// min.insync.replicas. Each action and each refusal is logged to standard error.
+/// The guard fences the broker. It also resets the connections of a broker that is frozen or has a
+/// hung disk, and stops the latter with SIGSTOP until the disk recovers.
+///
+/// It acts on a live broker only if every replicated partition keeps its min.insync.replicas, or
+/// has all its other replicas in sync. After a disk has hung for 30 s, healthy replicas that wait
+/// to join the ISR count too. Each action and each refusal is logged to standard error.
+///
+/// Run one guard beside each KRaft broker, on Linux, as the broker's user, with CAP_NET_ADMIN and
+/// CAP_IPC_LOCK. It reads the broker's own file, and follows the broker through restarts.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:

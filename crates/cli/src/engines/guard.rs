@@ -6,37 +6,47 @@
 
 mod broker;
 mod check;
+mod claim;
+mod config;
 mod controllers;
+mod coverage;
 mod disk;
 mod metrics;
 mod pause;
 mod probe;
 mod process;
+mod rehearsal;
 mod reset;
 mod sockets;
 mod tasks;
+mod wait;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_guard::{Fault, Metadata};
-use klamm_server::settings::GuardedBroker;
+use klamm_server::settings::{GuardedBroker, NodeSettings};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 pub(crate) use check::{Finding, Report, check};
+pub(crate) use config::{Config, Source};
 pub(crate) use disk::serve_probes;
 pub(crate) use pause::serve_pauses;
+pub(crate) use tasks::lock_memory;
 
 use self::broker::Broker;
+use self::claim::Claim;
+use self::config::{Credentials, DynamicStores};
 use self::controllers::Controllers;
+use self::coverage::Coverage;
 use self::disk::Disk;
 use self::metrics::Metrics;
-use self::tasks::now;
+use self::rehearsal::Rehearsals;
+use self::tasks::{Job, now};
+use self::wait::Wait;
 use crate::ui::errors::Problem;
 use crate::ui::interrupt::Interrupt;
 
@@ -46,21 +56,17 @@ const TICK: Duration = Duration::from_millis(100);
 const COVERAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// The age at which the guard reports that its metadata is not current.
 const MAX_METADATA_AGE: Duration = Duration::from_secs(5);
-
-/// The guard's configuration.
-#[derive(Debug)]
-pub(crate) struct Config {
-    pub(crate) broker: GuardedBroker,
-    pub(crate) timeout: Duration,
-    pub(crate) dry_run: bool,
-}
-
-/// For each fault, why the guard could not act on it now, if it could not.
-type Coverage = [(Fault, Result<(), String>); 3];
+/// The interval between two reads of the broker's file while the broker is not running.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Follows a broker through its restarts.
 struct Driver {
     config: Arc<Config>,
+    reload: Job<Reload>,
+    /// The holder that the latest reload was for, and when that ended.
+    reloaded: (Option<i32>, Duration),
+    credentials: watch::Sender<Credentials>,
+    rehearsals: Rehearsals,
     disks: Vec<Disk>,
     /// Present once a log directory has named the cluster.
     controllers: Option<Controllers>,
@@ -68,20 +74,29 @@ struct Driver {
     /// Earlier reports of the directory lock's holder are out of date.
     detached_at: Duration,
     /// Why the guard has no process to watch.
-    waiting_for: String,
+    waiting_for: Wait,
     metrics: watch::Sender<Metrics>,
+}
+
+/// A new read of the broker's file.
+struct Reload {
+    /// The process that held the directory lock before the read.
+    holder: Option<i32>,
+    result: Result<GuardedBroker, Problem>,
 }
 
 /// Guards the broker until a signal arrives.
 pub(crate) async fn run(config: Config, metrics: Option<SocketAddr>) -> Result<(), Problem> {
-    let _claim = claim(&config.broker)?;
+    let claim = Claim::acquire(&config.broker)?;
     let (id, timeout, dry_run) = (config.broker.node.id.0, config.timeout, config.dry_run);
     let mut driver = Driver::new(config);
     if let Some(address) = metrics {
         metrics::serve(address, driver.metrics.subscribe()).await?;
     }
     tracing::info!(broker = id, ?timeout, dry_run, "started");
-    let _ = Interrupt::new().race(driver.supervise()).await;
+    if let Ok(Err(problem)) = Interrupt::new().race(driver.supervise(claim)).await {
+        return Err(problem);
+    }
     if driver.metrics.borrow().is_paused {
         tracing::warn!(reason = "the guard is stopping", "resumed the broker");
     }
@@ -89,57 +104,39 @@ pub(crate) async fn run(config: Config, metrics: Option<SocketAddr>) -> Result<(
     Ok(())
 }
 
-/// Excludes other guards of this broker for as long as the returned socket is open. A name in the
-/// abstract namespace needs no disk, and is released with the process.
-fn claim(broker: &GuardedBroker) -> Result<UnixDatagram, Problem> {
-    let (id, listener) = (broker.node.id, &broker.inter_broker_listener);
-    let mut hasher = DefaultHasher::new();
-    match listener.port {
-        0 => broker.node.log_dirs.hash(&mut hasher),
-        port => (&listener.host, port).hash(&mut hasher),
-    }
-    let name = format!("klamm-guard/{id}/{:x}", hasher.finish());
-    let address = net::SocketAddr::from_abstract_name(name);
-    let bound = address.and_then(|address| UnixDatagram::bind_addr(&address));
-    bound.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            Problem::failure(format!("another guard is already running for broker {id}"))
-                .next("stop that guard first; --check can run beside it")
-        }
-        _ => Problem::failure("failed to check for another guard").because(error.to_string()),
-    })
-}
-
 impl Driver {
     fn new(config: Config) -> Self {
-        let node = &config.broker.node;
-        let disks = node.log_dirs.iter().map(|path| Disk::start(path, node.id));
         Self {
-            disks: disks.collect(),
+            reload: Job::IDLE,
+            reloaded: (None, now()),
+            credentials: watch::Sender::new(config.credentials(&DynamicStores::default())),
+            rehearsals: Rehearsals::default(),
+            disks: start_disks(&config.broker.node),
             controllers: None,
             broker: None,
             detached_at: Duration::ZERO,
-            waiting_for: String::new(),
+            waiting_for: Wait::Pending,
             metrics: watch::Sender::new(Metrics::new(config.dry_run)),
             config: Arc::new(config),
         }
     }
 
     /// Steps forever, and logs the changes that are not decisions.
-    async fn supervise(&mut self) {
+    async fn supervise(&mut self, mut claim: Claim) -> Result<Infallible, Problem> {
         let mut obstacle = None;
         let mut has_metadata = true;
         let mut covered = Fault::ALL.map(|_| true);
-        let (started_at, mut checked_at, mut checked_state) = (now(), now(), (false, false));
+        let (started_at, mut checked_at, mut checked_state) = (now(), now(), [false; 3]);
         loop {
             let had_broker = self.broker.is_some();
             self.step().await;
             if let Some(broker) = self.broker.as_ref().filter(|_| !had_broker) {
+                claim.update(&self.config.broker)?;
                 pause::recover(broker.process());
             }
             let current = self.obstacle();
             if current != obstacle
-                && let Some(reason) = current.as_deref().filter(|it| !it.is_empty())
+                && let Some(Wait::Blocked(reason)) = &current
             {
                 tracing::info!(reason, "waiting for the broker");
             }
@@ -155,15 +152,16 @@ impl Driver {
                 }
             }
 
-            let state = (obstacle.is_none(), metadata.is_ok());
+            let is_rehearsed = self.rehearsals.failures().is_some();
+            let state = [obstacle.is_none(), metadata.is_ok(), is_rehearsed];
             if state == checked_state && now() < checked_at + COVERAGE_INTERVAL {
                 continue;
             }
             (checked_at, checked_state) = (now(), state);
-            let coverage = self.coverage();
+            let coverage = coverage::assess(self);
             self.metrics.send_modify(|it| it.record_coverage(&coverage));
             // The other states have their own log lines.
-            if state == (true, true) {
+            if state == [true; 3] {
                 log_changes(&coverage, &mut covered);
             }
         }
@@ -179,21 +177,20 @@ impl Driver {
         if let Some(cluster_id) = cluster_id.map(|it| it.cluster_id)
             && self.controllers.as_ref().map(Controllers::cluster_id) != Some(&cluster_id)
         {
-            self.controllers = Some(Controllers::start(&self.config.broker, cluster_id));
+            let (node, credentials) = (&self.config.broker.node, self.credentials.subscribe());
+            self.controllers = Some(Controllers::start(node, cluster_id, credentials));
+        }
+        if let Some(controllers) = &self.controllers {
+            self.rehearsals
+                .advance(&self.config, controllers, &self.credentials);
         }
         // The reported holder may have exited, and left its id to another process.
-        let holder = self
-            .disks
-            .iter()
-            .find_map(|it| it.holder(self.detached_at)?.ok());
-        let is_other = |it: &Broker| holder.is_some_and(|pid| pid != it.process().pid);
+        let holder = self.holder();
+        let is_other = |it: &Broker| holder.as_ref().is_ok_and(|pid| *pid != it.process().pid);
         self.broker
             .take_if(|it| it.epoch().is_none() && is_other(it));
         if self.broker.is_none() {
-            match self.attach() {
-                Ok(broker) => self.broker = Some(broker),
-                Err(reason) => self.waiting_for = reason,
-            }
+            self.search(holder);
         }
         let decision = match (&mut self.broker, &self.controllers) {
             (Some(broker), Some(controllers)) => broker.step(&self.disks, controllers),
@@ -201,7 +198,7 @@ impl Driver {
         };
         if decision.is_finished {
             (self.broker, self.detached_at) = (None, now());
-            self.waiting_for.clear();
+            self.waiting_for = Wait::Pending;
         }
         let is_current = self.check_metadata().is_ok();
         self.metrics.send_modify(|metrics| {
@@ -212,19 +209,53 @@ impl Driver {
         });
     }
 
-    /// Opens the process that holds the lock of a log directory. The error is empty until a
-    /// directory has reported.
-    fn attach(&self) -> Result<Broker, String> {
+    /// The process that holds the lock of a log directory.
+    fn holder(&self) -> Result<i32, Wait> {
         let reports = self.disks.iter().map(|it| it.holder(self.detached_at));
-        let reports: Vec<_> = reports.flatten().collect();
-        let report = reports.iter().find(|it| it.is_ok()).or(reports.first());
-        let pid = report.cloned().ok_or_else(String::new)??;
-        Broker::attach(&self.config, pid)
-            .map_err(|error| format!("failed to open process {pid}: {error}"))
+        let report = reports.flatten().min_by_key(Result::is_err);
+        report.ok_or(Wait::Pending)?.map_err(Wait::Blocked)
+    }
+
+    /// Attaches to `holder` once the broker's file has been read for that process. The file is also
+    /// read while there is no holder, because the next process may use other directories.
+    fn search(&mut self, holder: Result<i32, Wait>) {
+        let pid = holder.clone().ok();
+        if let Err(wait) = holder {
+            self.waiting_for = wait;
+        }
+        if let Some(reload) = self.reload.take().filter(|it| it.holder == pid) {
+            self.reloaded = (pid, now());
+            if let (Err(reason), Some(_)) = (self.apply(reload), pid) {
+                self.waiting_for = Wait::Blocked(reason);
+            }
+        } else if self.reloaded.0 != pid || now() > self.reloaded.1 + RELOAD_INTERVAL {
+            let source = self.config.source.clone();
+            self.reload.start(move || Reload {
+                holder: pid,
+                result: source.load(),
+            });
+        }
+    }
+
+    fn apply(&mut self, reload: Reload) -> Result<(), String> {
+        let broker = reload.result.map_err(|problem| problem.to_string())?;
+        let has_changed = broker.node != self.config.broker.node;
+        if has_changed || reload.holder.is_some() {
+            Arc::make_mut(&mut self.config).broker = broker;
+            self.rehearsals.restart();
+        }
+        if has_changed {
+            tracing::info!("the broker's settings have changed");
+            (self.disks, self.controllers) = (start_disks(&self.config.broker.node), None);
+        } else if let Some(pid) = reload.holder {
+            let broker = Broker::attach(&self.config, self.credentials.subscribe(), pid);
+            self.broker = Some(broker.map_err(|it| format!("failed to open process {pid}: {it}"))?);
+        }
+        Ok(())
     }
 
     /// Why the guard is not armed, if it is not.
-    fn obstacle(&self) -> Option<String> {
+    fn obstacle(&self) -> Option<Wait> {
         match &self.broker {
             Some(broker) => broker.obstacle(),
             None => Some(self.waiting_for.clone()),
@@ -239,26 +270,24 @@ impl Driver {
         let metadata = controllers.metadata().filter(is_current);
         metadata.ok_or_else(|| controllers.errors())
     }
+}
 
-    fn coverage(&self) -> Coverage {
-        let check = |fault| {
-            let broker = self.broker.as_ref().ok_or("the broker is not running")?;
-            broker.check_coverage(fault)?;
-            let failed = self.disks.iter().find_map(Disk::write_error);
-            failed
-                .filter(|_| fault == Fault::HungDisk)
-                .map_or(Ok(()), Err)
-        };
-        Fault::ALL.map(|fault| (fault, check(fault)))
-    }
+fn start_disks(node: &NodeSettings) -> Vec<Disk> {
+    let paths = node.log_dirs.iter();
+    paths.map(|path| Disk::start(path, node.id)).collect()
 }
 
 fn log_changes(coverage: &Coverage, covered: &mut [bool; 3]) {
-    for ((fault, result), was_covered) in coverage.iter().zip(covered) {
-        let fault = fault.name();
-        match (result, std::mem::replace(was_covered, result.is_ok())) {
-            (Ok(()), false) => tracing::info!(%fault, "the fault is covered"),
-            (Err(reason), true) => tracing::warn!(%fault, reason, "the fault is not covered"),
+    for ((fault, obstacles), was_covered) in coverage.iter().zip(covered) {
+        let (fault, count) = (fault.name(), obstacles.len());
+        match (
+            obstacles.first(),
+            std::mem::replace(was_covered, count == 0),
+        ) {
+            (None, false) => tracing::info!(%fault, "the fault is covered"),
+            (Some(reason), true) => {
+                tracing::warn!(%fault, reason, obstacles = count, "the fault is not covered");
+            }
             _ => {}
         }
     }

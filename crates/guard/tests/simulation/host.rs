@@ -25,6 +25,8 @@ pub(crate) struct Host {
     pub(crate) has_pending_sigterm: bool,
     pub(crate) frozen_until: Duration,
     pub(crate) hung_until: [Duration; 2],
+    /// The page cache absorbs the appends to a hung disk, so no request thread blocks.
+    pub(crate) buffers_appends: bool,
     /// Probes are unanswered, but the process sends data.
     pub(crate) overloaded_until: Duration,
     /// The probe write is pending, and this is the only sign of a hung disk that is missing.
@@ -75,6 +77,7 @@ impl Host {
             has_pending_sigterm: false,
             frozen_until: now,
             hung_until: [now; 2],
+            buffers_appends: false,
             overloaded_until: now,
             slow_disk: (now, Progress::Device),
             metadata_stalled_until: now,
@@ -116,7 +119,8 @@ impl Host {
         let responds = self.responds(now) && !rejects;
         let is_slow = now < self.slow_disk.0;
         let has = |progress| is_slow && self.slow_disk.1 == progress;
-        let is_blocked = self.is_hung(now) || is_slow && !has(Progress::NoBlockedHandler);
+        let is_blocked = self.is_hung(now) && !self.buffers_appends
+            || is_slow && !has(Progress::NoBlockedHandler);
         for (directory, hung_until) in self.seen.directories.iter_mut().zip(self.hung_until) {
             let is_pending = is_slow || now < hung_until;
             directory.pending_since = directory.pending_since.or(Some(now)).filter(|_| is_pending);

@@ -11,15 +11,20 @@ use crate::host::Progress;
 use crate::world::World;
 use crate::{NEVER, TIMEOUT, ms, secs};
 
-/// Runs `test` on clusters of three to five brokers, with a min ISR of 1 or 2.
+/// Runs `test` on clusters of three to five brokers, with a min ISR of 1 or 2. A third of the
+/// clusters have combined nodes.
 fn for_each_seed(test: impl Fn(&mut World)) {
     let is_full = std::env::var_os("KLAMM_FULL").is_some_and(|it| it == "1");
-    for seed in 0..if is_full { 1_000 } else { 24 } {
+    for seed in 0..if is_full { 1_000 } else { 36 } {
         let mut world = World::new(seed, 3 + seed as usize % 3, |settings| {
             settings.min_isr = 1 + seed as usize % 2;
+            settings.is_controller = seed % 36 >= 24;
         });
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| test(&mut world))) {
             eprintln!("seed {seed}, at {:?}", world.now);
+            for (id, host) in world.hosts.iter().enumerate() {
+                eprintln!("guard {id}: {:?}", host.events);
+            }
             resume_unwind(panic);
         }
     }
@@ -103,7 +108,10 @@ fn guard_promptly_fences_a_broker_after_a_crash_process_freeze_or_disk_hang() {
             }
             _ => {
                 host.hung_until[0] = until;
-                (TIMEOUT + secs(2), &Action::ALL[..])
+                host.buffers_appends = world.rng.bool();
+                // The metadata log must first get a record that the broker lacks.
+                let detection = TIMEOUT + secs(host.buffers_appends.into());
+                (detection + secs(2), &Action::ALL[..])
             }
         };
         world.run(limit);

@@ -2,6 +2,7 @@
 
 use klamm_guard::{Action, Event, Fault, Refusal, Resumption, Settings};
 
+use crate::host::Progress;
 use crate::world::World;
 use crate::{NEVER, ms, secs};
 
@@ -17,6 +18,16 @@ fn paused(prepare: impl FnOnce(&mut World)) -> World {
     world.run(secs(5));
     assert!(world.hosts[0].decision.pause && world.is_fenced(0));
     world
+}
+
+/// What would prevent a failover of broker 0 after an exit, a freeze and a hung disk.
+fn obstacles(world: &World) -> [Vec<Refusal>; 3] {
+    let host = &world.hosts[0];
+    Fault::ALL.map(|fault| host.guard.obstacles(fault, &host.seen, |_| true))
+}
+
+fn combined(nodes: usize) -> World {
+    World::new(0, nodes, |settings| settings.is_controller = true)
 }
 
 fn min_isr(partition: &str, healthy: usize, needed: usize) -> Refusal {
@@ -139,12 +150,132 @@ fn guard_does_not_fence_or_disconnect_a_frozen_broker_during_a_controller_outage
 }
 
 #[test]
-fn guard_does_not_pause_a_combined_broker_and_controller() {
-    let mut world = cluster(|settings| settings.is_controller = true);
-    world.hosts[0].hung_until[0] = NEVER;
+fn voter_is_not_paused_if_the_quorum_needs_it() {
+    // The failed voters share no partition with broker 0.
+    let mut world = combined(5);
+    world.controller.partitions.truncate(1);
+    world.shares_metadata_disk = false;
+    (world.hosts[3].has_exited, world.hosts[4].has_exited) = (true, true);
+    world.hosts[0].hung_until = [NEVER; 2];
     world.run(secs(10));
-    assert_eq!(world.refusals(0), [Refusal::Controller]);
+    assert_eq!(world.refusals(0), [Refusal::NoMajority]);
     assert_eq!(world.actions(0), []);
+    assert!(
+        obstacles(&world)
+            .iter()
+            .all(|it| *it == [Refusal::NoMajority])
+    );
+}
+
+#[test]
+fn fenced_voter_is_resumed_without_a_majority() {
+    let mut world = combined(3);
+    world.shares_metadata_disk = false;
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.run(secs(20));
+    assert!(world.hosts[0].decision.pause && world.is_fenced(0));
+    world.hosts[1].has_exited = true;
+    world.run(ms(5100));
+    assert_eq!(
+        world.resumptions(0),
+        [Resumption::Refused(Refusal::NoMajority)]
+    );
+    world.run(secs(20));
+    assert_eq!(world.actions(0), Action::ALL);
+}
+
+#[test]
+fn paused_active_controller_waits_for_its_successor() {
+    for (election, expected) in [(3, &Action::ALL[..]), (6, &[Action::Pause; 2])] {
+        let mut world = combined(3);
+        world.shares_metadata_disk = false;
+        world.hosts[0].hung_until = [NEVER; 2];
+        while world.now < secs(60) {
+            let was_paused = world.hosts[0].decision.pause;
+            world.run(ms(50));
+            if world.hosts[0].decision.pause && !was_paused {
+                world.controller.fail(world.now, secs(election));
+            }
+        }
+        assert_eq!(world.actions(0), expected);
+    }
+}
+
+#[test]
+fn hung_device_is_only_reported_until_it_blocks_the_broker() {
+    let mut world = cluster(|_| {});
+    world.shares_metadata_disk = false;
+    world.hosts[0].buffers_appends = true;
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.run(secs(20));
+    assert_eq!(world.hosts[0].decision.fault, Some(Fault::HungDisk));
+    assert_eq!(world.refusals(0), [Refusal::NotBlocked]);
+    assert_eq!(world.actions(0), []);
+    world.hosts[0].metadata_stalled_until = NEVER;
+    world.run(secs(5));
+    assert_eq!(world.actions(0), Action::ALL);
+}
+
+#[test]
+fn stalled_metadata_on_a_slow_device_is_no_fault() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].slow_disk = (NEVER, Progress::Device);
+    world.hosts[0].metadata_stalled_until = NEVER;
+    world.run(secs(20));
+    assert_eq!(world.hosts[0].decision.fault, None);
+}
+
+#[test]
+fn hung_broker_that_missed_its_fencing_is_reset() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].hung_until = [NEVER; 2];
+    // Its heartbeats go to a controller that is no longer active.
+    world.controller.brokers[0].heard_at = secs(3600);
+    world.controller.fence(0);
+    world.run(secs(60));
+    assert_eq!(world.actions(0), [Action::Reset]);
+    assert!(world.hosts[0].decision.reset);
+}
+
+#[test]
+fn topic_that_needs_every_replica_does_not_veto_a_failover() {
+    for (fault, directory, is_in_sync, fails_over) in [
+        (Fault::Freeze, 0, true, true),
+        (Fault::HungDisk, 0, true, true),
+        (Fault::HungDisk, 1, true, false),
+        (Fault::Freeze, 0, false, false),
+        (Fault::HungDisk, 0, false, false),
+    ] {
+        let mut world = World::new(0, 4, |_| {});
+        world.controller.partitions.truncate(1);
+        world.controller.add_partition(&[0, 3], directory);
+        world.hosts[3].has_exited = !is_in_sync;
+        match fault {
+            Fault::Freeze => world.hosts[0].frozen_until = NEVER,
+            _ => world.hosts[0].hung_until[0] = NEVER,
+        }
+        world.run(secs(6));
+        assert_eq!(world.is_fenced(0), fails_over, "{fault:?} {directory}");
+    }
+}
+
+#[test]
+fn every_obstacle_is_listed() {
+    let mut world = cluster(|_| {});
+    let seen = &mut world.hosts[0].seen;
+    seen.directories.pop();
+    seen.process.reset_error = Some("denied".into());
+    seen.process.pause_error = Some("denied".into());
+    let reset = Refusal::CannotReset("denied".into());
+    let pause = Refusal::CannotPause("denied".into());
+    let unprobed = Refusal::UnprobedDirectory {
+        registered: 2,
+        probed: 1,
+    };
+    assert_eq!(
+        obstacles(&world),
+        [vec![], vec![reset.clone()], vec![reset, pause, unprobed]]
+    );
 }
 
 #[test]
@@ -157,11 +288,10 @@ fn guard_does_not_pause_a_broker_with_a_single_replica_partition_on_a_healthy_di
     world.run(secs(10));
     assert_eq!(world.refusals(0), [min_isr("t-3", 0, 1)]);
     assert_eq!(world.actions(0), []);
-    let host = &world.hosts[0];
-    let coverage = Fault::ALL.map(|fault| host.guard.check_coverage(fault, &host.seen));
-    // The hung directory also holds the metadata log.
-    let lag = Err(Refusal::MetadataLag);
-    assert_eq!(coverage, [Ok(()), lag, Err(min_isr("t-3", 0, 1))]);
+    assert_eq!(
+        obstacles(&world),
+        [vec![], vec![], vec![min_isr("t-3", 0, 1)]]
+    );
 }
 
 #[test]
@@ -237,39 +367,34 @@ fn connection_resets_continue_until_the_broker_applies_its_fencing_record() {
 }
 
 #[test]
-fn connection_resets_stop_after_disk_recovery_if_the_controller_appends_no_new_record() {
-    let mut world = paused(|_| {});
-    world.controller.fail(world.now, secs(60));
-    world.hosts[0].hung_until[0] = world.now;
-    world.hosts[0].appended_at = world.now;
-    world.hosts[0].metadata_stalled_until = NEVER;
-    world.run(secs(4));
-    assert!(!world.hosts[0].decision.reset);
-}
-
-#[test]
-fn connection_resets_continue_if_the_probe_is_rejected_briefly_and_stop_if_that_persists() {
-    for (seconds, is_resetting) in [(1, true), (4, false)] {
+fn resets_without_proof_end_30_s_after_the_fault() {
+    let hindrances: [fn(&mut World); 3] = [
+        |world| world.controller.fail(world.now, secs(60)),
+        |world| world.hosts[0].rejects_probe_until = NEVER,
+        |_| {},
+    ];
+    for hinder in hindrances {
         let mut world = paused(|_| {});
+        world.run(secs(40));
         world.hosts[0].hung_until[0] = world.now;
         world.hosts[0].metadata_stalled_until = NEVER;
-        for _ in 0..2 {
-            world.hosts[0].rejects_probe_until = world.now + secs(seconds);
-            world.run(secs(5));
-        }
-        assert_eq!(world.hosts[0].decision.reset, is_resetting);
+        hinder(&mut world);
+        world.run(secs(29));
+        assert!(world.hosts[0].decision.reset);
+        world.run(secs(2));
+        assert!(!world.hosts[0].decision.reset);
     }
 }
 
 #[test]
-fn guard_does_not_fence_a_frozen_broker_that_had_stopped_applying_metadata() {
+fn frozen_broker_with_stale_metadata_is_fenced() {
     let mut world = cluster(|_| {});
     world.hosts[0].metadata_stalled_until = NEVER;
     world.run(secs(5));
     world.hosts[0].frozen_until = world.now + secs(6);
-    world.run(secs(10));
-    assert_eq!(world.refusals(0), [Refusal::MetadataLag]);
-    assert_eq!(world.actions(0), []);
+    world.run(secs(37));
+    assert_eq!(world.actions(0), [Action::Reset, Action::Fence]);
+    assert!(!world.hosts[0].decision.reset);
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub(crate) struct World {
 enum Message {
     Metadata(Metadata),
     Peer(BrokerId, PeerResponse),
+    Voter(BrokerId, Duration),
     Fence(i64),
 }
 
@@ -123,10 +124,19 @@ impl World {
         self.now >= self.controller.down_until
     }
 
+    /// On combined nodes, a voter stalls together with its broker's copy of the metadata log.
+    fn has_lost_majority(&self) -> bool {
+        let live = self.hosts.iter().filter(|it| it.appended_at == self.now);
+        self.hosts[0].settings.is_controller && live.count() <= self.hosts.len() / 2
+    }
+
     fn tick(&mut self) {
         self.now += TICK;
         for id in 0..self.hosts.len() {
             self.run_broker(id);
+        }
+        if self.has_lost_majority() {
+            self.controller.fail(self.now, 2 * TICK);
         }
         if self.has_controller() {
             self.controller.expire_sessions(self.now);
@@ -191,7 +201,7 @@ impl World {
         let decision = &host.decision;
         let is_acting = decision.pause || decision.reset;
         assert!(!(host.settings.dry_run && (is_acting || decision.fence.is_some())));
-        assert!(!(decision.pause && host.settings.is_controller));
+        assert!(!(decision.drain && host.failed_at.is_none() && host.responds(now)));
         assert!(
             !decision.pause || host.is_hung(now),
             "the guard must not pause a broker whose disk is healthy"
@@ -234,6 +244,8 @@ impl World {
                 offset: Some(Offset(Controller::offset(now))),
                 controller_epoch: self.controller.epoch,
             }));
+            let voters = self.hosts.iter().filter(|it| it.settings.is_controller);
+            messages.extend(voters.map(|it| Message::Voter(it.settings.broker, it.appended_at)));
         }
         for peer in decision.peers {
             let host = &self.hosts[peer.0 as usize];
@@ -263,6 +275,7 @@ impl World {
                     seen.metadata.get_or_insert(metadata);
                 }
                 Message::Peer(peer, response) => _ = seen.peers.insert(peer, response),
+                Message::Voter(voter, at) => _ = seen.voters.insert(voter, Some(at)),
                 Message::Fence(epoch) => {
                     if has_controller && self.controller.brokers[id].epoch == epoch {
                         self.controller.brokers[id].heard_at = now;

@@ -79,6 +79,17 @@ impl TlsClient {
         }
     }
 
+    /// Reloads the stores if they have changed, and returns settings whose handshakes access no
+    /// file. This method is only for `klamm guard`.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Self {
+        Self {
+            // Only `inspect` needs the certificates, and the guard does not call it.
+            context: ContextSource::Fixed(self.context.current(), None),
+            host_check: self.host_check,
+        }
+    }
+
     fn with_context(options: &Options, context: ContextSource) -> Result<Self, Invalid> {
         let algorithm = options
             .one_of(IDENTIFICATION, &["https", ""])

@@ -47,6 +47,11 @@ impl TlsClient {
     }
 
     #[doc(hidden)]
+    pub fn snapshot(&self) -> Self {
+        match self.0 {}
+    }
+
+    #[doc(hidden)]
     pub fn first_read_error(&self, _: &std::io::Error) -> Option<SecurityError> {
         match self.0 {}
     }

@@ -15,12 +15,13 @@ use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::security::{CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
 use super::{Listener, NodeSettings, Role, int, millis};
 
-const KEYS: [&str; 15] = [
+const KEYS: [&str; 16] = [
     "advertised.listeners",
     "broker.heartbeat.interval.ms",
     "broker.id",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
+    "controller.quorum.fetch.timeout.ms",
     "controller.quorum.voters",
     "inter.broker.listener.name",
     "listeners",
@@ -111,7 +112,11 @@ fn outgoing(
     }
     client.set("security.protocol", protocol);
     client.set("sasl.mechanism", mechanism);
-    Ok(ClientSecurity::from_properties(&client)?.0)
+    let (login, _) = ClientSecurity::from_properties(&client)?;
+    // A client's stores are not reloadable.
+    let transport = protocol.trim_start_matches("SASL_");
+    let transport = SecurityReader::new(properties).outgoing(listener, transport, mechanism_key)?;
+    Ok(login.with_tls(transport.tls().cloned()))
 }
 
 #[cfg(test)]

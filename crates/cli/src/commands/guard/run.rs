@@ -1,59 +1,42 @@
 //! Runs the guard, its check, or one of its child processes.
 
-use std::path::Path;
-
-use klamm_server::settings::GuardedBroker;
-
 use super::GuardArgs;
-use crate::engines::guard::{self, Config, Finding, Report};
+use crate::engines::guard::{self, Config, Finding, Report, Source};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
+use crate::ui::logging;
 use crate::ui::output::{Output, show};
 use crate::ui::table::{Align, Cell, Style, Table};
-use crate::ui::{logging, properties};
 
 pub(crate) fn run(args: &GuardArgs, out: &Output) -> Result<Exit, Problem> {
+    // The guard reports a failure for its child processes too, which have the same limits.
+    let memory_lock = guard::lock_memory();
     let path = match (&args.config, &args.child_probe, args.child_pause) {
         (Some(path), ..) => path,
         (_, Some(directory), _) => return Ok(child_exit(guard::serve_probes(directory))),
         (.., Some(pid)) => return Ok(child_exit(block_on(guard::serve_pauses(pid))?)),
         (None, None, None) => unreachable!("clap requires one of the three"),
     };
+    let source = Source {
+        path: path.clone(),
+        overrides: args.overrides.clone(),
+    };
     let config = Config {
-        broker: read(path, args)?,
+        broker: source.load()?,
+        source,
+        memory_lock,
         timeout: args.timeout,
         dry_run: args.dry_run || args.check,
     };
     if args.check {
         let report = block_on(guard::check(config))?;
         show(&render(&report, out), out)?;
-        let is_covered = report.coverage.iter().all(|(_, it)| it.is_ok());
+        let is_covered = report.coverage.iter().all(|(_, it)| it.is_empty());
         return Ok(if is_covered { Exit::Done } else { Exit::Failed });
     }
     logging::init(args.log_level.into())?;
     block_on(guard::run(config, args.metrics_address))??;
     Ok(Exit::Done)
-}
-
-fn read(path: &Path, args: &GuardArgs) -> Result<GuardedBroker, Problem> {
-    let properties = properties::read_with_overrides(path, "--config", &args.overrides)?;
-    let is_set = |key| {
-        properties
-            .get(key)
-            .is_some_and(|it| !it.value.trim().is_empty())
-    };
-    let file = properties.file();
-    if is_set("zookeeper.connect") && !is_set("process.roles") {
-        return Err(
-            Problem::misuse(format!("{file} is for a broker in ZooKeeper mode"))
-                .because("the guard needs a KRaft controller")
-                .next("migrate the cluster to KRaft first"),
-        );
-    }
-    GuardedBroker::read(&properties).map_err(|error| {
-        Problem::misuse(format!("{file} is not a valid configuration for a guard"))
-            .because(error.to_string())
-    })
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Problem> {
@@ -80,12 +63,16 @@ fn render(report: &Report, out: &Output) -> String {
         };
         table.row(vec![subject.into(), result]);
     }
-    for (fault, coverage) in &report.coverage {
-        let result = match coverage {
-            Ok(()) => Cell::new("covered", Style::Good),
-            Err(reason) => Cell::new(format!("not covered: {reason}"), Style::Bad),
-        };
-        table.row(vec![fault.name().replace('_', " ").into(), result]);
+    for (fault, obstacles) in &report.coverage {
+        let covered = obstacles
+            .is_empty()
+            .then(|| Cell::new("covered", Style::Good));
+        let obstacles = obstacles
+            .iter()
+            .map(|it| Cell::new(format!("not covered: {it}"), Style::Bad));
+        for result in obstacles.chain(covered) {
+            table.row(vec![fault.name().replace('_', " ").into(), result]);
+        }
     }
     table.render(out.look())
 }

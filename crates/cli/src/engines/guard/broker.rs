@@ -6,15 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_guard::{
-    Action, Decision, Event, Fault, Guard, IoSample, Metadata, Observation, ProcessState,
+    Action, Decision, Event, Fault, Guard, IoSample, Observation, ProcessState, Refusal,
     Responsiveness, SendSample, Settings,
 };
 use klamm_metadata::BrokerEpoch;
-use klamm_net::ServerAddress;
 use klamm_protocol::BrokerId;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -22,17 +21,19 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::setup::Setup;
-use super::Config;
+use super::config::{Config, Credentials};
 use super::controllers::Controllers;
 use super::disk::{self, Disk};
 use super::probe::{self, Probe};
 use super::process::Process;
 use super::reset::{self, Progress, Reset};
 use super::tasks::{Job, now};
+use super::wait::Wait;
 
 /// A broker process and its guard.
 pub(super) struct Broker {
     config: Arc<Config>,
+    credentials: watch::Receiver<Credentials>,
     process: Arc<Process>,
     /// Becomes readable when the process has exited.
     exit: AsyncFd<OwnedFd>,
@@ -46,11 +47,16 @@ pub(super) struct Broker {
     io: Job<IoSample>,
     peers: BTreeMap<BrokerId, Probe>,
     reset: Option<watch::Receiver<Progress>>,
+    drain: Arc<AtomicBool>,
     reset_count: Arc<AtomicU64>,
 }
 
 impl Broker {
-    pub(super) fn attach(config: &Arc<Config>, pid: i32) -> io::Result<Self> {
+    pub(super) fn attach(
+        config: &Arc<Config>,
+        credentials: watch::Receiver<Credentials>,
+        pid: i32,
+    ) -> io::Result<Self> {
         let process = Arc::new(Process::open(pid)?);
         let pidfd = process.as_fd().try_clone_to_owned()?;
         #[allow(
@@ -76,6 +82,8 @@ impl Broker {
             io: Job::IDLE,
             peers: BTreeMap::new(),
             reset: None,
+            drain: Arc::default(),
+            credentials,
             reset_count: Arc::default(),
             config: Arc::clone(config),
             process,
@@ -90,16 +98,20 @@ impl Broker {
         self.guard.epoch()
     }
 
-    /// Why the guard is not armed, if it is not. The text is empty while the reason is unknown.
-    pub(super) fn obstacle(&self) -> Option<String> {
-        let unregistered = || "the guard has not seen the process registered and unfenced".into();
+    /// Why the guard is not armed, if it is not.
+    pub(super) fn obstacle(&self) -> Option<Wait> {
+        let unregistered = || Wait::Blocked(Refusal::NotArmed.to_string());
         let obstacle = || self.setup.obstacle().unwrap_or_else(unregistered);
         self.epoch().is_none().then(obstacle)
     }
 
-    pub(super) fn check_coverage(&self, fault: Fault) -> Result<(), String> {
-        let coverage = self.guard.check_coverage(fault, &self.seen);
-        coverage.map_err(|refusal| refusal.to_string())
+    /// The rules that would prevent a failover if `fault` happened now.
+    pub(super) fn refusals(
+        &self,
+        fault: Fault,
+        is_reachable: impl Fn(BrokerId) -> bool,
+    ) -> Vec<Refusal> {
+        self.guard.obstacles(fault, &self.seen, is_reachable)
     }
 
     /// The number of connections that were reset since the previous call.
@@ -117,9 +129,10 @@ impl Broker {
     }
 
     pub(super) fn step(&mut self, disks: &[Disk], controllers: &Controllers) -> Decision {
-        self.observe(disks, controllers.metadata());
+        self.observe(disks, controllers);
         let decision = self.guard.step(&self.seen);
         self.setup.pause(decision.pause);
+        self.drain.store(decision.drain, Ordering::Relaxed);
         self.set_resetting(decision.reset);
         if let Some(epoch) = decision.fence {
             controllers.fence(epoch);
@@ -134,13 +147,14 @@ impl Broker {
         decision
     }
 
-    fn observe(&mut self, disks: &[Disk], metadata: Option<Metadata>) {
+    fn observe(&mut self, disks: &[Disk], controllers: &Controllers) {
+        let metadata = controllers.metadata();
         let state = self.state();
         if state == ProcessState::Exited && self.seen.process.state != state {
             tracing::info!(pid = self.process.pid, "the process has exited");
         }
         if state != ProcessState::Exited {
-            self.setup.advance(metadata.as_ref());
+            self.setup.advance(metadata.as_ref(), &self.credentials);
         }
         let progress = self.reset.as_ref().map(|it| it.borrow().clone());
         let progress = progress.unwrap_or(Ok(None));
@@ -167,6 +181,7 @@ impl Broker {
             directories: disks.iter().map(Disk::observe).collect(),
             metadata,
             peers: peers.collect(),
+            voters: controllers.voters(),
         };
     }
 
@@ -189,6 +204,7 @@ impl Broker {
                     process: Arc::clone(&self.process),
                     ports: self.setup.ports(self.seen.metadata.as_ref()),
                     probe: probe.state.clone(),
+                    drain: Arc::clone(&self.drain),
                     count: Arc::clone(&self.reset_count),
                 };
                 self.reset = Some(reset.start());
@@ -201,11 +217,10 @@ impl Broker {
         let own = &self.config.broker;
         let address = |id| {
             let broker = self.seen.metadata.as_ref()?.image.cluster().broker(id)?;
-            let endpoint = broker.listeners.get(&*own.inter_broker_listener.name)?;
-            Some(ServerAddress::new(&*endpoint.host, endpoint.port))
+            probe::peer_address(broker, own)
         };
         for (id, address) in wanted.iter().filter_map(|id| Some((*id, address(*id)?))) {
-            let start = || probe::peer(address, &own.to_brokers);
+            let start = || probe::peer(address, self.credentials.clone());
             self.peers.entry(id).or_insert_with(start);
         }
     }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::disk::{Disk, device_writes};
+use super::coverage::{self, Coverage};
+use super::disk::Disk;
 use super::tasks::now;
-use super::{Config, Coverage, Driver};
+use super::wait::Wait;
+use super::{Config, Driver, reset};
 use crate::ui::table::plural;
 
 /// How long the check waits for the broker, the controllers and the disks.
@@ -36,10 +38,10 @@ pub(crate) async fn check(config: Config) -> Report {
     });
     let mut findings = vec![("controllers", metadata.into())];
     for disk in &driver.disks {
-        let has_device = device_writes(&[disk.device()]).is_ok_and(|it| it != [None]);
         let finding = match check_disk(disk) {
-            Ok(text) if !has_device => Finding::Warning(format!(
-                "{text}; it has no block device, so a write that outlasts --timeout counts as hung"
+            Ok(text) if disk.device().is_none() => Finding::Warning(format!(
+                "{text}; no block device counted it, so a slow disk can count as hung; \
+                 keep --timeout above its slowest write"
             )),
             result => result.into(),
         };
@@ -50,28 +52,31 @@ pub(crate) async fn check(config: Config) -> Report {
             "{} is registered and responds",
             broker.process().pid
         )),
-        (obstacle, _) => Err(obstacle.unwrap_or_default()),
+        (obstacle, _) => Err(obstacle.unwrap_or(Wait::Pending).to_string()),
     };
     findings.push(("process", process.into()));
     let setup = driver.broker.as_ref().map(|it| &it.setup);
-    if let Some(abilities) = setup.and_then(|it| it.abilities.as_ref()) {
-        let reset = match (abilities.reset.clone(), abilities.drain.clone()) {
-            (Ok(()), Ok(())) => Finding::Passed("reset a test connection".to_owned()),
-            (Ok(()), Err(warning)) => Finding::Warning(warning),
-            (Err(error), _) => Finding::Failed(error),
-        };
-        findings.push(("reset", reset));
-    }
+    let proofs = match setup.and_then(|it| it.abilities.as_ref()) {
+        Some(abilities) => (abilities.reset.clone(), abilities.drain.clone()),
+        None => (reset::prove_without_broker(), Ok(())),
+    };
+    let reset = match proofs {
+        (Ok(()), Ok(())) => Finding::Passed("reset a test connection".to_owned()),
+        (Ok(()), Err(warning)) => Finding::Warning(warning),
+        (Err(error), _) => Finding::Failed(format!("the guard cannot reset connections: {error}")),
+    };
+    findings.push(("reset", reset));
     Report {
         findings,
-        coverage: driver.coverage(),
+        coverage: coverage::assess(&driver),
     }
 }
 
 /// Whether waiting longer would change nothing.
 fn is_complete(driver: &Driver) -> bool {
     let is_settled = match &driver.broker {
-        Some(broker) => broker.epoch().is_some(),
+        Some(broker) => broker.epoch().is_some() && driver.rehearsals.failures().is_some(),
+        None if driver.holder().is_ok() => false,
         None => driver.controllers.is_none() || driver.check_metadata().is_ok(),
     };
     is_settled && driver.disks.iter().all(Disk::has_completed_a_probe)

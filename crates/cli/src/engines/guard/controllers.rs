@@ -1,9 +1,9 @@
 //! Follows the metadata log on the active controller, and sends it the guard's heartbeats.
 
 mod replica;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_guard::Metadata;
@@ -11,12 +11,14 @@ use klamm_metadata::BrokerEpoch;
 use klamm_net::{SecureConnector, ServerAddress, TcpConnector};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::{BrokerId, ErrorCode};
-use klamm_server::settings::GuardedBroker;
+use klamm_server::settings::NodeSettings;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::replica::Replica;
+use self::voters::Voters;
+use super::config::Credentials;
 use super::probe::connection_options;
 use super::tasks::{Task, now};
 use crate::connect::metadata_log::{FetchError, Session};
@@ -36,6 +38,8 @@ const UNREADABLE_BACKOFF: Duration = Duration::from_secs(30);
 /// How long the guard ignores controllers with a lower epoch than the last active one. After that,
 /// the quorum may have been formatted again.
 const EPOCH_MEMORY: Duration = Duration::from_secs(30);
+/// The pause after a denied DescribeQuorum request, which the controller logs.
+const DENIED_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The guard's connection to the controller quorum.
 pub(super) struct Controllers {
@@ -47,6 +51,11 @@ pub(super) struct Controllers {
 #[derive(Default)]
 struct State {
     metadata: Option<Metadata>,
+    /// The controller that served the metadata.
+    active: Option<ServerAddress>,
+    voters: Voters,
+    /// When a DescribeQuorum request was denied, unless a later one succeeded.
+    denied_at: Option<Duration>,
     /// The latest error from each controller.
     errors: BTreeMap<String, String>,
 }
@@ -61,6 +70,7 @@ enum Request {
 
 struct Follower {
     broker: BrokerId,
+    is_controller: bool,
     /// The name of the controllers' listener.
     listener: String,
     bootstrap: BTreeSet<ServerAddress>,
@@ -72,7 +82,7 @@ struct Follower {
 /// Waits for one controller to be the active one.
 #[derive(Clone)]
 struct Finder {
-    connector: Arc<SecureConnector<TcpConnector>>,
+    credentials: watch::Receiver<Credentials>,
     cluster_id: String,
     state: watch::Sender<State>,
 }
@@ -84,20 +94,24 @@ enum Found {
 }
 
 impl Controllers {
-    pub(super) fn start(broker: &GuardedBroker, cluster_id: String) -> Self {
+    pub(super) fn start(
+        node: &NodeSettings,
+        cluster_id: String,
+        credentials: watch::Receiver<Credentials>,
+    ) -> Self {
         let (requests, receiver) = mpsc::channel(8);
-        let (node, login) = (&broker.node, broker.to_controllers.clone());
         let voters = node.quorum.static_voters.iter().map(|it| &it.address);
         let task = Task::spawn(State::default(), |state| {
             let follower = Follower {
                 broker: node.id,
+                is_controller: node.is_controller(),
                 listener: node.controller_listener_names[0].clone(),
                 bootstrap: voters
                     .chain(&node.quorum.bootstrap_servers)
                     .cloned()
                     .collect(),
                 finder: Finder {
-                    connector: Arc::new(SecureConnector::new(TcpConnector::default(), login)),
+                    credentials,
                     cluster_id: cluster_id.clone(),
                     state,
                 },
@@ -119,6 +133,39 @@ impl Controllers {
 
     pub(super) fn metadata(&self) -> Option<Metadata> {
         self.task.state.borrow().metadata.clone()
+    }
+
+    /// The voters of the quorum. Only the guard of a combined node requests them.
+    pub(super) fn voters(&self) -> Voters {
+        self.task.state.borrow().voters.clone()
+    }
+
+    /// Whether the broker's principal may not describe the quorum.
+    pub(super) fn is_denied(&self) -> bool {
+        self.task.state.borrow().denied_at.is_some()
+    }
+
+    /// The controllers that a failover of `node` could need: the active one, and for a combined
+    /// node also the live voters, which may succeed it.
+    pub(super) fn needed(&self, node: &NodeSettings) -> BTreeSet<ServerAddress> {
+        let state = self.task.state.borrow();
+        let address = |id: BrokerId| {
+            if let Some(voter) = node.quorum.static_voters.iter().find(|it| it.id == id) {
+                return Some(voter.address.clone());
+            }
+            let controller = state.metadata.as_ref()?.image.cluster().controller(id)?;
+            let endpoint = controller
+                .listeners
+                .get(&*node.controller_listener_names[0])?;
+            Some(ServerAddress::new(&*endpoint.host, endpoint.port))
+        };
+        let is_live = |at: &Option<Duration>| at.is_some_and(|at| now() < at + TIMEOUT);
+        let others = state
+            .voters
+            .iter()
+            .filter(|(id, at)| **id != node.id && is_live(at));
+        let others = others.filter_map(|(id, _)| address(*id));
+        others.chain(state.active.clone()).collect()
     }
 
     /// Why the metadata is not current.
@@ -196,8 +243,11 @@ impl Follower {
             };
             let sent_at = now();
             let (offset, epoch) = self.replica.position();
-            let response = timeout(limit, session.fetch(offset, epoch)).await;
-            let Ok(response) = response else {
+            let requests = async {
+                self.describe_voters(&session).await?;
+                session.fetch(offset, epoch).await
+            };
+            let Ok(response) = timeout(limit, requests).await else {
                 self.finder
                     .report(server, format!("no response within {limit:?}"));
                 return Ok(());
@@ -212,9 +262,9 @@ impl Follower {
             let before = self.replica.position();
             let metadata = self.replica.append(&response, sent_at, session.epoch())?;
             if let Some(metadata) = metadata {
-                self.finder.state.send_replace(State {
-                    metadata: Some(metadata),
-                    errors: BTreeMap::new(),
+                self.finder.state.send_modify(|state| {
+                    (state.metadata, state.active) = (Some(metadata), Some(server.clone()));
+                    state.errors.clear();
                 });
             }
             let interval = match self.replica.is_waiting() {
@@ -236,6 +286,22 @@ impl Follower {
                 return Ok(());
             }
         }
+    }
+
+    async fn describe_voters(&self, session: &Session) -> Result<(), FetchError> {
+        let state = &self.finder.state;
+        let denied_at = state.borrow().denied_at;
+        if !self.is_controller || denied_at.is_some_and(|at| now() < at + DENIED_BACKOFF) {
+            return Ok(());
+        }
+        match voters::describe(session).await {
+            Ok(voters) => state.send_modify(|it| (it.voters, it.denied_at) = (voters, None)),
+            Err(FetchError::Server(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)) => {
+                state.send_modify(|it| it.denied_at = Some(now()));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     async fn fence(&self, session: &Session, epoch: BrokerEpoch) -> Result<(), String> {
@@ -275,7 +341,9 @@ impl Finder {
         candidates: &BTreeSet<ServerAddress>,
     ) -> Result<Found, FetchError> {
         let options = connection_options();
-        let mut session = Session::open(&*self.connector, server, &options, TIMEOUT).await?;
+        let login = self.credentials.borrow().to_controllers.clone();
+        let connector = SecureConnector::new(TcpConnector::default(), login);
+        let mut session = Session::open(&connector, server, &options, TIMEOUT).await?;
         session.cluster_id = Some(self.cluster_id.as_str().into());
         loop {
             match session.fetch(0, 0).await {

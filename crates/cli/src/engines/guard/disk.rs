@@ -14,7 +14,7 @@ use klamm_guard::Directory;
 use klamm_log::{DirLock, MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 use procfs_core::DiskStats;
-use rustix::fs::{OFlags, major, minor};
+use rustix::fs::{FallocateFlags, OFlags, fallocate, major, minor};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,16 @@ use super::tasks::{Task, now, parent_socket, spawn_child};
 
 /// The file that the probe writes.
 const FILE_NAME: &str = ".klamm-guard";
+/// The probe rotates through this many slots of its file, to reach each volume of a stripe.
+const SLOTS: u64 = 64;
+/// The smallest common stripe unit.
+const SLOT_BYTES: u64 = 64 << 10;
+/// The distance in slots between two probes. It changes the volume often for larger units too.
+const STRIDE: u64 = 23;
+/// One in this many probes verifies that the device counts it.
+const VERIFY_EVERY: u64 = 120;
+/// The kernel may count a write just after it has woken the writer.
+const COUNTER_DELAY: Duration = Duration::from_millis(50);
 /// The pause between two probes.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a probe takes before the disk is reported as slow.
@@ -47,8 +57,6 @@ pub(super) struct Identity {
     pub(super) cluster_id: String,
     node_id: i32,
     directory_id: Option<String>,
-    /// The device number of the file system.
-    device: u64,
     /// The process that holds the lock, or 0 if it is in another PID namespace.
     holder: Option<i32>,
 }
@@ -60,19 +68,34 @@ struct State {
     pending_since: Option<Duration>,
     /// The latest probe's duration, or its error.
     write: Option<Result<Duration, String>>,
+    /// The number of the block device that counts the probe's writes, if there is one.
+    device: Option<u64>,
+}
+
+/// Writes the probe file, in the child process.
+#[derive(Default)]
+struct Writer {
+    count: u64,
+    /// As in [`State`].
+    device: Option<u64>,
 }
 
 /// Runs the child process. For each byte from the guard, it sends two lines of JSON: the
 /// directory's identity, and the result of the write.
 pub(crate) fn serve_probes(directory: &Path) -> io::Result<()> {
     let mut socket = parent_socket()?;
+    let mut writer = Writer::default();
     while socket.read(&mut [0])? == 1 {
         let identity = identify(directory).map_err(|error| error.to_string());
         send(&socket, &identity)?;
         // A directory that no broker uses is left alone.
         let written = match identity.is_ok_and(|it| it.holder.is_some()) {
-            true => write(directory).map_err(|error| error.to_string()),
-            false => Ok(()),
+            true => writer.probe(directory).map_err(|error| error.to_string()),
+            false => {
+                // The next broker may find another disk mounted here.
+                writer = Writer::default();
+                Ok(None)
+            }
         };
         send(&socket, &written)?;
     }
@@ -116,7 +139,7 @@ impl Disk {
     }
 
     pub(super) fn device(&self) -> Option<u64> {
-        self.identity().map(|it| it.device)
+        self.task.state.borrow().device
     }
 
     /// The process that holds the directory's lock, if a probe since `time` has reported.
@@ -167,6 +190,36 @@ impl Disk {
     }
 }
 
+impl Writer {
+    /// Makes one synced write, and returns the device. Some devices count no writes, such as
+    /// multipath NVMe on older kernels, and would always look idle.
+    fn probe(&mut self, directory: &Path) -> io::Result<Option<u64>> {
+        let file = open(directory)?;
+        let offset = self.count * STRIDE % SLOTS * SLOT_BYTES;
+        // A partial page would have to be read first.
+        let write = || {
+            file.write_all_at(&[b'\n'; 4096], offset)
+                .and_then(|()| file.sync_data())
+        };
+        if self.count.is_multiple_of(VERIFY_EVERY) {
+            // Without this, the slots may not be contiguous. Some file systems do not support it.
+            let _ = fallocate(&file, FallocateFlags::empty(), 0, SLOTS * SLOT_BYTES);
+            let device = Some(file.metadata()?.dev());
+            let before = device_writes(&[device])?;
+            write()?;
+            if before != [None] && device_writes(&[device])? == before {
+                std::thread::sleep(COUNTER_DELAY);
+            }
+            let is_counted = device_writes(&[device])? != before;
+            self.device = device.filter(|_| is_counted);
+        } else {
+            write()?;
+        }
+        self.count += 1;
+        Ok(self.device)
+    }
+}
+
 /// Starts the child process, and has it probe until it fails.
 async fn probe(
     directory: &Path,
@@ -187,7 +240,7 @@ async fn probe(
                 id => Err(format!("the directory belongs to node {id}, not to {node}")),
             });
             state.send_modify(|state| state.identity = Some((since, identity)));
-            receive::<Result<(), String>>(&mut socket).await
+            receive::<Result<Option<u64>, String>>(&mut socket).await
         });
         let written = match timeout(SLOW, &mut round).await {
             Ok(written) => written?,
@@ -201,7 +254,8 @@ async fn probe(
         };
         state.send_modify(|state| {
             state.pending_since = None;
-            state.write = Some(written.map(|()| now() - since));
+            state.device = *written.as_ref().unwrap_or(&state.device);
+            state.write = Some(written.map(|_| now() - since));
         });
         sleep(INTERVAL).await;
     }
@@ -230,27 +284,47 @@ fn identify(directory: &Path) -> io::Result<Identity> {
         cluster_id: meta.cluster_id,
         node_id: meta.node_id.0,
         directory_id: meta.directory_id.map(|id| id.to_string()),
-        device: fs::metadata(directory)?.dev(),
         holder: holder.map(|lock| Pid::as_raw(lock.pid)),
     })
 }
 
-fn write(directory: &Path) -> io::Result<()> {
+fn open(directory: &Path) -> io::Result<File> {
     let path = directory.join(FILE_NAME);
     let mut options = OpenOptions::new();
     options
         .write(true)
         .custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
-    let file = match options.open(&path) {
+    match options.open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let file = options.create_new(true).open(&path)?;
             // After a check by root, the broker's user must still be able to write the file.
             let owner = fs::metadata(directory)?;
             let _ = fchown(&file, Some(owner.uid()), Some(owner.gid()));
-            file
+            Ok(file)
         }
-        file => file?,
-    };
-    file.write_all_at(b"klamm guard writes this file to probe the disk.\n", 0)?;
-    file.sync_data()
+        file => file,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn probe_reaches_every_volume_of_a_stripe() {
+        let (dir, mut writer) = (tempfile::tempdir().unwrap(), Writer::default());
+        for _ in 0..12 {
+            writer.probe(dir.path()).unwrap();
+        }
+        let bytes = fs::read(dir.path().join(FILE_NAME)).unwrap();
+        let written = (0..bytes.len()).step_by(4096).filter(|at| bytes[*at] != 0);
+        for unit in [64 << 10, 128 << 10, 256 << 10, 512 << 10] {
+            for volumes in 2..=4 {
+                let reached = BTreeSet::from_iter(written.clone().map(|at| at / unit % volumes));
+                assert_eq!(reached.len(), volumes, "a stripe unit of {unit} bytes");
+            }
+        }
+    }
 }

@@ -13,7 +13,7 @@ use klamm_server::prometheus::{Descriptor, Kind, Samples};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::Coverage;
+use super::coverage::Coverage;
 use super::disk::Disk;
 use crate::ui::errors::Problem;
 use crate::ui::http::{LIMITS, Reply, reply};
@@ -81,7 +81,9 @@ impl Metrics {
     }
 
     pub(super) fn record_coverage(&mut self, coverage: &Coverage) {
-        let covered = coverage.iter().filter(|(_, result)| result.is_ok());
+        let covered = coverage
+            .iter()
+            .filter(|(_, obstacles)| obstacles.is_empty());
         self.covered = covered.map(|(fault, _)| *fault).collect();
     }
 

@@ -6,17 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_guard::{PeerResponse, Responsiveness};
+use klamm_metadata::Broker;
 use klamm_net::{
     Cause, Connection, ConnectionOptions, Connector, NetError, SecureConnector, ServerAddress,
     TcpConnector, Transport, VersionsError,
 };
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::{Offset, Request, SmallString};
-use klamm_security::ClientSecurity;
+use klamm_server::settings::GuardedBroker;
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::config::Credentials;
 use super::tasks::{Task, now};
 
 /// The pace of the guarded broker's probe. It waits for a response for as long as a fault lasts,
@@ -57,6 +59,7 @@ struct Pace {
 }
 
 /// Connects to the guarded process itself, because its advertised address may lead elsewhere.
+#[derive(Clone)]
 struct LocalConnector {
     address: SocketAddr,
     state: watch::Sender<ProbeState>,
@@ -71,23 +74,31 @@ pub(super) fn connection_options() -> ConnectionOptions {
 }
 
 /// Probes the guarded broker at `address`. TLS and Kerberos verify the name in `advertised`.
-pub(super) fn own(address: SocketAddr, advertised: ServerAddress, login: &ClientSecurity) -> Probe {
+pub(super) fn own(
+    address: SocketAddr,
+    advertised: ServerAddress,
+    credentials: watch::Receiver<Credentials>,
+) -> Probe {
     Task::spawn(ProbeState::new(), |state| {
         let connector = LocalConnector {
             address,
             state: state.clone(),
         };
-        let connector = SecureConnector::new(connector, login.clone());
-        run(connector, advertised, OWN, state)
+        run(connector, credentials, advertised, OWN, state)
     })
 }
 
 /// Probes another broker.
-pub(super) fn peer(server: ServerAddress, login: &ClientSecurity) -> Probe {
-    let connector = SecureConnector::new(TcpConnector::default(), login.clone());
+pub(super) fn peer(server: ServerAddress, credentials: watch::Receiver<Credentials>) -> Probe {
     Task::spawn(ProbeState::new(), |state| {
-        run(connector, server, PEER, state)
+        run(TcpConnector::default(), credentials, server, PEER, state)
     })
+}
+
+/// The address at which the guarded broker connects to `peer`.
+pub(super) fn peer_address(peer: &Broker, own: &GuardedBroker) -> Option<ServerAddress> {
+    let endpoint = peer.listeners.get(&*own.inter_broker_listener.name)?;
+    Some(ServerAddress::new(&*endpoint.host, endpoint.port))
 }
 
 impl ProbeState {
@@ -103,12 +114,15 @@ impl ProbeState {
 }
 
 async fn run(
-    connector: impl Connector,
+    connector: impl Connector + Clone,
+    credentials: watch::Receiver<Credentials>,
     server: ServerAddress,
     pace: Pace,
     state: watch::Sender<ProbeState>,
 ) {
     loop {
+        let login = credentials.borrow().to_brokers.clone();
+        let connector = SecureConnector::new(connector.clone(), login);
         let Err(error) = run_connection(&connector, &server, pace, &state).await;
         let is_timeout = matches!(
             &error,

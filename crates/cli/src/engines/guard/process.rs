@@ -13,6 +13,19 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 /// The beginnings of the names of the threads that serve or replicate records: Apache Kafka's
 /// request handlers, network threads and replica fetchers, and klamm's.
 const REQUEST_THREADS: [&str; 3] = ["data-plane-", "ReplicaFetcher", "klamm-broker"];
+/// Programs that start a container's main process, and exit when it does.
+const WRAPPERS: [&str; 10] = [
+    "bash",
+    "catatonit",
+    "docker-init",
+    "dumb-init",
+    "podman-init",
+    "runuser",
+    "sh",
+    "su",
+    "tini",
+    "tini-static",
+];
 
 /// A process. Signals go through the pidfd, so they cannot reach a later process with the same id.
 #[derive(Debug)]
@@ -59,6 +72,15 @@ impl Process {
     /// The start time in clock ticks, which tells apart processes with the same id.
     pub(super) fn start_time(&self) -> io::Result<u64> {
         Ok(read::<Stat>(self.path("stat"))?.starttime)
+    }
+
+    /// Whether the process is PID 1 of the guard's namespace, or runs below it with only wrappers
+    /// in between. When PID 1 exits, the kernel kills every other process in the namespace.
+    pub(super) fn sustains_namespace(&self) -> bool {
+        let stat = |pid: i32| read::<Stat>(format!("/proc/{pid}/stat")).ok();
+        let is_wrapper = |it: &Stat| WRAPPERS.contains(&&*it.comm) || it.comm.ends_with(".sh");
+        let parent = |child: &Stat| stat(child.ppid).filter(is_wrapper);
+        std::iter::successors(stat(self.pid), parent).any(|it| it.pid == 1)
     }
 
     /// The process's descriptors of sockets, by inode.

@@ -3,14 +3,15 @@
 //! A reset connection keeps its place in the listener's accept queue, which holds 50 by default.
 //! When the queue is full the kernel ignores new connections, and a client with stale metadata
 //! waits for its connection timeout. So the guard also drains the queue, if it may copy the
-//! listener's descriptor.
+//! listener's descriptor. It leaves the queue to a broker that runs, because Apache Kafka's
+//! acceptor logs a `NullPointerException` if a connection disappears before it is accepted.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ pub(super) struct Reset {
     pub(super) ports: BTreeSet<u16>,
     /// The guard's own connection, which is spared.
     pub(super) probe: watch::Receiver<ProbeState>,
+    /// Whether to drain the accept queues.
+    pub(super) drain: Arc<AtomicBool>,
     /// Counts the connections.
     pub(super) count: Arc<AtomicU64>,
 }
@@ -65,6 +68,17 @@ pub(super) fn listeners(process: &Process, ports: &BTreeSet<u16>) -> io::Result<
         Some(Listener { socket, descriptor })
     });
     Ok(owned.collect())
+}
+
+/// Like [`Listener::prove_reset`], on a listener of the guard's own.
+pub(super) fn prove_without_broker() -> Result<(), String> {
+    let prove = || -> io::Result<_> {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let guard = Process::open(std::process::id().cast_signed())?;
+        let found = listeners(&guard, &[socket.local_addr()?.port()].into())?;
+        Ok(found.first().ok_or(io::ErrorKind::NotFound)?.prove_reset())
+    };
+    prove().map_err(|error| format!("failed to open a test listener: {error}"))?
 }
 
 /// The time since `process` last sent data on any connection. `None` if it has no connection, or is
@@ -90,7 +104,20 @@ impl Listener {
     }
 
     /// Proves that the guard can reset this listener's connections, on a connection of its own.
-    pub(super) fn prove_reset(&self) -> io::Result<()> {
+    pub(super) fn prove_reset(&self) -> Result<(), String> {
+        self.reset_test_connection()
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::PermissionDenied => {
+                    "permission denied; grant it CAP_NET_ADMIN".to_owned()
+                }
+                io::ErrorKind::Unsupported => {
+                    "the kernel lacks CONFIG_INET_DIAG_DESTROY; use a kernel that has it".to_owned()
+                }
+                _ => error.to_string(),
+            })
+    }
+
+    fn reset_test_connection(&self) -> io::Result<()> {
         let mut stream = TcpStream::connect_timeout(&self.address(), PROOF_TIMEOUT)?;
         stream.set_read_timeout(Some(PROOF_TIMEOUT))?;
         let own = stream.local_addr()?;
@@ -152,6 +179,7 @@ impl Reset {
                 for listener in &copies {
                     // The probe's connection must not be taken out of the queue.
                     while self.probe.borrow().is_accepted
+                        && self.drain.load(Ordering::Relaxed)
                         && now() < next_sweep
                         && listener.accept().is_ok()
                     {
@@ -167,16 +195,19 @@ impl Reset {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::OwnedFd;
+    use std::process::Command;
+
     use klamm_testkit::eventually_blocking;
 
     use super::*;
 
-    /// A thread that waits for a CPU has the same state as the one that calls [`silence`].
+    /// A shell takes the thread's name, and spins for as long as the test's process exists.
     #[test]
     fn guard_does_not_consider_a_broker_frozen_while_a_request_thread_is_runnable() {
+        const SCRIPT: &str =
+            r#"printf %s "$0" >/proc/$$/comm; echo; while kill -0 $PPID; do :; done"#;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let _connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let process = Process::open(std::process::id().cast_signed()).unwrap();
         for (runnable, is_silent) in [
             // A garbage collection keeps this thread busy, and stops the others.
             ("VM Thread", true),
@@ -184,21 +215,18 @@ mod tests {
             ("data-plane-kafka-request-handler-0", false),
             ("ReplicaFetcherThread-0-2", false),
         ] {
-            let has_silence = || {
-                thread::scope(|scope| {
-                    let thread = thread::Builder::new().name(runnable.to_owned());
-                    let thread = thread.spawn_scoped(scope, || silence(&process).unwrap());
-                    thread.unwrap().join().unwrap().is_some()
-                })
-            };
-            match is_silent {
-                // Other tests in this process run brokers, whose threads count too.
-                true => eventually_blocking("a silent process", has_silence),
-                false => assert!(
-                    !has_silence(),
-                    "broker must not count as frozen while thread {runnable} is runnable"
-                ),
-            }
+            let connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let mut shell = Command::new("sh");
+            shell.args(["-c", SCRIPT, runnable]);
+            let mut shell = shell.stdout(OwnedFd::from(connection)).spawn().unwrap();
+            let (mut output, _) = listener.accept().unwrap();
+            output.read_exact(&mut [0]).unwrap();
+            let process = Process::open(shell.id().cast_signed()).unwrap();
+            eventually_blocking(runnable, || {
+                silence(&process).unwrap().is_some() == is_silent
+            });
+            shell.kill().unwrap();
+            shell.wait().unwrap();
         }
     }
 }

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use rustix::mm::{MlockAllFlags, mlockall};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
@@ -21,10 +22,23 @@ pub(super) struct Task<T> {
 /// A blocking function that runs at most once at a time.
 pub(super) struct Job<T>(Option<oneshot::Receiver<T>>);
 
-/// The monotonic time since the first call.
+/// The monotonic time. It begins at one hour, so that events before the guard's start have a time.
 pub(super) fn now() -> Duration {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    ORIGIN.elapsed()
+    Duration::from_secs(3600) + ORIGIN.elapsed()
+}
+
+/// Locks the program and its libraries in memory. Otherwise the broker's traffic evicts the code
+/// that handles a fault, and the guard may have to read it from the disk that hangs.
+///
+/// Call this before starting a thread, whose stack would be locked too.
+pub(crate) fn lock_memory() -> Result<(), String> {
+    mlockall(MlockAllFlags::CURRENT).map_err(|error| {
+        format!(
+            "the guard failed to lock its code in memory, and could hang with the disk: {error}; \
+             grant it CAP_IPC_LOCK"
+        )
+    })
 }
 
 /// Starts `klamm guard FLAG=VALUE`, and returns a socket whose other end is the child's standard

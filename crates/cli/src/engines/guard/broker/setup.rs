@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +11,15 @@ use klamm_metadata::Endpoint;
 use klamm_net::ServerAddress;
 use klamm_server::settings;
 use rustix::process::{Pid, test_kill_process};
+use tokio::sync::watch;
 
-use crate::engines::guard::Config;
+use crate::engines::guard::config::{Config, Credentials};
 use crate::engines::guard::pause::Pauser;
 use crate::engines::guard::probe::{self, Probe};
 use crate::engines::guard::process::Process;
 use crate::engines::guard::reset::{self, Listener};
 use crate::engines::guard::tasks::{Job, now};
+use crate::engines::guard::wait::Wait;
 
 /// The interval between two searches for the listener.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,7 +32,7 @@ pub(in crate::engines::guard) struct Setup {
     process: Arc<Process>,
     search: Job<io::Result<Option<Listener>>>,
     /// The inter-broker listener and its probe, or why they are missing.
-    listener: Result<(Listener, Probe), String>,
+    listener: Result<(Listener, Probe), Wait>,
     proof: Job<Abilities>,
     pub(in crate::engines::guard) abilities: Option<Abilities>,
     pauser: Result<Pauser, String>,
@@ -50,7 +53,7 @@ impl Setup {
             config: Arc::clone(config),
             process: Arc::clone(process),
             search: Job::IDLE,
-            listener: Err(String::new()),
+            listener: Err(Wait::Pending),
             proof: Job::IDLE,
             abilities: None,
             pauser: Err("the guard has not started its child process".to_owned()),
@@ -65,15 +68,21 @@ impl Setup {
     }
 
     /// Why the process has not responded to a probe, if it has not.
-    pub(in crate::engines::guard) fn obstacle(&self) -> Option<String> {
+    pub(in crate::engines::guard) fn obstacle(&self) -> Option<Wait> {
         match &self.listener {
             Err(error) => Some(error.clone()),
             Ok(_) if self.abilities.is_some() => None,
-            Ok((_, probe)) => Some(match &probe.state.borrow().error {
+            Ok((_, probe)) => Some(Wait::Blocked(match &probe.state.borrow().error {
                 Some(error) => format!("the probe failed: {error}"),
                 None => "the process has not responded yet".to_owned(),
-            }),
+            })),
         }
+    }
+
+    /// Why the broker rejects the probe, if it does.
+    pub(in crate::engines::guard) fn probe_error(&self) -> Option<String> {
+        let state = self.probe()?.state.borrow();
+        state.error.clone()
     }
 
     pub(super) fn reset_error(&self) -> Option<String> {
@@ -107,7 +116,11 @@ impl Setup {
     }
 
     /// Collects the results of the background jobs, and starts the next one.
-    pub(super) fn advance(&mut self, metadata: Option<&Metadata>) {
+    pub(super) fn advance(
+        &mut self,
+        metadata: Option<&Metadata>,
+        credentials: &watch::Receiver<Credentials>,
+    ) {
         let own = &self.config.broker;
         let configured = &own.inter_broker_listener;
         let registration = metadata.and_then(|it| it.image.cluster().broker(own.node.id));
@@ -119,12 +132,13 @@ impl Setup {
                     Ok(None) => SEARCH_INTERVAL,
                     Err(_) => RETRY_INTERVAL,
                 };
-            self.listener = self.explain(found).map(|listener| {
+            self.listener = self.explain(found).map_err(Wait::Blocked).map(|listener| {
                 let advertised = advertised(configured, registered, &listener);
-                let probe = probe::own(listener.address(), advertised, &own.to_brokers);
+                let probe = probe::own(listener.address(), advertised, credentials.clone());
                 (listener, probe)
             });
         }
+        let ip: Option<IpAddr> = configured.host.as_ref().and_then(|it| it.parse().ok());
         let port = match configured.port {
             0 => registered.map(|it| it.port),
             port => Some(port),
@@ -145,7 +159,9 @@ impl Setup {
         match &self.listener {
             Err(_) => self.search.start(move || {
                 let listeners = reset::listeners(&process, &port.into_iter().collect())?;
-                Ok(listeners.into_iter().next())
+                // An IPv4 and an IPv6 listener may share a port.
+                let is_other = |it: &Listener| Some(it.socket.local().ip()) != ip;
+                Ok(listeners.into_iter().min_by_key(is_other))
             }),
             Ok((_, probe)) if !probe.state.borrow().is_accepted => {}
             Ok((listener, _)) => {
@@ -187,7 +203,7 @@ impl Setup {
             )),
             Err(error) => Err(format!(
                 "failed to list the sockets of process {pid}: {error}; \
-                 run the guard as the broker's user and group"
+                 run the guard as the broker's user and group, or grant it CAP_SYS_PTRACE"
             )),
         }
     }
@@ -211,11 +227,7 @@ fn advertised(
 }
 
 fn prove(process: &Process, listener: &Listener) -> Abilities {
-    let reset = listener.prove_reset().map_err(|error| match error.kind() {
-        io::ErrorKind::PermissionDenied => "it lacks CAP_NET_ADMIN".to_owned(),
-        io::ErrorKind::Unsupported => "the kernel lacks CONFIG_INET_DIAG_DESTROY".to_owned(),
-        _ => error.to_string(),
-    });
+    let reset = listener.prove_reset();
     let backlog = listener.socket.backlog;
     let drain = listener.copy(process).map(drop).map_err(|error| {
         format!(
@@ -224,8 +236,15 @@ fn prove(process: &Process, listener: &Listener) -> Abilities {
              grant it CAP_SYS_PTRACE, or raise socket.listen.backlog.size"
         )
     });
-    let signal = Pid::from_raw(process.pid).map_or(Ok(()), test_kill_process);
-    let signal = signal.map_err(|error| format!("it may not signal the process: {error}"));
+    let signal = match Pid::from_raw(process.pid).map_or(Ok(()), test_kill_process) {
+        _ if process.pid == 1 => Err("PID 1 ignores SIGSTOP from its own namespace; \
+             share a PID namespace that has another first process"
+            .to_owned()),
+        Err(error) => Err(format!(
+            "it may not signal the process: {error}; run it as the broker's user"
+        )),
+        Ok(()) => Ok(()),
+    };
     let threads = process.check_threads();
     let threads = threads.map_err(|error| format!("failed to inspect the threads: {error}"));
     Abilities {

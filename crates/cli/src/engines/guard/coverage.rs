@@ -1,0 +1,116 @@
+//! Lists everything that would keep the guard from handling a fault now, each with its remedy.
+
+use std::time::Duration;
+
+use klamm_guard::{Fault, Refusal};
+
+use super::Driver;
+use super::broker::Broker;
+use super::controllers::Controllers;
+use super::disk::Disk;
+
+/// The most refusals that are listed for one fault. Each topic can cause one.
+const MAX_REFUSALS: usize = 10;
+/// With a longer fetch timeout, the guard resumes a paused active controller before the other
+/// voters have replaced it.
+const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+const CHECK_CONNECTION: &str = "check that node, the network and the broker's credentials";
+
+/// The obstacles for each fault. A fault that has none is covered.
+pub(super) type Coverage = [(Fault, Vec<String>); 3];
+
+pub(super) fn assess(driver: &Driver) -> Coverage {
+    Fault::ALL.map(|fault| {
+        let mut obstacles = on_host(driver, fault);
+        match &driver.broker {
+            Some(broker) => {
+                obstacles.extend(in_rules(driver, broker, fault));
+                obstacles.extend(in_network(driver, broker, fault));
+            }
+            None => obstacles.push("the broker is not running".to_owned()),
+        }
+        (fault, obstacles)
+    })
+}
+
+fn on_host(driver: &Driver, fault: Fault) -> Vec<String> {
+    let (broker, node) = (driver.broker.as_ref(), &driver.config.broker.node);
+    let mut obstacles = Vec::new();
+    if fault == Fault::Exit && broker.is_some_and(|it| it.process().sustains_namespace()) {
+        let text = "the broker's exit would end its PID namespace, and kill the guard; \
+                    share a PID namespace that outlives the broker";
+        obstacles.push(text.to_owned());
+    }
+    if fault != Fault::Exit
+        && let Some(error) = broker.and_then(|it| it.setup.probe_error())
+    {
+        obstacles.push(format!("the probe failed: {error}; {CHECK_CONNECTION}"));
+    }
+    if fault == Fault::HungDisk {
+        obstacles.extend(driver.config.memory_lock.clone().err());
+        let errors = driver.disks.iter().filter_map(Disk::write_error);
+        obstacles.extend(errors.map(|it| format!("{it}; check the disk and the guard's user")));
+        if node.is_controller() && node.quorum.fetch_timeout > MAX_FETCH_TIMEOUT {
+            obstacles.push(format!(
+                "the other controllers would replace a paused active controller too late; \
+                 lower controller.quorum.fetch.timeout.ms to {}",
+                MAX_FETCH_TIMEOUT.as_millis()
+            ));
+        }
+    }
+    obstacles
+}
+
+fn in_rules(driver: &Driver, broker: &Broker, fault: Fault) -> Vec<String> {
+    let refusals = broker.refusals(fault, |_| true);
+    let listed = refusals.iter().take(MAX_REFUSALS);
+    let mut obstacles = Vec::from_iter(listed.map(|it| match remedy(driver, fault, it) {
+        Some(remedy) => format!("{it}; {remedy}"),
+        None => it.to_string(),
+    }));
+    if let omitted @ 1.. = refusals.len() - obstacles.len() {
+        obstacles.push(format!("further topics that need this broker: {omitted}"));
+    }
+    obstacles
+}
+
+fn in_network(driver: &Driver, broker: &Broker, fault: Fault) -> Vec<String> {
+    let Some(failures) = driver.rehearsals.failures() else {
+        let text = "the guard has not verified its credentials on a new connection yet";
+        return Vec::from_iter(broker.epoch().map(|_| text.to_owned()));
+    };
+    let controllers = failures.controllers.iter();
+    let mut errors = Vec::from_iter(controllers.map(|(at, it)| format!("controller {at}: {it}")));
+    // An unreachable broker matters only if a partition needs it.
+    let brokers = &failures.brokers;
+    let is_reachable = |id| !brokers.contains_key(&id);
+    if !brokers.is_empty()
+        && broker.refusals(fault, is_reachable) != broker.refusals(fault, |_| true)
+    {
+        errors.extend(brokers.iter().map(|(id, it)| format!("broker {id}: {it}")));
+    }
+    let describe = |error| format!("failed to connect to {error}; {CHECK_CONNECTION}");
+    errors.into_iter().map(describe).collect()
+}
+
+/// The next step, unless the refusal includes one or ends by itself.
+fn remedy(driver: &Driver, fault: Fault, refusal: &Refusal) -> Option<&'static str> {
+    let is_denied = driver
+        .controllers
+        .as_ref()
+        .is_some_and(Controllers::is_denied);
+    Some(match refusal {
+        Refusal::MinIsr { .. } if fault == Fault::HungDisk && driver.disks.len() > 1 => {
+            "a pause stops all log directories, so the topic needs more in-sync replicas than its \
+             min.insync.replicas"
+        }
+        Refusal::MinIsr { .. } | Refusal::UncleanElection(_) => {
+            "bring its other replicas back in sync"
+        }
+        Refusal::NoMajority if is_denied => "allow the broker's principal DESCRIBE on the cluster",
+        Refusal::NoMajority => "check klamm quorum status, which must list at least three voters",
+        Refusal::UnprobedDirectory { .. } => "restart the guard with the running broker's log.dirs",
+        Refusal::StaleMetadata => "check klamm quorum status",
+        _ => return None,
+    })
+}
