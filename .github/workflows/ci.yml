@@ -55,6 +55,23 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/full ${{ matrix.suite }}
 
+  guard:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    # The suite creates namespaces, and loop devices that appear only in the host's /dev.
+    container:
+      image: rust:1.95-trixie
+      options: --init --privileged --volume /dev:/dev
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: interop/clients/go/go.mod
+          cache: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/full install guard
+
   # .ci/full draws a seed, and prints how to replay it.
   fresh-seeds:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -45,6 +45,8 @@ pub struct Launch {
     pub environment: Vec<(&'static str, OsString)>,
     /// The name of the network namespace to run in.
     pub namespace: Option<String>,
+    /// A command line, such as that of `unshare`, to which the node's is appended.
+    pub wrapper: Vec<String>,
     /// The user and group id of the process, which cannot enter a `namespace`.
     pub user: Option<u32>,
     /// The JVM's class path, in place of that of `release`.
@@ -62,6 +64,7 @@ impl Default for Launch {
             clear_environment: false,
             environment: Vec::new(),
             namespace: None,
+            wrapper: Vec::new(),
             user: None,
             classpath: None,
         }
@@ -174,7 +177,10 @@ impl Node {
     }
 
     /// Sets a property for the next start.
-    pub(crate) fn set_property(&self, key: &str, value: &str) {
+    ///
+    /// # Panics
+    /// If the properties file is not writable.
+    pub fn set_property(&self, key: &str, value: &str) {
         let text = fs::read_to_string(&self.config).expect("the properties file exists");
         let lines = text
             .lines()
@@ -248,6 +254,11 @@ impl Node {
         assert!(self.process.is_none(), "node {} is running", self.id);
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.expect(WRITABLE);
+        if let [program, args @ ..] = &self.launch.wrapper[..] {
+            let inner = std::mem::replace(&mut command, Command::new(program));
+            command.args(args);
+            command.arg(inner.get_program()).args(inner.get_args());
+        }
         if let Some(namespace) = &self.launch.namespace {
             let inner = std::mem::replace(&mut command, Command::new("ip"));
             command.args(["netns", "exec", namespace]);

@@ -34,7 +34,7 @@ pub(crate) enum Library {
 pub(crate) struct Client {
     pub(crate) is_consumer: bool,
     pub(crate) library: Library,
-    /// `default`, `tuned`, or for Java `acks=1`.
+    /// `default`, `tuned`, or for Java `acks=1` and `bulk`.
     pub(crate) settings: &'static str,
     pub(crate) topic: &'static str,
 }

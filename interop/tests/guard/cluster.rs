@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use klamm_harness::java::parse;
 use klamm_harness::{KeyStores, Launch, Node, Program, Role, Wire, poll};
 use klamm_protocol::BrokerId;
 use klamm_testkit::Observation;
@@ -29,7 +30,7 @@ pub(crate) struct Cluster {
     nodes: BTreeMap<u32, Node>,
     /// The disks of each broker's log directories.
     disks: BTreeMap<u32, Vec<Disk>>,
-    _stores: Option<KeyStores>,
+    pub(crate) stores: Option<KeyStores>,
 }
 
 impl Cluster {
@@ -49,15 +50,31 @@ impl Cluster {
             let is_broker = role != Role::Controller;
             if is_broker {
                 let log_dirs = variant.log_dirs(role, &node_dir);
-                disks.insert(id, log_dirs.iter().map(|dir| Disk::create(dir)).collect());
+                disks.insert(
+                    id,
+                    log_dirs
+                        .iter()
+                        .map(|dir| Disk::create(dir, variant.file_system()))
+                        .collect(),
+                );
             }
-            let launch = Launch {
+            let mut launch = Launch {
                 heap_mib: HEAP_MIB,
                 jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],
-                user: is_broker.then_some(USER),
                 classpath: Some(classpath.clone()),
                 ..Launch::default()
             };
+            match variant {
+                Variant::Container if is_broker => {
+                    let line = format!(
+                        "unshare --pid --mount-proc --kill-child \
+                         setpriv --reuid={USER} --regid={USER} --clear-groups --pdeathsig=keep"
+                    );
+                    launch.wrapper = line.split(' ').map(String::from).collect();
+                }
+                Variant::Root => {}
+                _ => launch.user = is_broker.then_some(USER),
+            }
             let program = match (variant, role) {
                 (Variant::KlammController, Role::Controller) => {
                     Program::Klamm(klamm_harness::binary().to_owned())
@@ -77,9 +94,9 @@ impl Cluster {
             metadata: Metadata::default(),
             nodes: started,
             disks,
-            _stores: stores,
+            stores,
         };
-        let is_combined = variant == Variant::Combined;
+        let is_combined = variant.is_combined();
         cluster.read_metadata_of(if is_combined { 1 } else { CONTROLLER });
         for id in cluster.brokers() {
             cluster.node(id).wait_for_log("Kafka Server started");
@@ -114,7 +131,11 @@ impl Cluster {
     }
 
     pub(crate) fn pid(&self, id: u32) -> u32 {
-        self.nodes[&id].process_id().unwrap()
+        let pid = self.nodes[&id].process_id().unwrap();
+        match self.variant {
+            Variant::Container if id != CONTROLLER => sandbox::only_child(pid),
+            _ => pid,
+        }
     }
 
     /// Whether a signal has stopped the node.
@@ -126,6 +147,33 @@ impl Cluster {
     /// The disk of a broker's last log directory.
     pub(crate) fn disk(&self, id: u32) -> &Disk {
         self.disks[&id].last().unwrap()
+    }
+
+    /// Restarts a broker that has one log directory with a second one.
+    pub(crate) fn add_disk(&mut self, id: u32) {
+        let disk = Disk::create(&self.node_dir(id).join("added"), "ext4");
+        let dirs = format!(
+            "{},{}",
+            self.disk(id).path().display(),
+            disk.path().display()
+        );
+        self.disks.get_mut(&id).unwrap().push(disk);
+        self.node(id).signal("TERM");
+        self.wait("the exit", |cluster| cluster.node(id).exit_status());
+        let node = self.node(id);
+        node.kill();
+        node.set_property("log.dirs", &dirs);
+        node.format_and_start(CLUSTER_ID, &["--ignore-formatted".to_owned()]);
+        self.wait_until_in_sync();
+    }
+
+    /// The active controller, as far as node `id` knows.
+    pub(crate) fn active_controller(&self, id: u32) -> Option<u32> {
+        let state = self
+            .node_dir(id)
+            .join("data/__cluster_metadata-0/quorum-state");
+        let leader = parse(&fs::read_to_string(state).unwrap())["leaderId"].as_u64();
+        leader.map(|id| id as u32)
     }
 
     pub(crate) fn replica_dir(&self, id: u32, topic: &str, partition: i32) -> PathBuf {

@@ -1,16 +1,11 @@
 //! The three faults, once each, on other kinds of cluster.
 
-use std::fs;
-use std::thread::sleep;
-
 use klamm_harness::Wire;
-use klamm_harness::java::parse;
 
 use crate::admin::{Admin, BROKER};
 use crate::cluster::address;
 use crate::failover::{FAULT_LIMIT, assert_handled, once};
 use crate::faults::Fault::{FrozenFileSystem, Kill, Sigstop};
-use crate::guards::{PAUSE, TIMEOUT};
 use crate::testbed::{Mode, Testbed};
 
 pub(crate) fn three_faults(testbed: &mut Testbed) {
@@ -28,22 +23,6 @@ pub(crate) fn klamm_controller(testbed: &mut Testbed) {
         assert_eq!(testbed.wait_for_failover(FAULT_LIMIT), []);
     });
     outcome.assert_records_are_safe();
-}
-
-/// Each fault hits the active controller.
-pub(crate) fn combined_nodes(testbed: &mut Testbed) {
-    target_active_controller(testbed);
-    let outcome = testbed.trial(Mode::Guarded, |testbed| {
-        testbed.inject(FrozenFileSystem, &[testbed.victim]);
-        sleep(4 * TIMEOUT);
-        assert!(!testbed.cluster.is_stopped(testbed.victim));
-    });
-    assert!(!outcome.actions().contains(&PAUSE));
-    outcome.assert_records_are_safe();
-    for fault in [Sigstop, Kill] {
-        target_active_controller(testbed);
-        once(testbed, fault);
-    }
 }
 
 /// The cordoned directory hangs. It has partitions, but not the metadata log.
@@ -68,14 +47,4 @@ pub(crate) fn cordoned_directory(testbed: &mut Testbed) {
         });
         assert_handled(&outcome, fault);
     }
-}
-
-fn target_active_controller(testbed: &mut Testbed) {
-    let dir = testbed.cluster.disk(1).path();
-    let state = dir.join("__cluster_metadata-0/quorum-state");
-    testbed.victim = testbed.cluster.wait("an active controller", |_| {
-        let leader = parse(&fs::read_to_string(&state).unwrap())["leaderId"].as_u64();
-        leader.map(|id| id as u32)
-    });
-    testbed.cluster.read_metadata_of(testbed.victim % 3 + 1);
 }

@@ -9,20 +9,25 @@ use std::time::{Duration, Instant};
 
 use crate::sandbox::{give_to_user, output};
 
-/// An ext4 file system on a loop device, whose image is on a second one. Freezing the second file
+/// A file system on a loop device, whose image is on a second one. Freezing the second file
 /// system hangs the device of the first.
 pub(crate) struct Disk {
     pub(crate) file_system: Mount,
     pub(crate) device: Mount,
 }
 
-/// An ext4 file system on a loop device, which the kernel detaches when it is unmounted.
+/// A file system on a loop device, which the kernel detaches when it is unmounted.
 pub(crate) struct Mount(PathBuf);
 
 impl Disk {
-    pub(crate) fn create(path: &Path) -> Self {
-        let device = Mount::create(&path.with_extension("device"), path.parent().unwrap(), 2);
-        let file_system = Mount::create(path, &device.0, 1);
+    pub(crate) fn create(path: &Path, kind: &str) -> Self {
+        let device = Mount::create(
+            &path.with_extension("device"),
+            path.parent().unwrap(),
+            "ext4",
+            4,
+        );
+        let file_system = Mount::create(path, &device.0, kind, 3);
         give_to_user(path);
         Self {
             file_system,
@@ -60,15 +65,17 @@ impl Disk {
 }
 
 impl Mount {
-    fn create(path: &Path, image_dir: &Path, gib: u64) -> Self {
+    fn create(path: &Path, image_dir: &Path, kind: &str, gib: u64) -> Self {
         let image = image_dir.join("image");
         fs::create_dir_all(path).unwrap();
         File::create(&image).unwrap().set_len(gib << 30).unwrap();
-        output(Command::new("mkfs.ext4").arg("-q").arg(&image));
+        output(Command::new(format!("mkfs.{kind}")).arg("-q").arg(&image));
         output(Command::new("mount").arg("-oloop").args([&image, path]));
         fs::remove_file(image).unwrap();
         // Apache Kafka rejects a log directory that has other subdirectories.
-        fs::remove_dir(path.join("lost+found")).unwrap();
+        if kind == "ext4" {
+            fs::remove_dir(path.join("lost+found")).unwrap();
+        }
         Self(path.to_owned())
     }
 

@@ -35,7 +35,7 @@ impl Faults {
         for &id in nodes {
             match fault {
                 Fault::Kill => cluster.node(id).kill(),
-                Fault::Sigstop => cluster.node(id).signal("STOP"),
+                Fault::Sigstop => sandbox::signal(cluster.pid(id), "STOP"),
                 Fault::Safepoint => self.heap_dump = Some(start_heap_dump(cluster, id)),
                 Fault::LostHost => {
                     sandbox::set_reachable(id, false);
@@ -62,7 +62,8 @@ impl Faults {
         for (id, fault) in self.active.extract_if(.., |(id, _)| *id == node) {
             match fault {
                 Fault::Kill => cluster.node(id).start(),
-                Fault::Sigstop => cluster.node(id).signal("CONT"),
+                Fault::Sigstop if cluster.node(id).process_id().is_none() => {}
+                Fault::Sigstop => sandbox::signal(cluster.pid(id), "CONT"),
                 Fault::Safepoint => self.heap_dump = None,
                 Fault::FrozenFileSystem | Fault::HungDevice => cluster.disk(id).thaw(),
                 Fault::LostHost => {

@@ -68,13 +68,14 @@ fn measure(cluster: &mut Cluster) -> (f64, f64) {
         });
         kib.sum::<f64>() * 1024.0 / 1e6
     };
-    let (total, anonymous) = (megabytes("Pss:"), megabytes("Pss_Anon:"));
+    let code = megabytes("Pss_File:");
+    let data = megabytes("Pss:") - code;
     let count = pids.len();
     println!(
-        "    {count} processes: {cpu:.2} % of a core, {total:.1} MB ({anonymous:.1} anonymous)"
+        "    {count} processes: {cpu:.2} % of a core, {data:.1} MB, {code:.1} MB of locked code"
     );
     guards.stop(cluster, 1);
-    (cpu, total)
+    (cpu, data)
 }
 
 fn cpu_time(pids: &[&str]) -> Duration {

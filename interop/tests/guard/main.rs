@@ -7,12 +7,14 @@
 mod admin;
 mod clients;
 mod cluster;
+mod coverage;
 mod deployments;
 mod disk;
 mod failover;
 mod faults;
 mod guards;
 mod idle;
+mod loaded;
 mod logs;
 mod lost_host;
 mod no_action;
@@ -26,11 +28,13 @@ mod variant;
 use std::process::ExitCode;
 
 use clients::Library;
+use coverage::{Host, added_directory, evicted_binary, rotated_certificate, two_replica_topic};
 use faults::Fault::{FrozenFileSystem, HungDevice, Kill, Safepoint, Sigstop};
+use guards::Placement::{InContainer, OnDisk, RootUnit, Sidecar};
 use klamm_harness::{Test, is_full};
 use no_harm::{all_disks_stall, one_disk_never_recovers as one_stays};
-use testbed::Fixture;
-use variant::Variant;
+use testbed::{Fixture, Mode};
+use variant::Variant::{self, Combined, CombinedTwoDirectories, Container, Root, Secured, Xfs};
 
 /// A test of a variant of the cluster, by default the default one.
 macro_rules! test {
@@ -39,6 +43,15 @@ macro_rules! test {
     };
     ($name:literal, $function:path $(, $argument:expr)*) => {
         test!($name, Default: $function $(, $argument)*)
+    };
+}
+
+/// A row of the coverage table, with its differences from a plain host.
+macro_rules! host {
+    ($name:literal $(, $field:ident: $value:expr)*) => {
+        Test(concat!("coverage::", $name), |fixture| {
+            coverage::check(fixture, &Host { $($field: $value,)* ..Host::PLAIN })
+        })
     };
 }
 
@@ -82,9 +95,25 @@ const TESTS: &[Test<Fixture>] = &[
     test!("many_clients::java", failover::many_clients, Library::Java),
     test!("deployment::kafka_3_9", Kafka39: deployments::three_faults),
     test!("deployment::secured", Secured: deployments::three_faults),
-    test!("deployment::combined_nodes", Combined: deployments::combined_nodes),
     test!("deployment::cordoned_directory", TwoDirectories: deployments::cordoned_directory),
     test!("deployment::klamm_controller", KlammController: deployments::klamm_controller),
+    test!("no_action::slow_xfs_disk", Xfs: no_action::slow_disk),
+    test!("no_action::slow_combined_node", Combined: no_action::slow_disk),
+    test!("no_harm::combined::all_devices_hang", Combined: all_disks_stall, HungDevice, 2),
+    test!("no_harm::combined::one_stays_hung", Combined: one_stays, HungDevice, 2),
+    host!("ext4", prepare: two_replica_topic),
+    host!("single_xfs_disk", variant: Xfs, placement: OnDisk, prepare: evicted_binary),
+    host!("standby_controller", variant: Combined, prepare: two_replica_topic),
+    host!("active_controller", variant: Combined, prepare: two_replica_topic, is_active: true),
+    host!("working_controller", variant: CombinedTwoDirectories, is_active: true),
+    host!("root_adds_a_directory", variant: Root, placement: RootUnit, prepare: added_directory),
+    host!("pod_with_a_new_ca", variant: Secured, placement: Sidecar, prepare: rotated_certificate),
+    host!("pid_1", variant: Container, placement: InContainer, uncovered: &[Kill, HungDevice]),
+    host!("host_pid_namespace", variant: Container, placement: Sidecar),
+    Test("combined_outage::standby", |fixture| coverage::combined_outage(fixture, false)),
+    Test("combined_outage::active", |fixture| coverage::combined_outage(fixture, true)),
+    Test("loaded::guarded", |fixture| loaded::measure(fixture, Mode::Guarded)),
+    Test("loaded::unguarded", |fixture| loaded::measure(fixture, Mode::Unguarded)),
     Test("idle_cost", |fixture| {
         *fixture = Fixture::default();
         idle::cost();

@@ -20,6 +20,8 @@ pub(crate) struct Outcome {
     /// The longest time in which each partition acknowledged no `acks=all` write, relative to the
     /// start of the fault.
     pub(crate) outages: BTreeMap<(&'static str, i32), Range<i64>>,
+    /// How long a topic that was created during the fault needed to take writes.
+    pub(crate) new_topic: Option<i64>,
     acknowledged: usize,
     failed: usize,
     /// Acknowledged `acks=all` records that the leader does not have.

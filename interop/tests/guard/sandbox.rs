@@ -80,6 +80,18 @@ pub(crate) fn share(source: &Path) -> PathBuf {
     copy
 }
 
+/// The process that `unshare` or `nsenter` has started in another PID namespace.
+pub(crate) fn only_child(pid: u32) -> u32 {
+    run(&format!("pgrep --parent {pid}"))
+        .trim()
+        .parse()
+        .unwrap()
+}
+
+pub(crate) fn signal(pid: u32, name: &str) {
+    run(&format!("kill -s {name} {pid}"));
+}
+
 pub(crate) fn give_to_user(path: &Path) {
     let owner = format!("{USER}:{USER}");
     output(Command::new("chown").args(["-R", &owner]).arg(path));

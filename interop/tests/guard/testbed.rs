@@ -66,6 +66,14 @@ pub(crate) struct Testbed {
 }
 
 impl Fixture {
+    /// Returns a new testbed that no later test uses.
+    pub(crate) fn exclusive(&mut self, variant: Variant) -> Testbed {
+        self.0 = None;
+        let mut testbed = Testbed::start(variant);
+        testbed.set_min_isr(2);
+        testbed
+    }
+
     /// Returns a testbed of this variant, and undoes the previous test's changes to it.
     pub(crate) fn cluster(&mut self, variant: Variant) -> &mut Testbed {
         self.0.take_if(|testbed| testbed.cluster.variant != variant);

@@ -20,7 +20,15 @@ pub(crate) enum Variant {
     Kafka39,
     /// A dynamic quorum with ACLs, and SASL over TLS between the nodes.
     Secured,
+    Xfs,
+    /// Three combined nodes on XFS.
     Combined,
+    /// Combined nodes whose controllers keep working while the second directory hangs.
+    CombinedTwoDirectories,
+    /// Each broker is PID 1 of its own namespace, as in Apache's image.
+    Container,
+    /// The brokers run as root.
+    Root,
     TwoDirectories,
     KlammController,
     OneBroker,
@@ -30,14 +38,26 @@ impl Variant {
     pub(crate) fn nodes(self) -> Vec<(u32, Role)> {
         let controller = (CONTROLLER, Role::Controller);
         match self {
-            Self::Combined => [1, 2, 3].map(|id| (id, Role::Combined)).into(),
+            _ if self.is_combined() => [1, 2, 3].map(|id| (id, Role::Combined)).into(),
             Self::OneBroker => vec![(1, Role::Broker), controller],
             _ => [&[1, 2, 3].map(|id| (id, Role::Broker))[..], &[controller]].concat(),
         }
     }
 
+    pub(crate) fn is_combined(self) -> bool {
+        matches!(self, Self::Combined | Self::CombinedTwoDirectories)
+    }
+
+    pub(crate) fn file_system(self) -> &'static str {
+        match self {
+            Self::Xfs | Self::Combined => "xfs",
+            _ => "ext4",
+        }
+    }
+
     pub(crate) fn log_dirs(self, role: Role, node_dir: &Path) -> Vec<PathBuf> {
-        let has_two = (self, role) == (Self::TwoDirectories, Role::Broker);
+        let has_two = role != Role::Controller
+            && matches!(self, Self::TwoDirectories | Self::CombinedTwoDirectories);
         let names = std::iter::once("data").chain(has_two.then_some("data-2"));
         names.map(|name| node_dir.join(name)).collect()
     }

@@ -30,6 +30,7 @@ public final class OutageClients {
     private static final Duration POLL = Duration.ofMillis(100);
     private static final Map<String, Map<String, Object>> SETTINGS = Map.of(
         "default", Map.of(),
+        "bulk", Map.of(),
         "tuned", Map.of("request.timeout.ms", 5000),
         "acks=1", Map.of("acks", "1"));
     /**
@@ -46,8 +47,8 @@ public final class OutageClients {
             String[] words = client.split(",");
             Map<String, Object> config = new HashMap<>(SETTINGS.get(words[2]));
             config.put("bootstrap.servers", args[0]);
-            Runnable run = words[1].equals("producer")
-                ? () -> produce(words[0], words[3], config)
+            Runnable run = words[2].equals("bulk") ? () -> produceBulk(words[0], words[3], config)
+                : words[1].equals("producer") ? () -> produce(words[0], words[3], config)
                 : () -> consume(words[0], words[3], config);
             new Thread(run, client).start();
         }
@@ -70,6 +71,27 @@ public final class OutageClients {
                             id, partition, sent, metadata.offset()));
                 }
                 Thread.sleep(PERIOD_MS - System.currentTimeMillis() % PERIOD_MS);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /** Spreads 2 MB/s over all partitions, which it reports modulo {@link #PARTITIONS}. */
+    private static void produceBulk(String id, String topic, Map<String, Object> config) {
+        Producer<String, String> producer =
+            new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+        int partitions = producer.partitionsFor(topic).size();
+        String value = "x".repeat(40_000);
+        try {
+            for (int index = 0; true; index = (index + 1) % partitions) {
+                long sent = System.currentTimeMillis();
+                int reported = index % PARTITIONS;
+                report("sent", id, reported, sent, -1);
+                producer.send(new ProducerRecord<>(topic, index, null, value),
+                    (metadata, error) -> report(error == null ? "acknowledged" : "failed",
+                        id, reported, sent, metadata.offset()));
+                Thread.sleep(20 - System.currentTimeMillis() % 20);
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
