@@ -27,7 +27,7 @@ pub(super) fn assess(driver: &Driver) -> Coverage {
                 obstacles.extend(in_rules(driver, broker, fault));
                 obstacles.extend(in_network(driver, broker, fault));
             }
-            None => obstacles.push("the broker is not running".to_owned()),
+            None => obstacles.push("the guard has found no broker process".to_owned()),
         }
         (fault, obstacles)
     })
