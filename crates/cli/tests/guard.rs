@@ -330,7 +330,7 @@ async fn unreachable_peer_is_an_obstacle() {
     let check = klamm(&format!("guard --config {} --check", cluster.config)).await;
     let obstacles = check
         .stdout
-        .matches("not covered: failed to connect to broker 2");
+        .matches("not covered: failed to probe broker 2");
     assert_eq!((obstacles.count(), check.code), (3, Some(1)), "{check}");
 }
 

@@ -134,11 +134,15 @@ impl Detector {
         let start = self.sampled_at.checked_sub(self.timeout)?;
         let thread = self.threads.since(start).next();
         let thread = thread.map(|it| Blocked::Thread(it.name.clone()));
-        let offset = self.lagging_offset.since(start).next();
         let write = self.writes.since(start).find(|write| {
             seen.directories[write.directory].pending_since == Some(write.since)
                 && is_online(write.directory)
         })?;
+        // A full request queue also keeps the reported offset from advancing. That matters if no
+        // counter tells a slow disk from a hung one.
+        let is_fresh = seen.process.responded_at >= Some(seen.ago(MAX_AGE));
+        let offset = self.lagging_offset.since(start).next();
+        let offset = offset.filter(|_| is_fresh || write.device_writes.is_some());
         let evidence = Evidence::HungDisk {
             directory: seen.directories[write.directory].path.clone(),
             pending: seen.age(write.since),

@@ -131,17 +131,36 @@ impl Guard {
         seen: &Observation,
         is_healthy: impl Fn(BrokerId) -> bool,
     ) -> Vec<Refusal> {
-        let Some(epoch) = self.epoch() else {
+        let Some(cx) = self.context(seen) else {
             return vec![Refusal::NotArmed];
         };
-        let cx = Context {
+        let mut obstacles = cx.obstacles(fault, is_healthy);
+        if let (Fault::HungDisk, Some(HungDisk { incident, .. })) = (fault, &self.hung_disk)
+            && !incident.is_pausing()
+        {
+            obstacles.extend(incident.check_limits(&cx).err());
+        }
+        obstacles
+    }
+
+    /// The topics that reject `acks=all` writes without this broker, even after a failover.
+    pub fn dependent_topics(&self, seen: &Observation) -> Vec<String> {
+        let membership = self
+            .context(seen)
+            .and_then(|cx| cx.membership_since(Duration::ZERO));
+        membership
+            .map(|it| it.dependent_topics())
+            .unwrap_or_default()
+    }
+
+    fn context<'a>(&'a self, seen: &'a Observation) -> Option<Context<'a>> {
+        Some(Context {
             settings: &self.settings,
             seen,
-            epoch,
+            epoch: self.epoch()?,
             peers: &self.peers,
             majority_at: self.majority_at,
-        };
-        cx.obstacles(fault, is_healthy)
+        })
     }
 
     fn arm(&mut self, seen: &Observation, decision: &mut Decision) {

@@ -48,6 +48,8 @@ pub(crate) struct Incident {
     was_proven: bool,
     was_reset: bool,
     pauses: usize,
+    /// Whether the latest pause stopped the active controller.
+    was_active: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +88,7 @@ impl Incident {
             was_proven: false,
             was_reset: false,
             pauses: 0,
+            was_active: false,
         }
     }
 
@@ -169,6 +172,19 @@ impl Incident {
         }
     }
 
+    /// Checks that the guard may make another attempt for this fault.
+    pub(crate) fn check_limits(&self, cx: &Context<'_>) -> Result<(), Refusal> {
+        if self.is_overridden {
+            Err(Refusal::Overridden)
+        } else if self.report.heartbeats == MAX_HEARTBEATS {
+            Err(Refusal::HeartbeatLimit)
+        } else if cx.settings.is_controller && self.pauses == MAX_VOTER_PAUSES {
+            Err(Refusal::PauseLimit)
+        } else {
+            Ok(())
+        }
+    }
+
     fn fault(&self) -> Fault {
         self.report.evidence.fault()
     }
@@ -192,15 +208,10 @@ impl Incident {
             if is_fenced {
                 return Err(Refusal::Fenced);
             }
-            if cx.settings.is_controller && self.pauses == MAX_VOTER_PAUSES {
-                return Err(Refusal::PauseLimit);
-            }
             // Waiting for the voters' next fetch would make all guards act at the same moment.
             cx.check_quorum(cx.seen.ago(MAX_AGE))?;
         }
-        if self.report.heartbeats == MAX_HEARTBEATS {
-            return Err(Refusal::HeartbeatLimit);
-        }
+        self.check_limits(cx)?;
         cx.check_removal(fault, turn)
     }
 
@@ -214,6 +225,7 @@ impl Incident {
             self.phase = Phase::Reported;
         } else if is_hung {
             self.pauses += 1;
+            self.was_active = cx.seen.quorum.leader == Some(cx.settings.broker);
             self.phase = Phase::Pausing(cx.seen.now);
         } else {
             self.reset(cx.seen.now, decision);
@@ -222,9 +234,11 @@ impl Incident {
 
     /// Checks the rules again on reads from after the pause, which began at `since`.
     fn confirm_pause(&mut self, cx: &Context<'_>, since: Duration, decision: &mut Decision) {
-        // If this node was the active controller, the others must first elect a new one.
         let patience = match cx.settings.is_controller {
-            true => MAX_UNCONFIRMED,
+            // The other voters must first elect a new leader.
+            true if self.was_active => MAX_UNCONFIRMED,
+            // If two guards pause their voters at once, the leader resigns after 3 s.
+            true => 2 * PATIENCE,
             false => PATIENCE,
         };
         let quorum = cx.check_quorum(since);

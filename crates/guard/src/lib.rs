@@ -37,7 +37,7 @@ pub use {
     guard::{Guard, LEASE},
     observation::{
         BlockedThread, Directory, IoSample, Metadata, Observation, PeerResponse, Process,
-        ProcessState, Responsiveness, SendSample,
+        ProcessState, Quorum, Responsiveness, SendSample,
     },
     settings::Settings,
 };

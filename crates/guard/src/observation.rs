@@ -20,8 +20,16 @@ pub struct Observation {
     pub metadata: Option<Metadata>,
     /// The latest response of each broker in [`Decision::peers`](crate::Decision::peers).
     pub peers: BTreeMap<BrokerId, PeerResponse>,
-    /// On a combined node, each voter of the controller quorum, and when it last had all records of
-    /// the active controller.
+    /// The controller quorum, which is observed only on a combined node.
+    pub quorum: Quorum,
+}
+
+/// The controller quorum, as the active controller describes it.
+#[derive(Clone, Debug, Default)]
+pub struct Quorum {
+    /// The active controller.
+    pub leader: Option<BrokerId>,
+    /// Each voter, and when it last had all of the leader's records.
     pub voters: BTreeMap<BrokerId, Option<Duration>>,
 }
 
@@ -151,10 +159,10 @@ impl Observation {
 
     /// When a majority of the voters that does not include `node` was last caught up.
     pub(crate) fn majority_without(&self, node: BrokerId) -> Option<Duration> {
-        let others = self.voters.iter().filter(|(id, _)| **id != node);
+        let others = self.quorum.voters.iter().filter(|(id, _)| **id != node);
         let mut times = Vec::from_iter(others.filter_map(|(_, time)| *time));
         times.sort_unstable();
-        times.into_iter().nth_back(self.voters.len() / 2)
+        times.into_iter().nth_back(self.quorum.voters.len() / 2)
     }
 
     /// The time that has passed since `time`.

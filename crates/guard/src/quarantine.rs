@@ -9,12 +9,12 @@ use std::time::Duration;
 use klamm_protocol::Offset;
 
 use crate::context::Context;
-use crate::{Decision, Observation};
+use crate::{Decision, Observation, Responsiveness};
 
 /// How long a heartbeat that does not show in the metadata may still take effect.
 const MAX_IN_FLIGHT: Duration = Duration::from_secs(3);
-/// How long the resets outlast the fault at most. The proof may never arrive, for example if the
-/// metadata log has no later record or the broker rejects the probe.
+/// How long the resets continue without a sign that they are needed. The proof may never arrive,
+/// for example if the metadata log has no later record or the broker rejects the probe.
 const MAX_UNPROVEN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -22,8 +22,8 @@ pub(crate) struct Quarantine {
     /// When the guard sent a heartbeat that has not taken effect yet.
     heartbeat_at: Option<Duration>,
     fencing: Option<Fencing>,
-    /// When a fault was last in progress.
-    fault_at: Duration,
+    /// When the broker last had a fault, or reported stale metadata.
+    needed_at: Duration,
 }
 
 /// A fencing that the broker is not known to have applied.
@@ -51,10 +51,12 @@ impl Quarantine {
                 reached: None,
             });
         }
-        if decision.fault.is_some() {
-            self.fault_at = seen.now;
+        let is_stale = seen.process.probe != Responsiveness::Rejected
+            && cx.peers.is_behind(seen.process.metadata_offset);
+        if decision.fault.is_some() || is_stale {
+            self.needed_at = seen.now;
         }
-        let is_overdue = seen.age(self.fault_at) > MAX_UNPROVEN;
+        let is_overdue = seen.age(self.needed_at) > MAX_UNPROVEN;
         self.fencing
             .take_if(|it| is_overdue || !it.is_pending(seen));
         decision.read_metadata |= self.heartbeat_at.is_some();

@@ -50,8 +50,7 @@ impl Membership<'_> {
     pub(crate) fn freeze_objections(&self, is_healthy: impl Fn(BrokerId) -> bool) -> Vec<Refusal> {
         self.shortfalls(|partition, min_isr| {
             let healthy = self.count(partition.isr(), &is_healthy);
-            let counts =
-                self.is_replicating(partition) && !has_every_other_replica(partition, healthy);
+            let counts = self.is_replicating(partition) && !self.is_exempt(partition, healthy);
             counts.then_some((healthy, min_isr))
         })
     }
@@ -77,7 +76,7 @@ impl Membership<'_> {
             let works = self.is_in(partition, working);
             let blocks_replication = !works && partition.leader() == self.broker.id;
             let healthy = match self.count(partition.isr(), &is_healthy) {
-                in_sync if !works && has_every_other_replica(partition, in_sync) => return None,
+                in_sync if !works && self.is_exempt(partition, in_sync) => return None,
                 1.. if blocks_replication && is_lasting => {
                     self.count(partition.replicas(), &is_healthy)
                 }
@@ -120,6 +119,15 @@ impl Membership<'_> {
         refusals
     }
 
+    /// The topics whose min ISR needs every replica, including the broker's.
+    pub(crate) fn dependent_topics(&self) -> Vec<String> {
+        let min_isr = self.min_isr();
+        self.first_of_each_topic(|topic, _, partition| {
+            let is_dependent = min_isr(topic, partition) == partition.replicas().len();
+            is_dependent.then(|| topic.name().to_string())
+        })
+    }
+
     /// Checks that the broker has registered no log directory beyond those that the guard probes.
     pub(crate) fn check_probed(&self, directories: &[Directory]) -> Result<(), Refusal> {
         let probed = directories.iter().filter(|it| self.is_online(it)).count();
@@ -160,18 +168,9 @@ impl Membership<'_> {
         &self,
         assess: impl Fn(&Partition, usize) -> Option<(usize, usize)>,
     ) -> Vec<Refusal> {
-        let (brokers, configs) = (self.image.cluster().brokers(), self.image.configs());
-        // An invalid value requires every replica.
-        let parse = |value: &str| value.trim().parse().unwrap_or(usize::MAX);
-        // Any broker may become the leader, and each can have its own default.
-        let defaults = brokers.map(|it| configs.node_value(it.id, MIN_ISR));
-        let defaults = defaults.map(|value| value.map_or(self.settings.min_isr, parse));
-        let default = defaults.max().unwrap_or(self.settings.min_isr);
+        let min_isr = self.min_isr();
         self.first_of_each_topic(|topic, index, partition| {
-            let configured = configs.value(&ConfigResource::topic(topic.name()), MIN_ISR);
-            let configured = configured.map_or(default, parse);
-            let min_isr = configured.min(partition.replicas().len()).max(1);
-            let (healthy, needed) = assess(partition, min_isr)?;
+            let (healthy, needed) = assess(partition, min_isr(topic, partition))?;
             (healthy < needed).then(|| Refusal::MinIsr {
                 partition: name(topic, index),
                 healthy,
@@ -180,27 +179,52 @@ impl Membership<'_> {
         })
     }
 
-    /// Passes the broker's partitions to `refuse`, and keeps one refusal for each topic.
-    fn first_of_each_topic(
+    /// Returns a function that computes a partition's effective min ISR.
+    fn min_isr(&self) -> impl Fn(&Topic, &Partition) -> usize {
+        let (brokers, configs) = (self.image.cluster().brokers(), self.image.configs());
+        // An invalid value requires every replica.
+        let parse = |value: &str| value.trim().parse().unwrap_or(usize::MAX);
+        // Any broker may become the leader, and each can have its own default.
+        let defaults = brokers.map(|it| configs.node_value(it.id, MIN_ISR));
+        let defaults = defaults.map(|value| value.map_or(self.settings.min_isr, parse));
+        let default = defaults.max().unwrap_or(self.settings.min_isr);
+        move |topic, partition| {
+            let configured = configs.value(&ConfigResource::topic(topic.name()), MIN_ISR);
+            let configured = configured.map_or(default, parse);
+            configured.min(partition.replicas().len()).max(1)
+        }
+    }
+
+    /// Passes the broker's partitions to `select`, and keeps one result for each topic.
+    fn first_of_each_topic<T>(
         &self,
-        refuse: impl Fn(&Topic, PartitionIndex, &Partition) -> Option<Refusal>,
-    ) -> Vec<Refusal> {
-        let (topics, mut refusals) = (self.image.topics(), BTreeMap::new());
+        select: impl Fn(&Topic, PartitionIndex, &Partition) -> Option<T>,
+    ) -> Vec<T> {
+        let (topics, mut results) = (self.image.topics(), BTreeMap::new());
         for (place, partition) in topics.of_broker(self.broker.id) {
             if let Some(topic) = topics.by_id(place.topic)
-                && let Entry::Vacant(entry) = refusals.entry(topic.name())
-                && let Some(refusal) = refuse(topic, place.index, partition)
+                && let Entry::Vacant(entry) = results.entry(topic.name())
+                && let Some(result) = select(topic, place.index, partition)
             {
-                entry.insert(refusal);
+                entry.insert(result);
             }
         }
-        refusals.into_values().collect()
+        results.into_values().collect()
     }
 
     /// Whether the broker is in the ISR of a replicated partition. A single replica that has failed
     /// is unavailable whether or not the guard acts.
     fn is_replicating(&self, partition: &Partition) -> bool {
         partition.replicas().len() > 1 && partition.isr().contains(&self.broker.id)
+    }
+
+    /// Whether the min ISR may be ignored, because all replicas but the failed one are `in_sync`.
+    ///
+    /// A partition that needs every replica stops taking `acks=all` writes anyway, at the latest
+    /// when the page cache no longer absorbs them. It must not hold up the other partitions. Only
+    /// the ELR keeps the fenced replica electable, in case the others lose their unflushed records.
+    fn is_exempt(&self, partition: &Partition, in_sync: usize) -> bool {
+        in_sync + 1 == partition.replicas().len() && self.image.features().elr_enabled()
     }
 
     /// The number of healthy peers among `brokers`.
@@ -263,12 +287,6 @@ impl PeerHealth {
         let offsets = offset.zip(self.offsets.front());
         offsets.is_some_and(|(offset, (_, required))| offset < *required)
     }
-}
-
-/// Whether all replicas but the failed one are `in_sync`. If the min ISR needs the failed one too,
-/// the partition cannot take `acks=all` writes either way, so it must not hold up the others.
-fn has_every_other_replica(partition: &Partition, in_sync: usize) -> bool {
-    in_sync + 1 == partition.replicas().len()
 }
 
 fn name(topic: &Topic, index: PartitionIndex) -> String {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use klamm_metadata::{Image, Record};
 use klamm_protocol::Uuid;
-use klamm_protocol::data::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
+use klamm_protocol::data::metadata::{
+    FeatureLevelRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+};
 
 use crate::secs;
 
@@ -17,6 +19,7 @@ pub(crate) struct Controller {
     pub(crate) partitions: Vec<Partition>,
     pub(crate) down_until: Duration,
     pub(crate) epoch: i32,
+    pub(crate) has_elr: bool,
     image: Option<(Vec<Record>, Arc<Image>)>,
 }
 
@@ -54,6 +57,7 @@ impl Controller {
             partitions: Vec::new(),
             down_until: Duration::ZERO,
             epoch: 1,
+            has_elr: true,
             image: None,
         }
     }
@@ -140,6 +144,11 @@ impl Controller {
                 ..Default::default()
             })
         });
-        brokers.chain([topic]).chain(partitions).collect()
+        let elr = Record::from(FeatureLevelRecord {
+            name: "eligible.leader.replicas.version".into(),
+            feature_level: self.has_elr.into(),
+            ..Default::default()
+        });
+        brokers.chain([elr, topic]).chain(partitions).collect()
     }
 }

@@ -190,6 +190,7 @@ fn paused_active_controller_waits_for_its_successor() {
         let mut world = combined(3);
         world.shares_metadata_disk = false;
         world.hosts[0].hung_until = [NEVER; 2];
+        world.hosts[0].seen.quorum.leader = Some(world.hosts[0].settings.broker);
         while world.now < secs(60) {
             let was_paused = world.hosts[0].decision.pause;
             world.run(ms(50));
@@ -198,6 +199,7 @@ fn paused_active_controller_waits_for_its_successor() {
             }
         }
         assert_eq!(world.actions(0), expected);
+        assert_eq!(obstacles(&world)[2] == [Refusal::PauseLimit], election > 5);
     }
 }
 
@@ -257,6 +259,19 @@ fn topic_that_needs_every_replica_does_not_veto_a_failover() {
         world.run(secs(6));
         assert_eq!(world.is_fenced(0), fails_over, "{fault:?} {directory}");
     }
+}
+
+#[test]
+fn topic_that_needs_every_replica_vetoes_without_elr() {
+    let mut world = cluster(|_| {});
+    world.controller.has_elr = false;
+    world.controller.add_partition(&[0, 1], 0);
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.run(secs(6));
+    assert_eq!(world.refusals(0), [min_isr("t-3", 1, 2)]);
+    assert_eq!(obstacles(&world)[1], [min_isr("t-3", 1, 2)]);
+    let host = &world.hosts[0];
+    assert_eq!(host.guard.dependent_topics(&host.seen), ["t"]);
 }
 
 #[test]
@@ -368,16 +383,16 @@ fn connection_resets_continue_until_the_broker_applies_its_fencing_record() {
 
 #[test]
 fn resets_without_proof_end_30_s_after_the_fault() {
-    let hindrances: [fn(&mut World); 3] = [
+    let hindrances: [fn(&mut World); 2] = [
         |world| world.controller.fail(world.now, secs(60)),
         |world| world.hosts[0].rejects_probe_until = NEVER,
-        |_| {},
     ];
     for hinder in hindrances {
         let mut world = paused(|_| {});
         world.run(secs(40));
         world.hosts[0].hung_until[0] = world.now;
         world.hosts[0].metadata_stalled_until = NEVER;
+        world.hosts[0].appended_at = world.now;
         hinder(&mut world);
         world.run(secs(29));
         assert!(world.hosts[0].decision.reset);
@@ -387,14 +402,14 @@ fn resets_without_proof_end_30_s_after_the_fault() {
 }
 
 #[test]
-fn frozen_broker_with_stale_metadata_is_fenced() {
+fn frozen_broker_with_stale_metadata_stays_reset() {
     let mut world = cluster(|_| {});
     world.hosts[0].metadata_stalled_until = NEVER;
     world.run(secs(5));
     world.hosts[0].frozen_until = world.now + secs(6);
-    world.run(secs(37));
+    world.run(secs(60));
     assert_eq!(world.actions(0), [Action::Reset, Action::Fence]);
-    assert!(!world.hosts[0].decision.reset);
+    assert!(world.hosts[0].decision.reset);
 }
 
 #[test]

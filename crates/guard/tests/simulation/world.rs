@@ -275,7 +275,7 @@ impl World {
                     seen.metadata.get_or_insert(metadata);
                 }
                 Message::Peer(peer, response) => _ = seen.peers.insert(peer, response),
-                Message::Voter(voter, at) => _ = seen.voters.insert(voter, Some(at)),
+                Message::Voter(voter, at) => _ = seen.quorum.voters.insert(voter, Some(at)),
                 Message::Fence(epoch) => {
                     if has_controller && self.controller.brokers[id].epoch == epoch {
                         self.controller.brokers[id].heard_at = now;

@@ -39,6 +39,8 @@ pub(super) struct Broker {
     exit: AsyncFd<OwnedFd>,
     guard: Guard,
     pub(super) setup: Setup,
+    /// Whether the process's exit would kill the guard.
+    pub(super) sustains_namespace: bool,
     /// The latest observation.
     seen: Observation,
     /// Whether a fault is in progress, or the guard waits for a read.
@@ -76,6 +78,7 @@ impl Broker {
             exit,
             guard: Guard::new(settings, now()),
             setup: Setup::new(config, &process),
+            sustains_namespace: process.sustains_namespace(),
             seen: Observation::default(),
             is_alert: false,
             sends: Job::IDLE,
@@ -112,6 +115,10 @@ impl Broker {
         is_reachable: impl Fn(BrokerId) -> bool,
     ) -> Vec<Refusal> {
         self.guard.obstacles(fault, &self.seen, is_reachable)
+    }
+
+    pub(super) fn dependent_topics(&self) -> Vec<String> {
+        self.guard.dependent_topics(&self.seen)
     }
 
     /// The number of connections that were reset since the previous call.
@@ -181,7 +188,7 @@ impl Broker {
             directories: disks.iter().map(Disk::observe).collect(),
             metadata,
             peers: peers.collect(),
-            voters: controllers.voters(),
+            quorum: controllers.quorum(),
         };
     }
 

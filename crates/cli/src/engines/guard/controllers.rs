@@ -6,7 +6,7 @@ mod voters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_guard::Metadata;
+use klamm_guard::{Metadata, Quorum};
 use klamm_metadata::BrokerEpoch;
 use klamm_net::{SecureConnector, ServerAddress, TcpConnector};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::replica::Replica;
-use self::voters::Voters;
 use super::config::Credentials;
 use super::probe::connection_options;
 use super::tasks::{Task, now};
@@ -53,7 +52,7 @@ struct State {
     metadata: Option<Metadata>,
     /// The controller that served the metadata.
     active: Option<ServerAddress>,
-    voters: Voters,
+    quorum: Quorum,
     /// When a DescribeQuorum request was denied, unless a later one succeeded.
     denied_at: Option<Duration>,
     /// The latest error from each controller.
@@ -135,9 +134,9 @@ impl Controllers {
         self.task.state.borrow().metadata.clone()
     }
 
-    /// The voters of the quorum. Only the guard of a combined node requests them.
-    pub(super) fn voters(&self) -> Voters {
-        self.task.state.borrow().voters.clone()
+    /// Only the guard of a combined node describes the quorum.
+    pub(super) fn quorum(&self) -> Quorum {
+        self.task.state.borrow().quorum.clone()
     }
 
     /// Whether the broker's principal may not describe the quorum.
@@ -161,6 +160,7 @@ impl Controllers {
         };
         let is_live = |at: &Option<Duration>| at.is_some_and(|at| now() < at + TIMEOUT);
         let others = state
+            .quorum
             .voters
             .iter()
             .filter(|(id, at)| **id != node.id && is_live(at));
@@ -295,7 +295,7 @@ impl Follower {
             return Ok(());
         }
         match voters::describe(session).await {
-            Ok(voters) => state.send_modify(|it| (it.voters, it.denied_at) = (voters, None)),
+            Ok(quorum) => state.send_modify(|it| (it.quorum, it.denied_at) = (quorum, None)),
             Err(FetchError::Server(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)) => {
                 state.send_modify(|it| it.denied_at = Some(now()));
             }

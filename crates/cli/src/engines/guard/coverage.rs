@@ -36,7 +36,7 @@ pub(super) fn assess(driver: &Driver) -> Coverage {
 fn on_host(driver: &Driver, fault: Fault) -> Vec<String> {
     let (broker, node) = (driver.broker.as_ref(), &driver.config.broker.node);
     let mut obstacles = Vec::new();
-    if fault == Fault::Exit && broker.is_some_and(|it| it.process().sustains_namespace()) {
+    if fault == Fault::Exit && broker.is_some_and(|it| it.sustains_namespace) {
         let text = "the broker's exit would end its PID namespace, and kill the guard; \
                     share a PID namespace that outlives the broker";
         obstacles.push(text.to_owned());
@@ -89,7 +89,7 @@ fn in_network(driver: &Driver, broker: &Broker, fault: Fault) -> Vec<String> {
     {
         errors.extend(brokers.iter().map(|(id, it)| format!("broker {id}: {it}")));
     }
-    let describe = |error| format!("failed to connect to {error}; {CHECK_CONNECTION}");
+    let describe = |error| format!("failed to probe {error}; {CHECK_CONNECTION}");
     errors.into_iter().map(describe).collect()
 }
 
@@ -99,10 +99,17 @@ fn remedy(driver: &Driver, fault: Fault, refusal: &Refusal) -> Option<&'static s
         .controllers
         .as_ref()
         .is_some_and(Controllers::is_denied);
+    let has_elr = driver
+        .check_metadata()
+        .is_ok_and(|it| it.image.features().elr_enabled());
     Some(match refusal {
         Refusal::MinIsr { .. } if fault == Fault::HungDisk && driver.disks.len() > 1 => {
             "a pause stops all log directories, so the topic needs more in-sync replicas than its \
              min.insync.replicas"
+        }
+        Refusal::MinIsr { .. } if fault != Fault::Exit && !has_elr => {
+            "bring its other replicas back in sync; if they all are, add a replica or enable \
+             eligible.leader.replicas.version"
         }
         Refusal::MinIsr { .. } | Refusal::UncleanElection(_) => {
             "bring its other replicas back in sync"

@@ -57,6 +57,8 @@ pub(super) struct Identity {
     pub(super) cluster_id: String,
     node_id: i32,
     directory_id: Option<String>,
+    /// The device number of the file system.
+    device: u64,
     /// The process that holds the lock, or 0 if it is in another PID namespace.
     holder: Option<i32>,
 }
@@ -68,8 +70,8 @@ struct State {
     pending_since: Option<Duration>,
     /// The latest probe's duration, or its error.
     write: Option<Result<Duration, String>>,
-    /// The number of the block device that counts the probe's writes, if there is one.
-    device: Option<u64>,
+    /// Whether a probe has completed that no block device counted.
+    is_uncounted: bool,
 }
 
 /// Writes the probe file, in the child process.
@@ -77,7 +79,7 @@ struct State {
 struct Writer {
     count: u64,
     /// As in [`State`].
-    device: Option<u64>,
+    is_uncounted: bool,
 }
 
 /// Runs the child process. For each byte from the guard, it sends two lines of JSON: the
@@ -94,7 +96,7 @@ pub(crate) fn serve_probes(directory: &Path) -> io::Result<()> {
             false => {
                 // The next broker may find another disk mounted here.
                 writer = Writer::default();
-                Ok(None)
+                Ok(false)
             }
         };
         send(&socket, &written)?;
@@ -139,7 +141,10 @@ impl Disk {
     }
 
     pub(super) fn device(&self) -> Option<u64> {
-        self.task.state.borrow().device
+        let is_uncounted = self.task.state.borrow().is_uncounted;
+        self.identity()
+            .map(|it| it.device)
+            .filter(|_| !is_uncounted)
     }
 
     /// The process that holds the directory's lock, if a probe since `time` has reported.
@@ -191,9 +196,9 @@ impl Disk {
 }
 
 impl Writer {
-    /// Makes one synced write, and returns the device. Some devices count no writes, such as
+    /// Makes one synced write, and returns `is_uncounted`. Some devices count no writes, such as
     /// multipath NVMe on older kernels, and would always look idle.
-    fn probe(&mut self, directory: &Path) -> io::Result<Option<u64>> {
+    fn probe(&mut self, directory: &Path) -> io::Result<bool> {
         let file = open(directory)?;
         let offset = self.count * STRIDE % SLOTS * SLOT_BYTES;
         // A partial page would have to be read first.
@@ -210,13 +215,12 @@ impl Writer {
             if before != [None] && device_writes(&[device])? == before {
                 std::thread::sleep(COUNTER_DELAY);
             }
-            let is_counted = device_writes(&[device])? != before;
-            self.device = device.filter(|_| is_counted);
+            self.is_uncounted = device_writes(&[device])? == before;
         } else {
             write()?;
         }
         self.count += 1;
-        Ok(self.device)
+        Ok(self.is_uncounted)
     }
 }
 
@@ -240,7 +244,7 @@ async fn probe(
                 id => Err(format!("the directory belongs to node {id}, not to {node}")),
             });
             state.send_modify(|state| state.identity = Some((since, identity)));
-            receive::<Result<Option<u64>, String>>(&mut socket).await
+            receive::<Result<bool, String>>(&mut socket).await
         });
         let written = match timeout(SLOW, &mut round).await {
             Ok(written) => written?,
@@ -254,7 +258,7 @@ async fn probe(
         };
         state.send_modify(|state| {
             state.pending_since = None;
-            state.device = *written.as_ref().unwrap_or(&state.device);
+            state.is_uncounted = *written.as_ref().unwrap_or(&state.is_uncounted);
             state.write = Some(written.map(|_| now() - since));
         });
         sleep(INTERVAL).await;
@@ -284,6 +288,7 @@ fn identify(directory: &Path) -> io::Result<Identity> {
         cluster_id: meta.cluster_id,
         node_id: meta.node_id.0,
         directory_id: meta.directory_id.map(|id| id.to_string()),
+        device: fs::metadata(directory)?.dev(),
         holder: holder.map(|lock| Pid::as_raw(lock.pid)),
     })
 }

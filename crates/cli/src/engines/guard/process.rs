@@ -14,15 +14,18 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 /// request handlers, network threads and replica fetchers, and klamm's.
 const REQUEST_THREADS: [&str; 3] = ["data-plane-", "ReplicaFetcher", "klamm-broker"];
 /// Programs that start a container's main process, and exit when it does.
-const WRAPPERS: [&str; 10] = [
+const WRAPPERS: [&str; 13] = [
+    "ash",
     "bash",
     "catatonit",
+    "dash",
     "docker-init",
     "dumb-init",
     "podman-init",
     "runuser",
     "sh",
     "su",
+    "sudo",
     "tini",
     "tini-static",
 ];
@@ -78,7 +81,12 @@ impl Process {
     /// in between. When PID 1 exits, the kernel kills every other process in the namespace.
     pub(super) fn sustains_namespace(&self) -> bool {
         let stat = |pid: i32| read::<Stat>(format!("/proc/{pid}/stat")).ok();
-        let is_wrapper = |it: &Stat| WRAPPERS.contains(&&*it.comm) || it.comm.ends_with(".sh");
+        // A shell that runs a script has the script's name, so only its command line shows it.
+        let is_wrapper = |it: &Stat| {
+            let line = fs::read_to_string(format!("/proc/{}/cmdline", it.pid)).unwrap_or_default();
+            let program = Path::new(line.split('\0').next().unwrap_or_default());
+            WRAPPERS.iter().any(|name| program.ends_with(name))
+        };
         let parent = |child: &Stat| stat(child.ppid).filter(is_wrapper);
         std::iter::successors(stat(self.pid), parent).any(|it| it.pid == 1)
     }

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_net::{Connection, SecureConnector, ServerAddress, TcpConnector};
-use klamm_protocol::BrokerId;
+use klamm_net::{SecureConnector, ServerAddress, TcpConnector};
+use klamm_protocol::{BrokerId, Offset};
 use klamm_security::ClientSecurity;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::Instant;
+use tokio::time::timeout;
 
 use super::config::{Config, Credentials, DynamicStores};
 use super::controllers::Controllers;
-use super::probe::{connection_options, peer_address};
+use super::probe::{self, ProbeState, connection_options, peer_address};
 use super::tasks::{Task, now};
 use crate::connect::metadata_log::{FetchError, Session};
 
@@ -85,7 +85,8 @@ impl Rehearsals {
         };
         if self.running.is_none() && (plan != self.plan || now() > self.began_at + interval) {
             (self.plan, self.began_at) = (plan.clone(), now());
-            let rehearsal = plan.run(Arc::clone(config), credentials.clone());
+            let offset = controllers.metadata().and_then(|it| it.offset);
+            let rehearsal = plan.run(Arc::clone(config), credentials.clone(), offset);
             self.running = Some(Task::spawn(None, |result| async move {
                 result.send_replace(Some(rehearsal.await));
             }));
@@ -107,14 +108,19 @@ impl Plan {
         })
     }
 
-    async fn run(self, config: Arc<Config>, credentials: watch::Sender<Credentials>) -> Failures {
+    async fn run(
+        self,
+        config: Arc<Config>,
+        credentials: watch::Sender<Credentials>,
+        offset: Option<Offset>,
+    ) -> Failures {
         if let Ok(current) = spawn_blocking(move || config.credentials(&self.stores)).await {
             credentials.send_replace(current);
         }
         let (mut brokers, mut controllers) = (JoinSet::new(), JoinSet::new());
         for (id, server) in self.brokers {
-            let login = credentials.borrow().to_brokers.clone();
-            brokers.spawn(async move { Some((id, try_broker(server, login).await.err()?)) });
+            let attempt = try_broker(server, credentials.subscribe(), offset);
+            brokers.spawn(async move { Some((id, attempt.await.err()?)) });
         }
         for server in self.controllers {
             let login = credentials.borrow().to_controllers.clone();
@@ -130,12 +136,29 @@ impl Plan {
     }
 }
 
-async fn try_broker(server: Option<ServerAddress>, login: ClientSecurity) -> Result<(), String> {
+/// During a fault, a peer counts only if it keeps up with the metadata log.
+async fn try_broker(
+    server: Option<ServerAddress>,
+    credentials: watch::Receiver<Credentials>,
+    offset: Option<Offset>,
+) -> Result<(), String> {
     let server = server.ok_or("it has not registered the inter-broker listener")?;
-    let connector = SecureConnector::new(TcpConnector::default(), login);
-    let (options, deadline) = (connection_options(), Instant::now() + TIMEOUT);
-    let opened = Connection::open_negotiated(&connector, &server, &options, deadline).await;
-    opened.map(drop).map_err(|error| error.to_string())
+    let mut probe = probe::peer(server, credentials);
+    let is_current = |state: &ProbeState| {
+        let reported = state.response.map(|(_, it)| it.metadata_offset);
+        reported.is_some_and(|it| it.is_none() || it >= offset)
+    };
+    let settled = probe
+        .state
+        .wait_for(|it| is_current(it) || it.error.is_some());
+    drop(timeout(TIMEOUT, settled).await);
+    let state = probe.state.borrow();
+    match (&state.error, state.response) {
+        _ if is_current(&state) => Ok(()),
+        (Some(error), _) => Err(error.clone()),
+        (None, Some(_)) => Err("it is behind in the metadata log".to_owned()),
+        (None, None) => Err(format!("no response within {TIMEOUT:?}")),
+    }
 }
 
 /// A fetch needs the same ACL as a heartbeat.

@@ -1,8 +1,8 @@
 //! Asks the active controller which voters keep up with it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_guard::Quorum;
 use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, ReplicaState, RequestPartitionData, RequestTopicData,
 };
@@ -12,10 +12,7 @@ use klamm_raft::METADATA_TOPIC;
 use crate::connect::metadata_log::{FetchError, Session};
 use crate::engines::guard::tasks::now;
 
-/// When each voter was last caught up, on the guard's clock.
-pub(in crate::engines::guard) type Voters = BTreeMap<BrokerId, Option<Duration>>;
-
-pub(super) async fn describe(session: &Session) -> Result<Voters, FetchError> {
+pub(super) async fn describe(session: &Session) -> Result<Quorum, FetchError> {
     let request = DescribeQuorumRequest {
         topics: vec![RequestTopicData {
             topic_name: METADATA_TOPIC.into(),
@@ -40,7 +37,10 @@ pub(super) async fn describe(session: &Session) -> Result<Voters, FetchError> {
         let age = leader_time.checked_sub(voter.last_caught_up_timestamp.try_into().ok()?)?;
         sent_at.checked_sub(Duration::from_millis(age))
     };
-    Ok(voters
-        .map(|it| (BrokerId(it.replica_id), caught_up_at(it)))
-        .collect())
+    Ok(Quorum {
+        leader: Some(BrokerId(quorum.leader_id)),
+        voters: voters
+            .map(|it| (BrokerId(it.replica_id), caught_up_at(it)))
+            .collect(),
+    })
 }
