@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use klamm_harness::{KeyStores, Wire};
 
 use crate::admin::{Admin, BROKER, TOPIC};
-use crate::clients::{Client, Clients, Library, now};
+use crate::clients::{Client, Clients, Library, PERIOD_MS, now};
 use crate::cluster::address;
 use crate::failover::{FAULT_LIMIT, assert_handled};
 use crate::faults::Fault::{self, HungDevice, Kill, Sigstop};
-use crate::guards::{self, Placement};
+use crate::guards::{self, PAUSE, Placement};
 use crate::outcome::Outcome;
 use crate::sandbox::{self, host};
 use crate::testbed::{ASSIGNMENT, Fixture, JAVA, LIBRDKAFKA, Mode, Testbed};
@@ -170,9 +170,10 @@ fn wait_for_report(testbed: &mut Testbed, fault: &str, is_covered: bool) {
 }
 
 fn trial(testbed: &mut Testbed, mode: Mode, fault: Fault) -> Outcome {
-    let mut new_topic = None;
+    let (mut new_topic, mut injected_at) = (None, 0);
     let mut outcome = testbed.trial(mode, |testbed| {
         testbed.inject(fault, &[testbed.victim]);
+        injected_at = now();
         if fault == HungDevice {
             new_topic = write_to_new_topic(testbed);
             println!("    every partition of a new topic took writes after {new_topic:.1?}");
@@ -187,6 +188,17 @@ fn trial(testbed: &mut Testbed, mode: Mode, fault: Fault) -> Outcome {
         );
     });
     outcome.new_topic = new_topic.map(|it| it.as_millis() as i64);
+    // A broker that writes to the page cache serves until its pause. Like a crash, that can lose
+    // the last `acks=1` records before it.
+    if let Some(line) = outcome.guard_log.iter().find(|it| it.contains(PAUSE)) {
+        let time = line.split(' ').nth(2).unwrap();
+        let time = sandbox::run(&format!("date --date={time} +%s%3N"));
+        let paused = time.trim().parse::<i64>().unwrap() - injected_at;
+        let in_flight = paused - PERIOD_MS as i64..=paused;
+        outcome
+            .lost_with_acks_1
+            .retain(|it| !in_flight.contains(it));
+    }
     outcome
 }
 
