@@ -135,6 +135,8 @@ pub(crate) fn rotated_certificate(testbed: &mut Testbed) {
         for id in cluster.brokers() {
             Admin(Wire::connect(&address(id))).configure(BROKER, &id.to_string(), &key, &path);
             cluster.wait("the new store", |it| it.log(id).contains(&path));
+            // After a restart, the replica fetchers use the file's stores.
+            cluster.node(id).set_property(&key, &path);
         }
     }
     cluster.stores = Some(old);
