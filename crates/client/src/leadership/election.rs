@@ -227,15 +227,20 @@ impl PacedWork for Election<'_> {
         self.election_type == ElectionType::Preferred && find(&view.cluster, id).is_none_or(moves)
     }
 
-    async fn apply_paced(
+    async fn apply_paced<'c>(
         &mut self,
-        wave: &[&TopicPartition],
+        wave: &[&'c TopicPartition],
         pacer: &mut Pacer<impl FnMut(Event)>,
-    ) -> Result<(), LeadershipError> {
-        let wave = self.without_faulty_winners(wave)?;
+    ) -> Result<Vec<&'c TopicPartition>, LeadershipError> {
+        let partitions = self.without_faulty_winners(wave)?;
         let view = self.view.as_mut().expect("a paced run reads the view");
-        pacer
-            .elect(self.admin, view, wave, &mut self.outcomes)
-            .await
+        let open = pacer
+            .elect(self.admin, view, partitions, &mut self.outcomes)
+            .await?;
+        Ok(wave
+            .iter()
+            .copied()
+            .filter(|id| open.contains(id))
+            .collect())
     }
 }

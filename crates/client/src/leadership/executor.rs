@@ -471,32 +471,32 @@ impl PacedWork for Executor<'_> {
             && partition.is_some_and(|it| has_working_leader(&self.view, it))
     }
 
-    async fn apply_paced(
+    async fn apply_paced<'c>(
         &mut self,
-        wave: &[&Move],
+        wave: &[&'c Move],
         pacer: &mut Pacer<impl FnMut(Event)>,
-    ) -> Result<(), LeadershipError> {
-        for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
-            let elections = self.reorder(batch).await?;
-            // The pacer finds the new preferred leaders in the view.
-            self.confirm(batch, &BTreeSet::new()).await?;
-            let mut open = batch.to_vec();
-            open.retain(|it| elections.contains(&id(it)) && self.next_change(it).is_some());
-            let partitions = Vec::from_iter(open.iter().copied().map(id));
-            for id in &partitions {
-                // Until its turn, a partition is pending rather than unknown.
-                self.requested.remove(id);
-            }
-            let (view, outcomes) = (&mut self.view, &mut self.requested);
-            pacer.elect(self.admin, view, partitions, outcomes).await?;
-            // Only the metadata can confirm the leaders that could not be probed.
-            open.retain(|change| {
-                self.requested.get(&id(change)) == Some(&Outcome::Changed)
-                    && self.step(change) != Step::Done
-            });
-            self.confirm(&open, &elections).await?;
+    ) -> Result<Vec<&'c Move>, LeadershipError> {
+        let elections = self.reorder(wave).await?;
+        // The pacer finds the new preferred leaders in the view.
+        self.confirm(wave, &BTreeSet::new()).await?;
+        let mut wave = wave.to_vec();
+        wave.retain(|it| elections.contains(&id(it)) && self.next_change(it).is_some());
+        let partitions = Vec::from_iter(wave.iter().copied().map(id));
+        for id in &partitions {
+            // Until its turn, a partition is pending rather than unknown.
+            self.requested.remove(id);
         }
-        Ok(())
+        let (view, outcomes) = (&mut self.view, &mut self.requested);
+        let open = pacer.elect(self.admin, view, partitions, outcomes).await?;
+        // Only the metadata can confirm the leaders that could not be probed.
+        let mut unprobed = wave.clone();
+        unprobed.retain(|change| {
+            self.requested.get(&id(change)) == Some(&Outcome::Changed)
+                && self.step(change) != Step::Done
+        });
+        self.confirm(&unprobed, &elections).await?;
+        wave.retain(|change| open.contains(&id(change)));
+        Ok(wave)
     }
 }
 

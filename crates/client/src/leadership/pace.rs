@@ -8,7 +8,7 @@
 //!
 //! Rounds are grouped into waves, which share one read of the cluster. A plan reorders the replicas
 //! of a whole wave just after that read, because a replica list that was sent later could revert
-//! another tool's reassignment. An election is harmless if the view is outdated.
+//! another tool's reassignment. A wave ends early if a round shows that the view is outdated.
 
 mod probe;
 
@@ -19,8 +19,9 @@ use std::time::Duration;
 use klamm_plan::{BrokerStatus, Partition, Unverified, View};
 use tokio::time::{Instant, sleep};
 
-use self::probe::{Probe, probe_leaders};
+use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use super::execute::{HealthCheck, Outcome, Stage, Work, elect, find};
+use super::view::evidence_timeout;
 use super::{Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, TopicPartition};
 
@@ -31,17 +32,21 @@ const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
 /// The additional pause after a round with a leader that cannot be probed.
 const UNVERIFIED_GAP: Duration = Duration::from_millis(100);
 
+/// The maximum number of elections between two reads, however slow those are.
+const MAX_WAVE: usize = 1_000;
+
 /// Changes that [`run_paced`] can make.
 pub(super) trait PacedWork: Work {
     /// Whether the last view shows that `change` replaces a working leader.
     fn must_wait(&self, change: &Self::Change) -> bool;
 
-    /// Like [`Work::apply`], but elects through `pacer`.
-    async fn apply_paced(
+    /// Like [`Work::apply`], but elects through `pacer`. Returns the changes that are still open
+    /// because the wave ended early.
+    async fn apply_paced<'c>(
         &mut self,
-        wave: &[&Self::Change],
+        wave: &[&'c Self::Change],
         pacer: &mut Pacer<impl FnMut(Event)>,
-    ) -> Result<(), LeadershipError>;
+    ) -> Result<Vec<&'c Self::Change>, LeadershipError>;
 }
 
 /// Like [`run_waves`](super::execute::run_waves), but paces the changes that replace a working
@@ -55,26 +60,32 @@ pub(super) async fn run_paced<W: PacedWork>(
 ) -> Result<(), LeadershipError> {
     let mut pacer = Pacer::new(notify);
     let mut remaining = changes.to_vec();
-    while !remaining.is_empty() {
+    loop {
+        // This read also follows the last wave, because a leader that answers ListOffsets can
+        // still fail to replicate.
         let started = Instant::now();
         let view = work.observe(Stage::BeforeWave).await?;
-        let size = pacer.wave_size(view.cluster.partitions().count(), started.elapsed());
-        pacer.note_reachable(&view);
+        let size = pacer.next_wave_size(view.cluster.partitions().count(), started.elapsed());
+        pacer.verify_leaders(&view)?;
         if let Some(health) = &mut health {
             health.check(view)?;
+        }
+        if remaining.is_empty() {
+            break;
         }
         remaining.sort_by_cached_key(|change| work.must_wait(change));
         let urgent = remaining.partition_point(|change| !work.must_wait(change));
         let size = if urgent > 0 { urgent } else { size };
-        let wave = &remaining[..size.min(batch_size.get()).min(remaining.len())];
+        let size = size.min(batch_size.get()).min(remaining.len());
         if urgent > 0 {
-            work.apply(wave).await?;
+            work.apply(&remaining[..size]).await?;
+            remaining.drain(..size);
         } else {
             pacer.total = pacer.done + remaining.len();
             pacer.advance(0);
-            work.apply_paced(wave, &mut pacer).await?;
+            let open = work.apply_paced(&remaining[..size], &mut pacer).await?;
+            remaining.splice(..size, open);
         }
-        remaining.drain(..wave.len());
         if !remaining.is_empty() {
             sleep(pause).await;
         }
@@ -106,6 +117,9 @@ pub(super) struct Pacer<N> {
     elapsed: Duration,
     /// The brokers that have responded during this run, which rules out a firewall.
     reachable: BTreeSet<BrokerId>,
+    /// The brokers that this run has elected.
+    leaders: BTreeSet<BrokerId>,
+    last_read_time: Duration,
 }
 
 impl<N: FnMut(Event)> Pacer<N> {
@@ -117,60 +131,84 @@ impl<N: FnMut(Event)> Pacer<N> {
             elected: 0,
             elapsed: Duration::ZERO,
             reachable: BTreeSet::new(),
+            leaders: BTreeSet::new(),
+            last_read_time: Duration::ZERO,
         }
     }
 
     /// Elects the preferred leaders that `view` shows for `partitions`. The confirmed leaders and
     /// the missing evidence are recorded in `view` at once, so that they survive a cancellation.
+    /// Returns the partitions that must wait for a new view.
     pub(super) async fn elect(
         &mut self,
         admin: &Admin,
         view: &mut View,
         partitions: Vec<TopicPartition>,
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
-    ) -> Result<(), LeadershipError> {
+    ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
         // The partitions that the user may not describe share the queue of `None`.
         let mut queues: BTreeMap<Option<BrokerId>, VecDeque<_>> = BTreeMap::new();
         for id in partitions {
-            let leader = find(&view.cluster, &id).and_then(Partition::preferred_leader);
+            let leader = preferred_leader(view, &id);
             queues.entry(leader).or_default().push_back(id);
         }
         for &broker in queues.keys().flatten() {
             self.require_still_reachable(view, broker)?;
         }
-        loop {
-            let mut round: Vec<_> = queues
-                .values_mut()
-                .filter_map(VecDeque::pop_front)
-                .collect();
+        // Any broker may forward the request, even one that has just hung.
+        let timeout = evidence_timeout(admin);
+        let client = admin.client.configured(|config| {
+            config.request_timeout = config.request_timeout.min(timeout);
+        });
+        let forwarder = Admin { client };
+        let mut needs_view = false;
+        while !needs_view {
+            let mut round = Vec::from_iter(queues.values_mut().filter_map(VecDeque::pop_front));
             if round.is_empty() {
-                return Ok(());
+                break;
             }
             round.sort();
             let (started, requested) = (Instant::now(), round.len());
-            elect(admin, ElectionType::Preferred, &round, false, outcomes).await?;
+            elect(&forwarder, ElectionType::Preferred, &round, false, outcomes).await?;
+            needs_view = started.elapsed() >= timeout;
             round.retain(|id| outcomes.get(id) == Some(&Outcome::Changed));
             if !round.is_empty() {
-                wait_for_leaders(admin, view, &round, outcomes).await?;
+                let leaders = round.iter().filter_map(|id| preferred_leader(view, id));
+                self.leaders.extend(leaders);
+                needs_view |= wait_for_leaders(admin, view, &round, outcomes).await?;
                 self.elected += round.len();
                 self.elapsed += started.elapsed();
             }
             self.advance(requested);
         }
+        Ok(queues.into_values().flatten().collect())
     }
 
     /// Returns how many elections follow a read of `partitions` that took `read_time`.
-    fn wave_size(&self, partitions: usize, read_time: Duration) -> usize {
+    fn next_wave_size(&mut self, partitions: usize, read_time: Duration) -> usize {
         // A fixed share of the cluster keeps the cost of the reads per election constant.
-        let share = (partitions / 20).clamp(25, 500);
-        let election_time = (self.elapsed + MIN_GAP).div_f64((self.elected + 1) as f64);
+        let share = (partitions / 20).clamp(25, 250);
+        // A single slow read is a sign of trouble, which must not postpone the next check.
+        let read_time = read_time.min(std::mem::replace(&mut self.last_read_time, read_time));
+        if self.elected == 0 {
+            return share;
+        }
         // Reads take at most a tenth of the time.
-        share.max((9 * read_time).div_duration_f64(election_time) as usize)
+        let elections = (9 * read_time).div_duration_f64(self.elapsed) * self.elected as f64;
+        (elections as usize).clamp(share, MAX_WAVE)
     }
 
-    fn note_reachable(&mut self, view: &View) {
+    /// Fails if a broker that this run has elected no longer works.
+    fn verify_leaders(&mut self, view: &View) -> Result<(), LeadershipError> {
         let responds = |id: &&BrokerId| view.status(**id) == Some(BrokerStatus::Responding);
         self.reachable.extend(view.brokers.keys().filter(responds));
+        for &broker in &self.leaders {
+            if let Some(finding) = view.fault(broker) {
+                return Err(LeadershipError::Degraded(finding));
+            }
+            self.require_still_reachable(view, broker)?;
+        }
+        Ok(())
     }
 
     fn require_still_reachable(
@@ -178,12 +216,13 @@ impl<N: FnMut(Event)> Pacer<N> {
         view: &View,
         broker: BrokerId,
     ) -> Result<(), LeadershipError> {
-        let is_unreachable = view.status(broker) == Some(BrokerStatus::Unreachable);
-        if is_unreachable && self.reachable.contains(&broker) {
-            let cause = view.brokers[&broker].reason.clone();
-            return Err(LeadershipError::NotServing { broker, cause });
-        }
-        Ok(())
+        let cause = match view.brokers.get(&broker) {
+            _ if !self.reachable.contains(&broker) => return Ok(()),
+            Some(it) if it.status == BrokerStatus::Unreachable => it.reason.clone(),
+            Some(_) => return Ok(()),
+            None => NOT_LIVE.to_owned(),
+        };
+        Err(LeadershipError::NotServing { broker, cause })
     }
 
     fn advance(&mut self, partitions: usize) {
@@ -194,17 +233,19 @@ impl<N: FnMut(Event)> Pacer<N> {
 }
 
 /// Waits until the next round can begin, or fails if a new leader does not serve its partition.
+/// Returns whether the health check must run first, because of a concurrent change or because more
+/// evidence is missing.
 async fn wait_for_leaders(
     admin: &Admin,
     view: &mut View,
     round: &[TopicPartition],
     outcomes: &mut BTreeMap<TopicPartition, Outcome>,
-) -> Result<(), LeadershipError> {
+) -> Result<bool, LeadershipError> {
     // Pausing first usually makes one probe enough, and keeps its evidence fresh.
     sleep(MIN_GAP).await;
     let started = Instant::now();
     let probes = probe_leaders(admin, view, round).await;
-    let mut result = Ok(());
+    let (mut result, mut needs_view) = (Ok(()), false);
     // If a leader needed longer, its followers probably do too.
     let mut gap = started.elapsed().min(MAX_EXTRA_GAP);
     for (id, probe) in round.iter().zip(probes) {
@@ -212,7 +253,10 @@ async fn wait_for_leaders(
         match (probe, partition) {
             (Probe::Serving, Some(partition)) => partition.leader = partition.preferred_leader(),
             (Probe::Serving, None) => {}
-            (Probe::Superseded, _) => drop(outcomes.insert(id.clone(), Outcome::Unknown)),
+            (Probe::Superseded, _) => {
+                outcomes.insert(id.clone(), Outcome::Unknown);
+                needs_view = true;
+            }
             (Probe::Failed(error), _) => {
                 outcomes.insert(id.clone(), Outcome::Unknown);
                 result = Err(error);
@@ -222,13 +266,18 @@ async fn wait_for_leaders(
                 let item = unverified(partition.and_then(|it| it.preferred_leader()), &reason);
                 if view.unverified.iter().all(|it| it.subject != item.subject) {
                     view.unverified.push(item);
+                    needs_view = true;
                 }
             }
         }
     }
     result?;
     sleep(gap).await;
-    Ok(())
+    Ok(needs_view)
+}
+
+fn preferred_leader(view: &View, id: &TopicPartition) -> Option<BrokerId> {
+    find(&view.cluster, id)?.preferred_leader()
 }
 
 fn unverified(broker: Option<BrokerId>, reason: &str) -> Unverified {

@@ -161,17 +161,17 @@ async fn elect(
     let executed = execute(&mut election, request, &planned, before.as_ref(), out);
     let (problem, signal) = match interrupt.race(executed).await {
         Ok(Ok(())) => (None, None),
-        Ok(Err(error @ (LeadershipError::Degraded(_) | LeadershipError::Unverified(_))))
-            if !election.has_pending() =>
-        {
-            (
-                Some(election_problem(
-                    &error,
-                    "the final health check did not pass",
-                )),
-                None,
-            )
-        }
+        Ok(Err(
+            error @ (LeadershipError::Degraded(_)
+            | LeadershipError::Unverified(_)
+            | LeadershipError::NotServing { .. }),
+        )) if !election.has_pending() => (
+            Some(election_problem(
+                &error,
+                "the final health check did not pass",
+            )),
+            None,
+        ),
         Ok(Err(error)) if election.has_results() => (
             Some(election_problem(&error, "the election ended early")),
             None,

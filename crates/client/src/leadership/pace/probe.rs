@@ -9,16 +9,21 @@ use klamm_plan::{Cluster, View};
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tokio::time::Instant;
 
+use crate::client::Route;
 use crate::error::is_authorization;
 use crate::leadership::execute::find;
-use crate::leadership::view::Brokers;
-use crate::leadership::{LeadershipError, Poller, observe};
+use crate::leadership::observe::read_metadata;
+use crate::leadership::view::{Brokers, forwarder};
+use crate::leadership::{LeadershipError, Poller};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, ReplicaOffsetKind, TopicPartition, TopicSelection,
 };
 
 /// How long a broker denies that it is the leader before the partition's metadata is read again.
 const REREAD_AFTER: Duration = Duration::from_millis(250);
+
+/// The cause of a failure if the broker has been fenced.
+pub(super) const NOT_LIVE: &str = "the cluster no longer lists it as live";
 
 /// The result of waiting for a new leader.
 pub(super) enum Probe {
@@ -42,8 +47,7 @@ pub(super) async fn probe_leaders(
     let by_broker = BTreeMap::from_iter(leaders.iter().flatten().map(|it| (it.broker, it)));
     let mut brokers = Brokers::responding(admin, view);
     brokers.addresses.retain(|id, _| by_broker.contains_key(id));
-    let timeout = admin.deadline(None).total();
-    let tasks = brokers.spawn(|id, broker| by_broker[&id].clone().wait(broker, timeout));
+    let tasks = brokers.spawn(|id, broker| by_broker[&id].clone().wait(broker, admin.clone()));
     let mut results = BTreeMap::from_iter(tasks.join_all().await);
 
     let unverified = |reason: &str| Probe::Unverified(reason.to_owned());
@@ -78,25 +82,25 @@ impl NewLeader {
         })
     }
 
-    /// Polls the broker through `admin`, which is pinned to it, and returns the cause if it fails.
+    /// Polls the broker through the `pinned` client, and returns the cause if it fails.
     ///
-    /// The broker must respond within `admin`'s short timeout. It has the longer `timeout` to apply
-    /// the change, which may be queued behind those of Kafka's automatic rebalancer.
-    async fn wait(self, admin: Admin, timeout: Duration) -> Result<Probe, String> {
-        let (started, mut poller) = (Instant::now(), Poller::new(timeout));
-        let mut response_due = admin.deadline(None);
+    /// The broker must respond within that client's short timeout. It has the whole timeout of
+    /// `admin` to apply the change, which may be queued behind an automatic rebalance.
+    async fn wait(self, pinned: Admin, admin: Admin) -> Result<Probe, String> {
+        let (started, mut poller) = (Instant::now(), Poller::new(admin.deadline(None).total()));
+        let mut response_due = pinned.deadline(None);
         loop {
-            let cause = match self.list_offsets(&admin).await {
+            let cause = match self.list_offsets(&pinned).await {
                 // The second code comes from a leader that is waiting for its followers.
                 Ok(ErrorCode::NONE | ErrorCode::OFFSET_NOT_AVAILABLE) => return Ok(Probe::Serving),
                 Ok(code) if is_authorization(code) => {
                     return Ok(Probe::Unverified(format!("ListOffsets failed with {code}")));
                 }
-                Ok(_) if started.elapsed() > REREAD_AFTER && self.is_superseded(&admin).await => {
+                Ok(_) if started.elapsed() > REREAD_AFTER && self.is_superseded(&admin).await? => {
                     return Ok(Probe::Superseded);
                 }
                 Ok(code) => {
-                    response_due = admin.deadline(None);
+                    response_due = pinned.deadline(None);
                     code.to_string()
                 }
                 Err(error @ ClientError::Unsupported { .. }) => {
@@ -126,16 +130,23 @@ impl NewLeader {
         Ok(error.map_or(ErrorCode::NONE, |error| error.code))
     }
 
-    /// Whether the broker's metadata shows a later change. The old leader at the old epoch only
-    /// means that the broker has not yet learned of the election.
-    async fn is_superseded(&self, admin: &Admin) -> bool {
+    /// Whether another broker's metadata shows a later change. The old leader at the old epoch only
+    /// means that the election has not reached that broker. Fails if this broker is fenced.
+    async fn is_superseded(&self, admin: &Admin) -> Result<bool, String> {
         let name = &self.partition.topic;
-        let Ok(cluster) = observe(admin, &TopicSelection::named([name.clone()])).await else {
-            return false;
+        let (route, topic) = (
+            Route::Avoiding(self.broker),
+            TopicSelection::named([name.clone()]),
+        );
+        let Ok(cluster) = read_metadata(&forwarder(admin), route, &topic).await else {
+            return Ok(false);
         };
-        find(&cluster, &self.partition).is_none_or(|partition| {
+        if !cluster.brokers.contains_key(&self.broker) {
+            return Err(NOT_LIVE.to_owned());
+        }
+        Ok(find(&cluster, &self.partition).is_none_or(|partition| {
             cluster.topics[name].id != self.topic_id
                 || partition.leader != Some(self.broker) && partition.leader_epoch > self.old_epoch
-        })
+        }))
     }
 }

@@ -325,3 +325,41 @@ async fn automatic_rebalance_is_no_error() {
         assert!(start.elapsed() < 15 * SECOND);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_fails_after_its_last_probe_is_reported() {
+    let faults: [fn(&Fixture); 2] = [
+        |f| set_quorum(&f.cluster, &[2]),
+        |f| drop(f.cluster.metadata().brokers.remove(1)),
+    ];
+    for (api, fault) in APIS.into_iter().flat_map(|api| faults.map(|it| (api, it))) {
+        let f = Fixture::new();
+        // Broker 2 needs only its first two elections, and all fit into one wave.
+        for index in 5..PARTITIONS as i32 {
+            f.set_leader(index, 1 + index % 2);
+        }
+        let failure = async {
+            while f.elections_of(1).len() < 3 {
+                tokio::time::sleep(APPLY_TIME / 2).await;
+            }
+            f.cluster
+                .broker(2)
+                .on(|_, _: ListOffsetsRequest| Reply::Silence);
+            fault(&f);
+        };
+        let (finished, ()) = tokio::join!(f.run(api), failure);
+        assert_eq!(finished.count(&Outcome::Pending), 0);
+        let error = finished.result.unwrap_err().to_string();
+        assert!(error.contains("broker 2 "), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pacing_ends_when_the_old_leader_hangs() {
+    let f = Fixture::new();
+    f.disturb(Api::Election, |f| f.hang(3))
+        .await
+        .assert_complete();
+    let times = f.elections_of(1);
+    assert_eq!(times[15], times[29]);
+}
