@@ -14,7 +14,7 @@ use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
-pub(crate) use pace::PaceArgs;
+pub(crate) use pace::{PaceArgs, not_serving_advice};
 pub(crate) use scope::{Scope, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 
@@ -69,6 +69,9 @@ pub(crate) fn execution_problem(what: &str, next: &str, error: LeadershipError) 
         | LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }) => {
             not_authorized(what, code)
         }
+        LeadershipError::NotServing { broker, .. } => Problem::failure(what)
+            .because(error.to_string())
+            .next(not_serving_advice(broker)),
         error => Problem::failure(what).because(error.to_string()).next(next),
     }
 }

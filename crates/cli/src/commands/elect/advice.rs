@@ -5,6 +5,7 @@ use klamm_plan::{BrokerId, Cluster, Partition};
 use super::args::ElectionType;
 use super::failure::{FAULTY_BROKER, Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 use crate::connect::client_problem;
+use crate::engines::leadership::not_serving_advice;
 use crate::ui::errors::Problem;
 
 /// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
@@ -120,7 +121,8 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
             problem.next(advice_for_code(code.0))
         }
         LeadershipError::Client(cause) => client_problem(what, cause),
-        LeadershipError::Degraded(_) | LeadershipError::NotServing { .. } => {
+        LeadershipError::NotServing { broker, .. } => problem.next(not_serving_advice(*broker)),
+        LeadershipError::Degraded(_) => {
             problem.next("run 'klamm check', then repeat this command to finish")
         }
         _ => problem,

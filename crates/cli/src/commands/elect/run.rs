@@ -260,10 +260,18 @@ async fn observe_before(
         Ok(cluster) => Ok(request.scope.narrow(cluster)),
         Err(error) => Err(client_problem("failed to fetch metadata", &error)),
     };
-    let read = async || {
+    let mut unreachable = Vec::new();
+    let mut read = async || {
         if request.pace {
             // One stale broker could hide the partitions that need an election.
-            narrow(observe_merged(admin, &topics).await.map(|(it, _)| it))
+            narrow(
+                observe_merged(admin, &topics)
+                    .await
+                    .map(|(cluster, missing)| {
+                        unreachable = missing;
+                        cluster
+                    }),
+            )
         } else {
             narrow(observe(admin, &topics).await)
         }
@@ -280,6 +288,7 @@ async fn observe_before(
             cluster = read().await?;
         }
     }
+    unverified::warn(&unreachable, out);
     if forecast
         && cluster
             .partitions()

@@ -44,12 +44,18 @@ impl<'a> Journal<'a> {
 
     /// Saves the leadership plan that a dry run computed. The file may hold a plan that has already
     /// been started. If `plan` continues that plan, prints a warning and leaves the file unchanged.
-    pub(crate) fn save_draft(&mut self, plan: &Plan, out: &Output) -> Result<(), Problem> {
+    pub(crate) fn save_draft(
+        &mut self,
+        plan: &Plan,
+        pace: bool,
+        out: &Output,
+    ) -> Result<(), Problem> {
         let path = self.path.display();
         if plan.state() == State::Planned {
             self.save(plan)?;
+            let flag = if pace { " --pace" } else { "" };
             out.talk(&format!(
-                "saved the plan; execute it with 'klamm apply {path}'"
+                "saved the plan; execute it with 'klamm apply {path}{flag}'"
             ));
         } else {
             out.warn(&format!(

@@ -1,6 +1,7 @@
-//! The `--pace` flag, and the hint that suggests it.
+//! The `--pace` flag, and the advice that goes with it.
 
 use clap::Args;
+use klamm_client::BrokerId;
 
 use super::ExecutionArgs;
 use crate::ui::errors::Problem;
@@ -16,7 +17,7 @@ pub(crate) struct PaceArgs {
     /// A broker receives its next leadership once it serves the previous one, at about 15 per
     /// second. Partitions without a working leader do not wait. The command stops if a new leader
     /// fails. --wait and --timeout do not limit the total time.
-    #[arg(long, help_heading = "Execution")]
+    #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
 }
 
@@ -26,7 +27,7 @@ impl PaceArgs {
         if self.pace && execution.batch_size.is_some() {
             return Err(Problem::misuse("--pace cannot be used with --batch-size")
                 .because("--pace waits for each new leader instead of electing fixed waves")
-                .next("remove --batch-size and --pause"));
+                .next("remove --batch-size"));
         }
         Ok(self)
     }
@@ -40,4 +41,13 @@ impl PaceArgs {
             ));
         }
     }
+}
+
+/// The next step after a new leader failed. A new run could not tell a failed listener from a
+/// firewall, and would elect the broker, so repeating at once is not safe.
+pub(crate) fn not_serving_advice(broker: BrokerId) -> String {
+    format!(
+        "run 'klamm check', and repeat this command only when it shows broker {broker} as \
+         responding"
+    )
 }

@@ -155,7 +155,7 @@ impl<'a> Session<'a> {
         if let (Source::New, Some(journal)) = (self.source, &mut self.journal) {
             journal.admit(&mut plan, cluster)?;
             if self.args.dry_run {
-                journal.save_draft(&plan, self.out)?;
+                journal.save_draft(&plan, self.pace.pace, self.out)?;
             }
         }
         match (self.source, plan.state()) {
