@@ -153,7 +153,7 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
         }
         None if failure.name == FAULTY_BROKER => {
             "These elections were not requested, because the new leader would not serve clients. \
-             Run 'klamm check' for the cause, and repeat this command once the broker has recovered."
+             Run 'klamm check' for the cause, and repeat this command when the broker recovers."
         }
         None => "Check the controller's log.",
     }
