@@ -14,7 +14,7 @@ const MANY_LEADERS: usize = 20;
 pub(crate) struct PaceArgs {
     /// Move leaders one at a time, so that applications stall less.
     ///
-    /// A broker receives its next leadership once it serves the previous one, at about 15 per
+    /// A broker receives its next leadership once it serves the previous one, at about 10 per
     /// second. Partitions without a working leader do not wait. The command stops if a new leader
     /// fails. --wait and --timeout do not limit the total time.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
