@@ -4,10 +4,11 @@ import static org.awaitility.Awaitility.await;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.time.Duration;
+import java.util.Set;
 import java.util.stream.IntStream;
 import klamm.junit.KlammCluster;
 import klamm.junit.Requests;
-import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.common.TopicPartition;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -15,6 +16,7 @@ import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.SpringBootTest;
 import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.core.ConsumerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.test.annotation.DirtiesContext;
 import org.springframework.test.context.DynamicPropertyRegistry;
@@ -36,6 +38,9 @@ class SpringBootFailoverTest {
             .topic("invoices", 1)
             .build();
 
+    @Autowired
+    private ConsumerFactory<String, String> consumers;
+
     @DynamicPropertySource
     static void kafka(DynamicPropertyRegistry registry) {
         registry.add("spring.kafka.bootstrap-servers", KLAMM::bootstrapServers);
@@ -52,15 +57,18 @@ class SpringBootFailoverTest {
         fault.await();
         KLAMM.kill(leader);
         // Until the last offset is committed, an order can still be delivered again.
-        try (var admin = Admin.create(KLAMM.clientConfig())) {
-            await().atMost(Duration.ofMinutes(2)).until(() -> committed(admin) >= orders.size());
-        }
+        awaitCommittedOffset(orders.size());
         assertEquals(orders, KLAMM.values("invoices"));
     }
 
-    private static long committed(Admin admin) throws Exception {
-        var offsets = admin.listConsumerGroupOffsets("billing").partitionsToOffsetAndMetadata();
-        return offsets.get().values().stream().mapToLong(it -> it.offset()).sum();
+    /** Uses a consumer, because an Admin call keeps waiting for a coordinator that was killed. */
+    private void awaitCommittedOffset(long offset) {
+        var partition = new TopicPartition("orders", 0);
+        try (var consumer = consumers.createConsumer("billing", null)) {
+            await().atMost(Duration.ofMinutes(2)).until(
+                    () -> consumer.committed(Set.of(partition)).get(partition),
+                    committed -> committed != null && committed.offset() >= offset);
+        }
     }
 
     /** The application under test. */
