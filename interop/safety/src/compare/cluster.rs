@@ -115,6 +115,7 @@ impl Cluster {
     pub(super) async fn audit(&self, period: &Range<Instant>, is_verbose: bool) -> [Outcome; 2] {
         let completed = async || self.producers.completed(period);
         let records = POLL.eventually("completing all sends", completed).await;
+        let committed = self.producers.committed();
         let is_preferred = |it: &Partition| it.leader_id == it.replica_nodes[0];
         POLL.eventually("electing the preferred leaders", async || -> Attempt {
             let admin = admin(&self.nodes).await?;
@@ -129,7 +130,11 @@ impl Cluster {
             let sent = (record.sent - period.start).as_secs_f64();
             println!("{sent:7.3} s: {} lost {record}", self.name);
         }
-        ACKS.map(|acks| Outcome::new(records.iter().filter(|it| it.acks == acks), &log))
+        let [one, mut all] =
+            ACKS.map(|acks| Outcome::new(records.iter().filter(|it| it.acks == acks), &log));
+        // A failover can also truncate records from before the fault.
+        all.lost = committed.iter().filter(|it| it.is_lost(&log)).count();
+        [one, all]
     }
 
     pub(super) fn controller_log(&self) -> String {

@@ -82,6 +82,13 @@ impl Producers {
         sent.map(|it| it.completed.map(|_| *it)).collect()
     }
 
+    /// Returns every `acks=all` record that has been acknowledged.
+    pub(super) fn committed(&self) -> Vec<Record> {
+        let mut records = lock(&self.records).clone();
+        records.retain(|it| it.acks == "all" && it.is_acknowledged);
+        records
+    }
+
     /// Whether no record has been pending for longer than `limit`.
     pub(super) fn keep_up(&self, limit: Duration) -> bool {
         let records = lock(&self.records);

@@ -29,7 +29,7 @@ const COMPARED_LOGS: &str = "compared logs for an unclean election";
 pub(super) struct Outcome {
     acknowledged: usize,
     /// The acknowledged records that are not in the log.
-    lost: usize,
+    pub(super) lost: usize,
     failed: usize,
     unwritable: Duration,
 }
