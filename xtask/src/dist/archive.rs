@@ -13,15 +13,19 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/site-functions/_klamm"),
 ];
 const MANUAL: &str = "share/man/man1";
-/// The manual and the alert rules. They keep their paths, so that the links between them work.
-const DOCUMENTS: [&str; 7] = [
+/// The manual, its examples and the alert rules. They keep their paths, so that links work.
+const DOCUMENTS: [&str; 11] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "README.md",
     "SECURITY.md",
     "docs",
+    "java/example/pom.xml",
+    "java/example/src",
     "monitoring",
+    "release/klamm-controller.service",
+    "release/klamm-guard.service",
 ];
 const UNITS: [&str; 2] = ["klamm-controller.service", "klamm-guard.service"];
 
