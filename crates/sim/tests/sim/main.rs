@@ -36,7 +36,7 @@ fn assert_reaches(plan: Plan, milestone: Milestone) {
     }
     assert!(
         coverage.contains_key(&milestone),
-        "seed {seed} no longer reaches {milestone:?}; find another with `klamm-sim --seeds`"
+        "seed {seed} no longer reaches {milestone:?}; search with `klamm-sim [--controller] --seeds`"
     );
 }
 
