@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_leader_rebalance_schedules_its_next_batch_of_elections_after_2_seconds() {
+    fn unfinished_leader_rebalance_schedules_its_next_batch_of_elections_soon() {
         let mut config = Config::new(String::new(), registration(NODE, 1));
         config.rebalance_interval = Some(Duration::from_secs(300));
         let (task, now) = (Task::PreferredElection, Now::default());
