@@ -87,9 +87,15 @@ impl ListenerBaseline {
                 |peer: &&Listener| peer.moved_to.as_ref().unwrap_or(&peer.address) == &now.address;
             let (subject, address) = (subject(name), &now.address);
             let broken = |detail: &str| format!("{subject} at {address} is broken: {detail}");
-            if before.is_some_and(|it| it.address != now.address) && peers.iter().any(is_same) {
-                let detail = broken("another broker advertises the same address");
-                return Err((ListenerFault::SharedAddress, detail));
+            if peers.iter().any(is_same) {
+                let detail = "another broker advertises the same address";
+                if before.is_some_and(|it| it.address != now.address) {
+                    return Err((ListenerFault::SharedAddress, broken(detail)));
+                }
+                // Either broker may be the right one, or the address may be local to each host.
+                if !now.is_in_use {
+                    doubts.push((name, format!("{address}: {detail}")));
+                }
             }
             for (&fault, detail) in &now.faults {
                 if before.is_some_and(|it| it.rules_out(fault))

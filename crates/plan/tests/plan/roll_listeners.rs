@@ -1,8 +1,9 @@
 use klamm_plan::{BrokerId, Listener, ListenerBaseline, ListenerFault, Listeners};
 
 /// A TLS listener with the properties that `words` lists, or no listener for `none`.
-fn listeners(words: &str) -> Listeners {
+fn listeners(address: &str, words: &str) -> Listeners {
     let mut listener = Listener::default();
+    listener.address = address.to_owned();
     let issuer = if words.contains("new-ca") {
         "new"
     } else {
@@ -44,9 +45,10 @@ fn only_a_new_listener_fault_stops_a_roll() {
     ] {
         let mut baseline = ListenerBaseline::default();
         for (id, words) in [(1, before), (2, peer), (1, now)] {
-            baseline.record(BrokerId(id), listeners(words));
+            baseline.record(BrokerId(id), listeners(&id.to_string(), words));
         }
-        let compare = |is_checked| baseline.compare(BrokerId(1), &listeners(now), |_| is_checked);
+        let current = listeners("1", now);
+        let compare = |is_checked| baseline.compare(BrokerId(1), &current, |_| is_checked);
         let verdict = match compare(true).as_deref() {
             Ok([]) => "passes",
             Ok(_) => "unverified",
@@ -59,11 +61,7 @@ fn only_a_new_listener_fault_stops_a_roll() {
 
 #[test]
 fn listener_must_not_move_to_a_peers_address() {
-    let at = |address: &str| {
-        let mut listeners = listeners("ok");
-        listeners.get_mut("APP").unwrap().address = address.to_owned();
-        listeners
-    };
+    let at = |address| listeners(address, "ok");
     let mut baseline = ListenerBaseline::default();
     for (id, address) in [(1, "a"), (2, "b"), (3, "c"), (1, "moved")] {
         baseline.record(BrokerId(id), at(address));
@@ -77,4 +75,15 @@ fn listener_must_not_move_to_a_peers_address() {
         ["a", "b", "c", "moved"].map(passes),
         [true, true, false, false]
     );
+}
+
+#[test]
+fn already_shared_address_is_unverified() {
+    for before in ["ok", "none"] {
+        let mut baseline = ListenerBaseline::default();
+        baseline.record(BrokerId(1), listeners("a", "ok"));
+        baseline.record(BrokerId(2), listeners("a", before));
+        let doubts = baseline.compare(BrokerId(2), &listeners("a", "ok"), |_| true);
+        assert!(doubts.unwrap()[0].reason.contains("the same address"));
+    }
 }
