@@ -170,6 +170,25 @@ async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
     config
 }
 
+async fn create_topic(broker: &Running, replication_factor: i16) {
+    let address = broker.field("bound broker listener", "address").await;
+    let address = address.parse().expect("the address should be valid");
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: "orders".into(),
+            num_partitions: 1,
+            replication_factor,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let create = async || call(&address, &request).await;
+    eventually("the topic", async || {
+        create().await.topics[0].error_code == 0
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn guard_fences_a_broker_after_each_sigkill_but_not_after_a_clean_shutdown() {
     let cluster = Cluster::start().await;
@@ -309,21 +328,7 @@ async fn unreachable_peer_is_an_obstacle() {
     let peer = Running::start(&format!("broker --config {peer}"));
     let (broker, guard) = (cluster.broker(), cluster.guard(""));
     guard.armed(&broker).await;
-    let address = broker.field("bound broker listener", "address").await;
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: "orders".into(),
-            num_partitions: 1,
-            replication_factor: 2,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let create = async || call(&address.parse().unwrap(), &request).await;
-    eventually("the topic", async || {
-        create().await.topics[0].error_code == 0
-    })
-    .await;
+    create_topic(&broker, 2).await;
 
     // The controller keeps the peer unfenced and in sync.
     peer.stop(Signal::KILL).await;
@@ -368,4 +373,16 @@ async fn pause_cannot_outlast_the_guard() {
         let renewal: &[u8] = if ending == "lease" { b"" } else { b"l" };
         eventually(ending, async || !is_stopped_after(renewal)).await;
     }
+}
+
+#[tokio::test]
+async fn topic_without_a_spare_replica_is_named() {
+    let cluster = Cluster::start().await;
+    let (broker, guard) = (cluster.broker(), cluster.guard(""));
+    guard.armed(&broker).await;
+    create_topic(&broker, 1).await;
+    let line = guard.line("some topics are not covered").await;
+    assert!(line.contains("1 topic, including orders"), "{line}");
+    let check = klamm(&format!("guard --config {} --check", cluster.config)).await;
+    assert!(check.stdout.contains("including orders"), "{check}");
 }

@@ -126,6 +126,7 @@ impl Driver {
         let mut obstacle = None;
         let mut has_metadata = true;
         let mut covered = Fault::ALL.map(|_| true);
+        let mut topic_warning = None;
         let (started_at, mut checked_at, mut checked_state) = (now(), now(), [false; 3]);
         loop {
             let had_broker = self.broker.is_some();
@@ -163,6 +164,10 @@ impl Driver {
             // The other states have their own log lines.
             if state == [true; 3] {
                 log_changes(&coverage, &mut covered);
+                let previous = std::mem::replace(&mut topic_warning, coverage::topic_warning(self));
+                if let Some(reason) = topic_warning.as_ref().filter(|_| topic_warning != previous) {
+                    tracing::warn!(reason, "some topics are not covered");
+                }
             }
         }
     }

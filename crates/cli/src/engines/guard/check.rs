@@ -11,8 +11,6 @@ use crate::ui::table::plural;
 
 /// How long the check waits for the broker, the controllers and the disks.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The most topics that a warning names.
-const MAX_TOPICS: usize = 10;
 
 /// The result of `--check`.
 pub(crate) struct Report {
@@ -68,14 +66,7 @@ pub(crate) async fn check(config: Config) -> Report {
         (Err(error), _) => Finding::Failed(format!("the guard cannot reset connections: {error}")),
     };
     findings.push(("reset", reset));
-    let topics = driver.broker.as_ref().map(|it| it.dependent_topics());
-    if let Some(topics) = topics.filter(|it| !it.is_empty()) {
-        let warning = format!(
-            "a failover cannot restore acks=all writes to {}, including {}; \
-             use more replicas than min.insync.replicas",
-            plural(topics.len(), "topic"),
-            topics[..topics.len().min(MAX_TOPICS)].join(", ")
-        );
+    if let Some(warning) = coverage::topic_warning(&driver) {
         findings.push(("topics", Finding::Warning(warning)));
     }
     Report {

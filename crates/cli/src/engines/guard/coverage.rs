@@ -8,9 +8,12 @@ use super::Driver;
 use super::broker::Broker;
 use super::controllers::Controllers;
 use super::disk::Disk;
+use crate::ui::table::plural;
 
 /// The most refusals that are listed for one fault. Each topic can cause one.
 const MAX_REFUSALS: usize = 10;
+/// The most topics that a warning names.
+const MAX_TOPICS: usize = 10;
 /// With a longer fetch timeout, the guard resumes a paused active controller before the other
 /// voters have replaced it.
 const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +33,19 @@ pub(super) fn assess(driver: &Driver) -> Coverage {
             None => obstacles.push("the guard has found no broker process".to_owned()),
         }
         (fault, obstacles)
+    })
+}
+
+/// Names the topics that stay unwritable even after the failover of a covered fault.
+pub(super) fn topic_warning(driver: &Driver) -> Option<String> {
+    let topics = driver.broker.as_ref()?.dependent_topics();
+    (!topics.is_empty()).then(|| {
+        format!(
+            "a failover cannot restore acks=all writes to {}, including {}; \
+             use more replicas than min.insync.replicas",
+            plural(topics.len(), "topic"),
+            topics[..topics.len().min(MAX_TOPICS)].join(", ")
+        )
     })
 }
 
@@ -104,8 +120,8 @@ fn remedy(driver: &Driver, fault: Fault, refusal: &Refusal) -> Option<&'static s
         .is_ok_and(|it| it.image.features().elr_enabled());
     Some(match refusal {
         Refusal::MinIsr { .. } if fault == Fault::HungDisk && driver.disks.len() > 1 => {
-            "a pause stops all log directories, so the topic needs more in-sync replicas than its \
-             min.insync.replicas"
+            "bring its other replicas back in sync; if they all are, add a replica, because a \
+             pause stops all log directories"
         }
         Refusal::MinIsr { .. } if fault != Fault::Exit && !has_elr => {
             "bring its other replicas back in sync; if they all are, add a replica or enable \
@@ -115,7 +131,9 @@ fn remedy(driver: &Driver, fault: Fault, refusal: &Refusal) -> Option<&'static s
             "bring its other replicas back in sync"
         }
         Refusal::NoMajority if is_denied => "allow the broker's principal DESCRIBE on the cluster",
-        Refusal::NoMajority => "check klamm quorum status, which must list at least three voters",
+        Refusal::NoMajority => {
+            "check klamm quorum status, which must list at least three caught-up voters"
+        }
         Refusal::UnprobedDirectory { .. } => "restart the guard with the running broker's log.dirs",
         Refusal::StaleMetadata => "check klamm quorum status",
         _ => return None,
