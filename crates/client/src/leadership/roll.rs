@@ -292,7 +292,16 @@ impl<'a> Roll<'a> {
     async fn read(&self, topics: Topics) -> Result<View, LeadershipError> {
         let mut view = read_health(self.admin).await?;
         self.plan.verify_cluster(&view)?;
-        let is_in_sync = |it: &Partition| it.leader.is_some() && it.isr.len() == it.replicas.len();
+        // A continued roll can begin with a node that an earlier run left down. A replica that
+        // lags on a running node still counts, because it may be why its topic is excluded.
+        let left_down: BTreeSet<_> = (self.nodes().iter())
+            .filter(|node| node.is_touched() && node.absence(&self.view).is_some())
+            .map(|node| node.id)
+            .collect();
+        let is_in_sync = |it: &Partition| {
+            let mut replicas = it.replicas.iter().filter(|id| !left_down.contains(id));
+            replicas.all(|id| it.leader.is_some() && it.isr.contains(id))
+        };
         let was_in_sync = |name: &str| {
             let topic = self.view.cluster.topics.get(name);
             topic.is_some_and(|topic| topic.partitions.iter().all(is_in_sync))

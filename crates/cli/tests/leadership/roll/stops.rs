@@ -57,6 +57,35 @@ async fn failed_verification_stops_the_roll_until_it_passes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn continued_roll_restores_an_excluded_topic() {
+    for again in [true, false] {
+        let mut f = Fixture::rollable().await;
+        let node = BrokerId(1);
+        f.create("pair", &[&[1, 2]]).await;
+        let flags = "1 --exclude-topic pair --verify false";
+        f.serve(flags, 0, 1, &[1]).await;
+        f.stop_node(node).await;
+
+        let (admin, mut options) = (f.admin.clone(), RollOptions::default());
+        (options.nodes, options.settle) = ([node].into(), Duration::ZERO);
+        options.again.extend(again.then_some(node));
+        let mut file = RollFile::open(f.expand("@roll.json")).unwrap();
+        let roll = Roll::plan(&admin, options, |topic| topic != "pair", file.plan());
+        let mut roll = roll.await.unwrap();
+        let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
+        let notify = move |it| sender.send(it).unwrap();
+        let run = roll.run(&mut file, |_| async { Ok(()) }, notify);
+        let starter = async {
+            while !matches!(events.recv().await.unwrap(), RollEvent::WaitingFor(_)) {}
+            f.start_node(node).await;
+        };
+        tokio::join!(run, starter).0.unwrap();
+        let leaders = "leaders --partitions --topic pair --output plain";
+        f.expect(leaders, 0, " leader=1 ").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reboot_over_ssh_is_not_repeated() {
     let mut f = Fixture::rollable().await;
     f.serve("1", 1, 1, &[1]).await;
