@@ -383,6 +383,9 @@ async fn topic_without_a_spare_replica_is_named() {
     create_topic(&broker, 1).await;
     let line = guard.line("some topics are not covered").await;
     assert!(line.contains("1 topic, including orders"), "{line}");
+    guard
+        .wait_for_metric("klamm_guard_uncovered_topics 1")
+        .await;
     let check = klamm(&format!("guard --config {} --check", cluster.config)).await;
     assert!(check.stdout.contains("including orders"), "{check}");
 }

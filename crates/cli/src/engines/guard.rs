@@ -159,12 +159,14 @@ impl Driver {
                 continue;
             }
             (checked_at, checked_state) = (now(), state);
-            let coverage = coverage::assess(self);
-            self.metrics.send_modify(|it| it.record_coverage(&coverage));
+            let (coverage, topics) = (coverage::assess(self), coverage::uncovered_topics(self));
+            self.metrics
+                .send_modify(|it| it.record_coverage(&coverage, topics.len()));
             // The other states have their own log lines.
             if state == [true; 3] {
                 log_changes(&coverage, &mut covered);
-                let previous = std::mem::replace(&mut topic_warning, coverage::topic_warning(self));
+                let previous =
+                    std::mem::replace(&mut topic_warning, coverage::topic_warning(&topics));
                 if let Some(reason) = topic_warning.as_ref().filter(|_| topic_warning != previous) {
                     tracing::warn!(reason, "some topics are not covered");
                 }

@@ -66,7 +66,7 @@ pub(crate) async fn check(config: Config) -> Report {
         (Err(error), _) => Finding::Failed(format!("the guard cannot reset connections: {error}")),
     };
     findings.push(("reset", reset));
-    if let Some(warning) = coverage::topic_warning(&driver) {
+    if let Some(warning) = coverage::topic_warning(&coverage::uncovered_topics(&driver)) {
         findings.push(("topics", Finding::Warning(warning)));
     }
     Report {

@@ -36,9 +36,13 @@ pub(super) fn assess(driver: &Driver) -> Coverage {
     })
 }
 
-/// Names the topics that stay unwritable even after the failover of a covered fault.
-pub(super) fn topic_warning(driver: &Driver) -> Option<String> {
-    let topics = driver.broker.as_ref()?.dependent_topics();
+/// The topics that stay unwritable even after the failover of a covered fault.
+pub(super) fn uncovered_topics(driver: &Driver) -> Vec<String> {
+    let broker = driver.broker.as_ref();
+    broker.map(Broker::dependent_topics).unwrap_or_default()
+}
+
+pub(super) fn topic_warning(topics: &[String]) -> Option<String> {
     (!topics.is_empty()).then(|| {
         format!(
             "a failover cannot restore acks=all writes to {}, including {}; \

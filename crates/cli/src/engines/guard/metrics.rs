@@ -29,6 +29,7 @@ pub(super) struct Metrics {
     pub(super) connections_reset: u64,
     dry_run: bool,
     covered: BTreeSet<Fault>,
+    uncovered_topics: usize,
     fault: Option<Fault>,
     latencies: Vec<(String, Duration)>,
     actions: BTreeMap<Action, u64>,
@@ -80,7 +81,8 @@ impl Metrics {
         }
     }
 
-    pub(super) fn record_coverage(&mut self, coverage: &Coverage) {
+    pub(super) fn record_coverage(&mut self, coverage: &Coverage, uncovered_topics: usize) {
+        self.uncovered_topics = uncovered_topics;
         let covered = coverage
             .iter()
             .filter(|(_, obstacles)| obstacles.is_empty());
@@ -129,6 +131,12 @@ impl Metrics {
             "fault",
             "Whether the guard could act on the fault now.",
             by_fault(&|it| self.covered.contains(&it).into()).into(),
+        );
+        add(
+            "klamm_guard_uncovered_topics",
+            "",
+            "Topics that would reject acks=all writes even after a failover.",
+            vec![("", self.uncovered_topics as f64)],
         );
         add(
             "klamm_guard_fault",
