@@ -12,7 +12,7 @@ use klamm_testkit::Poll;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use super::producers::{ACKS, PARTITIONS, PERIOD, Producers};
+use super::producers::{PARTITIONS, PERIOD, Producers};
 use super::schedule::{Action, CONTROLLER, Kind};
 use super::verdict::{Outcome, PATIENCE};
 use crate::load::TOPIC;
@@ -130,11 +130,7 @@ impl Cluster {
             let sent = (record.sent - period.start).as_secs_f64();
             println!("{sent:7.3} s: {} lost {record}", self.name);
         }
-        let [one, mut all] =
-            ACKS.map(|acks| Outcome::new(records.iter().filter(|it| it.acks == acks), &log));
-        // A failover can also truncate records from before the fault.
-        all.lost = committed.iter().filter(|it| it.is_lost(&log)).count();
-        [one, all]
+        Outcome::by_acks(&records, &committed, &log)
     }
 
     pub(super) fn controller_log(&self) -> String {

@@ -29,7 +29,7 @@ const COMPARED_LOGS: &str = "compared logs for an unclean election";
 pub(super) struct Outcome {
     acknowledged: usize,
     /// The acknowledged records that are not in the log.
-    pub(super) lost: usize,
+    lost: usize,
     failed: usize,
     unwritable: Duration,
 }
@@ -55,8 +55,21 @@ pub(super) enum Verdict {
 }
 
 impl Outcome {
+    /// Evaluates a schedule's `records` for each of [`ACKS`]. A failover can also truncate earlier
+    /// records, so `committed` has every `acks=all` record that the cluster has acknowledged.
+    pub(super) fn by_acks(
+        records: &[Record],
+        committed: &[Record],
+        log: &HashSet<usize>,
+    ) -> [Self; 2] {
+        let [one, mut all] =
+            ACKS.map(|acks| Self::new(records.iter().filter(|it| it.acks == acks), log));
+        all.lost = committed.iter().filter(|it| it.is_lost(log)).count();
+        [one, all]
+    }
+
     /// Evaluates completed records, in the order of their sending, against the values in the log.
-    pub(super) fn new<'a>(records: impl Iterator<Item = &'a Record>, log: &HashSet<usize>) -> Self {
+    fn new<'a>(records: impl Iterator<Item = &'a Record>, log: &HashSet<usize>) -> Self {
         let (mut outcome, mut counted_until) = (Self::default(), None);
         for record in records {
             outcome.acknowledged += usize::from(record.is_acknowledged);
@@ -196,6 +209,23 @@ mod tests {
             unwritable: Duration::from_secs(5 + 2),
         };
         assert_eq!(Outcome::new(records.iter(), &[0, 1].into()), expected);
+    }
+
+    #[test]
+    fn loss_from_before_the_fault_is_counted() {
+        let now = Instant::now();
+        let committed = [0, 1].map(|value| Record {
+            value,
+            acks: "all",
+            sent: now,
+            completed: Some(now),
+            is_acknowledged: true,
+        });
+        for (log, lost) in [(&[0, 1][..], 0), (&[1], 1), (&[0], 1), (&[], 2)] {
+            let log = log.iter().copied().collect();
+            let outcomes = Outcome::by_acks(&committed[1..], &committed, &log);
+            assert_eq!(outcomes.map(|it| it.lost), [0, lost]);
+        }
     }
 
     #[test]
