@@ -1,5 +1,5 @@
 //! Runs three of klamm's brokers and then three of Apache Kafka's, under the load of Apache's own
-//! tools.
+//! tools. On a small machine, Kafka's `ProducerPerformance` bounds the throughput.
 
 mod alone;
 mod figures;

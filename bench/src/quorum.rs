@@ -1,5 +1,6 @@
 //! Measures failover with three controllers: klamm's, Apache Kafka's, and Apache Kafka's with
-//! lowered timeouts.
+//! lowered timeouts. Every surviving controller is polled on an open connection, so the result
+//! excludes a client's backoff.
 
 mod probes;
 mod scenario;
