@@ -82,19 +82,22 @@ impl Watch {
         address: Option<&ServerAddress>,
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
-        let (id, is_broker) = (node.id, node.is_broker);
+        let (id, is_broker, was_reachable) = (node.id, node.is_broker, node.is_reachable);
         let is_down = node.is_down(view);
-        let address =
-            address.filter(|_| !is_down && view.status(id) != Some(BrokerStatus::Unreachable));
+        let is_usable = view.status(id) != Some(BrokerStatus::Unreachable);
+        let address = address.filter(|_| !is_down && (is_usable || was_reachable));
         let (admin, address) = (admin.clone(), address.cloned());
         let mut partitions = view.cluster.partitions();
         let led = partitions.find(|(_, _, partition)| partition.leader == Some(id));
         let led = led.map(|(name, _, it)| ((name.clone(), it.index), it.leader_epoch));
         async move {
             let stream = match &address {
-                Some(address) => connect(address).await.ok(),
+                Some(address) => Some(connect(address).await),
                 None => None,
             };
+            // The cluster lists a crashed broker until it is fenced, and a poll can miss that.
+            let has_exited = was_reachable && matches!(&stream, Some(Err(it)) if is_refusal(it));
+            let stream = stream.and_then(Result::ok).filter(|_| is_usable);
             let session = match address.clone().filter(|_| is_broker && stream.is_some()) {
                 Some(address) => Session::open(&admin, address).await,
                 None => None,
@@ -102,7 +105,7 @@ impl Watch {
             Self {
                 node: id,
                 is_broker,
-                is_down,
+                is_down: is_down || has_exited,
                 // Without a connection, a mere election would count as a restart.
                 led: led.filter(|_| stream.is_some()),
                 connection: address.zip(stream),
@@ -319,6 +322,26 @@ pub(super) async fn connect(address: &ServerAddress) -> io::Result<TcpStream> {
 mod tests {
     use super::*;
     use crate::leadership::testing::single_broker;
+
+    #[tokio::test]
+    async fn crash_before_fencing_is_an_exit() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = ServerAddress::new("127.0.0.1", socket.local_addr().unwrap().port());
+        let (_server, admin) = single_broker().await;
+        let mut view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
+        let plan = klamm_plan::RollPlan::new(&view, &[].into(), false, None);
+        let mut node = plan.unwrap().nodes.remove(0);
+        // A firewall may be what refuses, unless klamm has reached the node before.
+        let statuses = [BrokerStatus::Silent, BrokerStatus::Unreachable].into_iter();
+        for (status, was_reachable) in statuses.flat_map(|it| [(it, true), (it, false)]) {
+            view.brokers.get_mut(&node.id).unwrap().status = status;
+            node.is_reachable = was_reachable;
+            let watch = Watch::start(&admin, &node, Some(&closed), &view).await;
+            let ended = timeout(POLL_INTERVAL, watch.ended(&admin, POLL_INTERVAL));
+            assert_eq!(ended.await.is_ok(), was_reachable);
+        }
+    }
 
     #[tokio::test]
     async fn refused_connection_proves_a_restart_but_a_connect_timeout_does_not() {
