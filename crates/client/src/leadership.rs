@@ -32,19 +32,15 @@
 //! Decisions need [`read_view`], which verifies the metadata. For display, [`observe()`] reads one
 //! broker's metadata, and [`observe_merged`] that of all brokers.
 
-mod election;
-mod execute;
-mod executor;
+mod event;
 mod file;
-mod observe;
-mod pace;
+mod moves;
+mod poll;
+mod read;
 mod recovery;
-mod reorder;
 mod roll;
 #[cfg(test)]
 mod testing;
-mod view;
-mod waves;
 mod weights;
 
 use std::time::Duration;
@@ -52,23 +48,25 @@ use std::time::Duration;
 use klamm_plan::{Finding, PlanError, Unverified};
 use thiserror::Error;
 
-pub use election::Election;
-pub use execute::{Outcome, WaveOptions};
-pub use executor::{ExecuteOptions, Execution, Executor};
+pub use event::Event;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
-pub use observe::{observe, observe_with_elr};
+pub use moves::batched::{WaveOptions, Waves};
+pub use moves::election::Election;
+pub use moves::plan::{ExecuteOptions, Execution, Executor};
+pub use moves::request::Outcome;
+pub use poll::Poller;
+pub use read::metadata::{observe, observe_with_elr};
+#[allow(deprecated, reason = "released functions")]
+pub use read::view::compat::{probe_brokers, read_cluster, read_quorum};
+pub use read::view::{
+    ViewOptions, compare_followers, confirm_quorum, observe_merged, read_min_isr, read_view,
+};
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,
 };
 pub use roll::{RestartError, Roll, RollEvent, RollOptions, RollWait, WaitReason};
-#[allow(deprecated, reason = "released functions")]
-pub use view::compat::{probe_brokers, read_cluster, read_quorum};
-pub use view::{
-    ViewOptions, compare_followers, confirm_quorum, observe_merged, read_min_isr, read_view,
-};
-pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 
 use crate::{BrokerId, ClientError, ElectLeadersError};

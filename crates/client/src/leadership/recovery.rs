@@ -21,9 +21,10 @@ use klamm_protocol::{BrokerId, Offset};
 pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
-use super::execute::{HealthCheck, WaveOptions, run_waves, without_evidence};
-use super::reorder::Rejections;
-use super::view::find_starting;
+use super::moves::batched::{WaveOptions, run_waves};
+use super::moves::health::{HealthCheck, without_evidence};
+use super::moves::reorder::Rejections;
+use super::read::view::find_starting;
 use super::{
     Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
 };

@@ -5,13 +5,13 @@
 //! leadership (`finish`). A restarted node that fails later still ends the run (`monitor`).
 
 mod event;
+mod exit_proof;
 mod finish;
 mod listeners;
 mod monitor;
 mod restart;
 mod rivals;
 mod run;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 
 pub use self::event::{RollEvent, RollWait, WaitReason};
 use self::run::Run;
-use super::view::forwarder;
+use super::read::view::forwarder;
 use super::{Election, LeadershipError, RollFile, ViewOptions, read_view};
 use crate::{Admin, ClientError, ElectionType, ServerAddress};
 

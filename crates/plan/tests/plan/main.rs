@@ -5,8 +5,8 @@
 mod balance;
 mod check;
 mod drain;
+mod eligibility;
 mod format;
-mod guard;
 mod merge;
 mod placement;
 mod reassignment;

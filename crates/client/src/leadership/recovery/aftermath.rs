@@ -11,7 +11,7 @@ use super::groups::{OFFSETS_TOPIC, groups_beyond};
 use super::{GroupsBeyondEnd, Recovery, RecoveryOutcome, topic_partition};
 use crate::call::{Call, Effect};
 use crate::client::Route;
-use crate::leadership::view::evidence_timeout;
+use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::{Poller, observe, read_min_isr};
 use crate::types::by_topic;
 use crate::{ClientError, TopicSelection};

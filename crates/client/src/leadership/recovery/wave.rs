@@ -8,9 +8,11 @@ use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::{PartitionRecovery, Recovery, RecoveryOutcome, find_all, topic_partition};
 use crate::client::Route;
-use crate::leadership::execute::{Outcome, Stage, Work, elect};
-use crate::leadership::observe::read_metadata;
-use crate::leadership::reorder::reorder;
+use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::health::Stage;
+use crate::leadership::moves::reorder::reorder;
+use crate::leadership::moves::request::{Outcome, elect};
+use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
     ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,

@@ -7,8 +7,8 @@ use klamm_plan::{ListenerFault, Obstacle, Plan, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::exit_proof::connect;
 use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL, unix_time_ms};
-use super::watch::connect;
 use super::{RollEvent, Topics, WaitReason, listeners};
 use crate::leadership::{Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller};
 

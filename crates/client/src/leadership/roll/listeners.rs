@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
-use crate::leadership::view::{evidence_timeout, forwarder};
+use crate::leadership::read::view::{evidence_timeout, forwarder};
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
 
 /// Limits a whole probe, which may have to load the trusted roots. Each read has a shorter limit.

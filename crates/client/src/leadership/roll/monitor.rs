@@ -7,8 +7,8 @@ use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
 
-use super::watch::Watch;
-use crate::leadership::view::forwarder;
+use super::exit_proof::Watch;
+use crate::leadership::read::view::forwarder;
 use crate::{Admin, ServerAddress};
 
 /// The nodes whose new processes have failed, each with the evidence.

@@ -8,12 +8,12 @@ use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::exit_proof::Watch;
 use super::rivals::QUIET_PERIODS;
 use super::run::{REPORT_INTERVAL, Run, unix_time_ms};
-use super::watch::Watch;
 use super::{RestartError, Roll, RollEvent, RollWait, Topics, WaitReason};
 use crate::ClientError;
-use crate::leadership::view::{confirm_voters, forwarder, read_broker_view};
+use crate::leadership::read::view::{confirm_voters, forwarder, read_broker_view};
 use crate::leadership::{LeadershipError, Poller};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {

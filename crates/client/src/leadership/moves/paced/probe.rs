@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::client::Route;
 use crate::error::is_authorization;
-use crate::leadership::execute::find;
-use crate::leadership::observe::read_metadata;
-use crate::leadership::view::{Brokers, forwarder};
+use crate::leadership::moves::find;
+use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::{Brokers, forwarder};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, ReplicaOffsetKind, TopicPartition, TopicSelection,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{Cluster, View};
 
-use super::Outcome;
+use crate::leadership::Outcome;
 use crate::{
     Admin, AlterReassignmentsOptions, BrokerId, ClientError, DescribeClusterOptions, ErrorCode,
     PartitionError, TopicPartition,
@@ -13,13 +13,13 @@ use crate::{
 /// The brokers that make a replica list invalid. The request is sent nevertheless, because the
 /// controller decides: Apache Kafka 4.3 still accepts cordoned brokers.
 #[derive(Debug)]
-pub(super) struct Rejections {
+pub(crate) struct Rejections {
     cordoned: BTreeSet<BrokerId>,
     unregistered: BTreeSet<BrokerId>,
 }
 
 impl Rejections {
-    pub(super) fn new(view: &View) -> Self {
+    pub(crate) fn new(view: &View) -> Self {
         let ids = view.brokers.keys().copied();
         Self {
             cordoned: ids.filter(|&id| view.is_cordoned(id)).collect(),
@@ -29,7 +29,7 @@ impl Rejections {
 
     /// Finds the unregistered brokers in `cluster`'s replica lists. Only Kafka 4.0 and later
     /// list fenced ones. A failure is ignored, because it affects only the prediction.
-    pub(super) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
+    pub(crate) async fn read_registrations(&mut self, admin: &Admin, cluster: &Cluster) {
         let mut down = &cluster.broker_ids() - &cluster.unlisted_brokers();
         down.retain(|id| !cluster.brokers.contains_key(id));
         let options = DescribeClusterOptions {
@@ -46,7 +46,7 @@ impl Rejections {
     }
 
     /// Returns the error that the controller is expected to return for `replicas`.
-    pub(super) fn predict(&self, replicas: &[BrokerId]) -> Option<PartitionError> {
+    pub(crate) fn predict(&self, replicas: &[BrokerId]) -> Option<PartitionError> {
         let message = replicas.iter().find_map(|id| {
             if self.unregistered.contains(id) {
                 Some(format!("broker {id} is not registered"))
@@ -68,7 +68,7 @@ impl Rejections {
 
 /// Sets the replica orders and records the results in `outcomes`, even if the call fails or the
 /// future is dropped. Only with `removes_replicas` may a list be shorter than the current one.
-pub(super) async fn reorder(
+pub(crate) async fn reorder(
     admin: &Admin,
     orders: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
     removes_replicas: bool,

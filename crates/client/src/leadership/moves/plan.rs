@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, Plan, Step, View};
 use tokio::task::JoinSet;
 
-use super::execute::{
-    HealthCheck, Outcome, Stage, Work, elect, keep_unverified, run_waves, without_evidence,
-};
-use super::observe::read_metadata;
-use super::pace::{PacedWork, Pacer, has_working_leader, run_paced};
+use super::batched::{Work, run_waves};
+use super::health::{HealthCheck, Stage, keep_unverified, without_evidence};
+use super::paced::{PacedWork, Pacer, has_working_leader, run_paced};
 use super::reorder::{Rejections, reorder};
-use super::view::reread_view;
-use super::{Event, LeadershipError, Poller, ViewOptions, read_view};
+use super::request::{Outcome, elect};
 use crate::client::Route;
+use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::reread_view;
+use crate::leadership::{Event, LeadershipError, Poller, ViewOptions, read_view};
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicPartition, TopicSelection,

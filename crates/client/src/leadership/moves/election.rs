@@ -8,14 +8,14 @@ use klamm_plan::{
     Cluster, Obstacle, Partition, Unverified, View, forecast_preferred, forecast_unclean,
 };
 
-use super::execute::{
-    HealthCheck, Outcome, Stage, WaveOptions, Work, elect, find, keep_unverified, run_waves,
-    without_evidence,
-};
-use super::observe::observe;
-use super::pace::{PacedWork, Pacer, has_working_leader, run_paced};
-use super::view::read_broker_view;
-use super::{Event, LeadershipError, Poller};
+use super::batched::{WaveOptions, Work, run_waves};
+use super::find;
+use super::health::{HealthCheck, Stage, keep_unverified, without_evidence};
+use super::paced::{PacedWork, Pacer, has_working_leader, run_paced};
+use super::request::{Outcome, elect};
+use crate::leadership::read::metadata::observe;
+use crate::leadership::read::view::read_broker_view;
+use crate::leadership::{Event, LeadershipError, Poller};
 use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
 
 /// How long a report waits for one broker's metadata to show the new leaders.

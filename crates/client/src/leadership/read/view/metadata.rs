@@ -13,7 +13,7 @@ use super::brokers::{Brokers, addresses, evidence_timeout, forwarder};
 use super::liveness::{Failure, classify, list_brokers};
 use super::quorum::{describe, fetch_age, find_replica, is_lagging};
 use crate::client::Route;
-use crate::leadership::observe::observe;
+use crate::leadership::read::metadata::observe;
 use crate::retry::Deadline;
 use crate::{Admin, ClientError, QuorumDescription, ServerAddress, TopicSelection, admin};
 

@@ -3,9 +3,9 @@
 use klamm_plan::{Cluster, Partition, Topic};
 use klamm_protocol::ErrorCode;
 
-use super::LeadershipError;
 use crate::admin::metadata_from;
 use crate::client::Route;
+use crate::leadership::LeadershipError;
 use crate::{
     Admin, ClientError, ClusterMetadata, DescribeTopicsOptions, PartitionDescription,
     TopicSelection,
@@ -13,7 +13,7 @@ use crate::{
 
 /// Reads the live brokers and `topics` with one Metadata request, which needs no permission.
 ///
-/// Unlike [`read_view`](super::read_view), this trusts one broker, does not read reassignments, and
+/// Unlike [`read_view`](crate::leadership::read_view), this trusts one broker, does not read reassignments, and
 /// tolerates an incomplete response: see [`Cluster::topic_errors`]. The cluster id is empty if the
 /// broker reports none.
 pub async fn observe(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
@@ -42,7 +42,7 @@ pub async fn observe_with_elr(
 }
 
 /// Reads metadata that is complete enough to plan with.
-pub(super) async fn read_metadata(
+pub(crate) async fn read_metadata(
     admin: &Admin,
     route: Route,
     topics: &TopicSelection,
@@ -54,7 +54,7 @@ pub(super) async fn read_metadata(
 }
 
 /// Fails if the metadata lacks the cluster id or an existing topic.
-pub(super) fn require_complete(cluster: &Cluster) -> Result<(), LeadershipError> {
+pub(crate) fn require_complete(cluster: &Cluster) -> Result<(), LeadershipError> {
     if cluster.id.is_empty() {
         return Err(LeadershipError::unreadable(
             "the cluster id",

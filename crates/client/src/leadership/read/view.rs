@@ -6,7 +6,7 @@
 //! would make the broker look hung.
 
 mod brokers;
-pub(super) mod compat;
+pub(crate) mod compat;
 mod identity;
 mod liveness;
 mod log_dirs;
@@ -18,17 +18,17 @@ mod starting;
 
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
-pub(super) use brokers::{Brokers, evidence_timeout, forwarder};
+pub(crate) use brokers::{Brokers, evidence_timeout, forwarder};
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::confirm_quorum;
-pub(super) use quorum::{confirm_voters, fetch_age, find_replica};
+pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
 pub use replication::compare_followers;
-pub(super) use starting::find_starting;
+pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;
-use super::LeadershipError;
-use super::observe::require_complete;
+use crate::leadership::LeadershipError;
+use crate::leadership::read::metadata::require_complete;
 use crate::{Admin, ClientError, QuorumReplica};
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
@@ -47,7 +47,7 @@ pub struct ViewOptions {
     pub health: bool,
     /// Whether a broker lists its replicas only if one of its log directories has failed. The other
     /// brokers keep the hidden partitions of the previous view, and get no log directories.
-    pub(super) only_failed_log_dirs: bool,
+    pub(crate) only_failed_log_dirs: bool,
 }
 
 impl ViewOptions {
@@ -82,7 +82,7 @@ pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, Lead
 
 /// Like [`read_view`], but the faulty brokers of `previous` keep their status, so that a run of
 /// many waves waits for each of them only once.
-pub(super) async fn reread_view(
+pub(crate) async fn reread_view(
     admin: &Admin,
     options: ViewOptions,
     previous: Option<&View>,
@@ -118,7 +118,7 @@ pub(super) async fn reread_view(
 }
 
 /// Like [`reread_view`], but without log directories and reassignments. It needs no permission.
-pub(super) async fn read_broker_view(
+pub(crate) async fn read_broker_view(
     admin: &Admin,
     replication: bool,
     previous: Option<&View>,

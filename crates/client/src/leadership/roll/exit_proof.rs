@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::RestartError;
 use crate::client::Route;
 use crate::leadership::observe;
-use crate::leadership::view::{fetch_age, find_replica};
+use crate::leadership::read::view::{fetch_age, find_replica};
 use crate::pool::Peer;
 use crate::retry::Deadline;
 use crate::{Admin, ServerAddress, TopicSelection};

@@ -20,9 +20,12 @@ use klamm_plan::{BrokerStatus, Partition, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
-use super::execute::{HealthCheck, Outcome, Stage, Work, elect, find};
-use super::view::evidence_timeout;
-use super::{Event, LeadershipError};
+use super::batched::Work;
+use super::find;
+use super::health::{HealthCheck, Stage};
+use super::request::{Outcome, elect};
+use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::{Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
@@ -49,7 +52,7 @@ pub(super) trait PacedWork: Work {
     ) -> Result<Vec<&'c Self::Change>, LeadershipError>;
 }
 
-/// Like [`run_waves`](super::execute::run_waves), but paces the changes that replace a working
+/// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
 /// leader. The other changes are made first. The view is read even without a `health` check.
 pub(super) async fn run_paced<W: PacedWork>(
     work: &mut W,

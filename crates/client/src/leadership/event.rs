@@ -1,0 +1,38 @@
+//! The progress of elections and plans.
+
+use std::time::Duration;
+
+/// A progress notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// Execution is waiting for replicas to catch up and join the ISR. Holds the number of affected
+    /// partitions.
+    Waiting(usize),
+    /// The partitions were divided into waves: groups that are changed together.
+    Scheduled {
+        /// The number of waves. A wave is a group of partitions that are changed together.
+        waves: usize,
+        /// The total number of partitions to change.
+        partitions: usize,
+    },
+    /// Execution pauses for this long before it changes the next group of partitions.
+    Pausing(Duration),
+    /// Execution has started to change the next group of partitions.
+    WaveStarted,
+    /// Execution has finished with the current group of partitions.
+    WaveFinished {
+        /// The number of partitions in the group that just finished.
+        partitions: usize,
+        /// The number of partitions in the finished group that did not reach the requested state.
+        failed: usize,
+    },
+    /// The progress of paced elections, which report no waves.
+    #[non_exhaustive]
+    Paced {
+        /// The number of elections that have finished, successfully or not.
+        done: usize,
+        /// The total number of elections. It falls if partitions no longer need to wait.
+        total: usize,
+    },
+}

@@ -1,0 +1,18 @@
+//! Moves leadership. A `plan` and an `election` decide what to change, and run on either loop:
+//! `batched` or `paced`.
+
+pub(super) mod batched;
+pub(super) mod election;
+pub(super) mod health;
+mod paced;
+pub(super) mod plan;
+pub(super) mod reorder;
+pub(super) mod request;
+
+use klamm_plan::{Cluster, Partition};
+
+use crate::TopicPartition;
+
+fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
+    cluster.partition(&id.topic, id.partition.0)
+}

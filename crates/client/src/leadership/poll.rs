@@ -1,0 +1,42 @@
+//! Paces the polling for the effect of a change.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::retry::Deadline;
+
+/// Paces a loop that polls metadata, until a deadline.
+///
+/// Most changes are visible within milliseconds, so the sleep between polls starts short and grows
+/// with the time spent waiting. The sleep lasts at least as long as the previous request took, so
+/// polling keeps a broker busy at most half of the time, even with large responses.
+#[derive(Debug)]
+pub struct Poller {
+    deadline: Deadline,
+    last_poll: Instant,
+}
+
+impl Poller {
+    const MIN_INTERVAL: Duration = Duration::from_millis(1);
+    const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+    /// Creates a poller whose deadline is `timeout` from now.
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            deadline: Deadline::after(timeout),
+            last_poll: Instant::now(),
+        }
+    }
+
+    /// Sleeps until the next poll is due. Returns `false` if the timeout has already expired.
+    pub async fn tick(&mut self) -> bool {
+        if self.deadline.is_over() {
+            return false;
+        }
+        let interval = (self.deadline.elapsed() / 4).clamp(Self::MIN_INTERVAL, Self::MAX_INTERVAL);
+        sleep_until(self.deadline.within(interval.max(self.last_poll.elapsed()))).await;
+        self.last_poll = Instant::now();
+        true
+    }
+}

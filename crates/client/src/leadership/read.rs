@@ -1,0 +1,4 @@
+//! Reads a cluster: one broker's `metadata`, or the `view` that all brokers verify.
+
+pub(super) mod metadata;
+pub(super) mod view;
