@@ -53,6 +53,7 @@ pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
 pub use moves::election::Election;
+pub use moves::pacing::Pacing;
 pub use moves::plan::{ExecuteOptions, Execution, Executor};
 pub use moves::request::Outcome;
 pub use poll::Poller;

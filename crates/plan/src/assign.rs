@@ -11,7 +11,7 @@ mod greedy;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use crate::{Cluster, Goal, Partition};
 
@@ -49,7 +49,7 @@ impl<'a> Problem<'a> {
     /// a reassignment is in progress. Such a partition still counts towards its leader's load.
     pub(crate) fn new(
         cluster: &'a Cluster,
-        list_candidates: impl Fn(&str, &Partition, &mut Vec<BrokerId>),
+        list_candidates: impl Fn(&SmallString, &Partition, &mut Vec<BrokerId>),
     ) -> Self {
         let (mut brokers, mut items, mut candidates) = (Vec::new(), Vec::new(), Vec::new());
         let mut indexes = BTreeMap::new();

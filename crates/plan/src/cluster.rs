@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
-use crate::{BrokerStatus, PlanError};
+use crate::{BrokerState, PlanError};
 
 /// A snapshot of a cluster's metadata.
 ///
@@ -25,8 +25,9 @@ pub struct Cluster {
     pub topic_errors: BTreeMap<SmallString, ErrorCode>,
     /// The brokers that do not cap the min ISR at the replication factor, as before Kafka 3.7.
     pub uncapped_min_isr: BTreeSet<BrokerId>,
-    /// The brokers that [`View::usable_cluster`](crate::View::usable_cluster) made unelectable.
-    pub(crate) faulty: BTreeMap<BrokerId, BrokerStatus>,
+    /// The part of a view's evidence that decides which brokers may lead. Only a
+    /// [usable cluster](crate::View::usable_cluster) has any.
+    pub(crate) evidence: BTreeMap<BrokerId, BrokerState>,
     /// The lagging and suspected brokers, which planners avoid as new leaders.
     pub(crate) lagging: BTreeSet<BrokerId>,
 }
@@ -86,7 +87,7 @@ impl Cluster {
             addresses: BTreeMap::new(),
             topic_errors: BTreeMap::new(),
             uncapped_min_isr: BTreeSet::new(),
-            faulty: BTreeMap::new(),
+            evidence: BTreeMap::new(),
             lagging: BTreeSet::new(),
         }
     }

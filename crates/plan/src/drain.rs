@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use crate::assign::Problem;
-use crate::planners::{prefer, require_other_broker};
+use crate::planners::{prefer, prefer_eligible, require_other_broker};
 use crate::{Cluster, Goal, Move, Operation, Plan, PlanError, State};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
@@ -18,11 +18,11 @@ const MIN_LISTS: usize = 10;
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
 /// every replica list, and spreads their leaderships evenly over the other brokers.
 ///
-/// All other partitions keep their leader. Brokers in `avoided`, brokers that
-/// [lag](crate::BrokerState::is_lagging), and brokers that [appear to be drained](drained_brokers)
-/// already, take over only as a last resort. The plan also lists partitions that cannot move, and
-/// [`Plan::step`] gives the reason. `previous` is the plan that this one will
-/// [supersede](Plan::supersede), if any.
+/// All other partitions keep their leader. Brokers in `avoided`, brokers that lag or have a
+/// [bad address](crate::View::may_lead), and brokers that [appear to be drained](drained_brokers)
+/// already, take over only as a last resort. If all followers lag, the most advanced one does. The
+/// plan also lists partitions that cannot move, and [`Plan::step`] gives the reason. `previous` is
+/// the plan that this one will [supersede](Plan::supersede), if any.
 pub fn drain(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
@@ -61,7 +61,7 @@ pub fn drain_selected(
         {
             candidates.extend(partition.in_sync().filter(|id| !brokers.contains(id)));
             prefer(candidates, |id| !avoided.contains(id));
-            prefer(candidates, |id| !cluster.lagging.contains(id));
+            prefer_eligible(candidates, &cluster, name, partition);
             prefer(candidates, |id| !demoted.contains(id));
         }
     });

@@ -1,13 +1,16 @@
 //! What the evidence in a [`View`] means for moves: which brokers may become leaders, when a run
 //! must stop, and whether a drain has reached its goal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use crate::check::regression_except;
 use crate::verdict::faulty;
-use crate::{BrokerStatus, Cluster, Finding, FindingKind, Partition, PartitionId, View};
+use crate::{
+    BrokerState, BrokerStatus, Cluster, Finding, FindingKind, Obstacle, Partition, PartitionId,
+    View,
+};
 
 /// A partition that a broker leads, or may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +25,27 @@ pub struct Leadership {
 }
 
 impl View {
+    /// Decides whether `broker` may become the leader of a partition of `topic`.
+    ///
+    /// The broker must be in the ISR, online and not faulty. To replace a
+    /// [working leader](Self::has_working_leader), it must also be at most a second behind on this
+    /// partition and, if that leader responds, have no [bad address](BrokerState::has_bad_address).
+    /// An urgent move may [override](Obstacle::is_overridable) these two conditions.
+    pub fn may_lead(
+        &self,
+        topic: &SmallString,
+        partition: &Partition,
+        broker: BrokerId,
+    ) -> Result<(), Obstacle> {
+        Evidence(&self.brokers).may_lead(topic, partition, broker)
+    }
+
+    /// Whether a partition has a leader that may be serving clients. If not, delaying an election
+    /// would only prolong its outage.
+    pub fn has_working_leader(&self, partition: &Partition) -> bool {
+        Evidence(&self.brokers).has_working_leader(partition)
+    }
+
     /// Replaces [`Self::cluster`] with the [usable cluster](Self::usable_cluster). Planners then
     /// avoid the faulty brokers, and [`Plan::step`](crate::Plan::step) blocks the moves to them.
     #[must_use]
@@ -108,6 +132,10 @@ impl View {
 }
 
 impl Cluster {
+    pub(crate) fn evidence(&self) -> Evidence<'_> {
+        Evidence(&self.evidence)
+    }
+
     /// Yields a partition's leader. If the leader is [unlisted](Partition::has_unlisted_leader),
     /// yields every in-sync replica whose broker is unlisted, because one of them is the leader.
     pub fn possible_leaders<'a>(
@@ -118,5 +146,67 @@ impl Cluster {
         let isr = partition.reported_isr.iter().copied();
         let unlisted = isr.filter(move |id| is_unlisted && !self.brokers.contains_key(id));
         partition.leader.into_iter().chain(unlisted)
+    }
+}
+
+/// The state of each broker, from a [`View`] or from the [`Cluster`] that planners receive.
+#[derive(Clone, Copy)]
+pub(crate) struct Evidence<'a>(&'a BTreeMap<BrokerId, BrokerState>);
+
+impl Evidence<'_> {
+    /// See [`View::may_lead`].
+    pub(crate) fn may_lead(
+        self,
+        topic: &SmallString,
+        partition: &Partition,
+        broker: BrokerId,
+    ) -> Result<(), Obstacle> {
+        if let Some(status) = self.status(broker).filter(|it| !it.is_usable()) {
+            return Err(Obstacle::Faulty(broker, status));
+        }
+        if !partition.isr.contains(&broker) {
+            return Err(Obstacle::NotInSync(broker));
+        }
+        if partition.leader == Some(broker) || !self.has_working_leader(partition) {
+            return Ok(());
+        }
+        // A client that reaches only a bootstrap address has no evidence against any broker.
+        let leader = partition.leader.and_then(|id| self.status(id));
+        let has_bad_address = self
+            .0
+            .get(&broker)
+            .is_some_and(BrokerState::has_bad_address);
+        if has_bad_address && leader.is_some_and(BrokerStatus::responds) {
+            return Err(Obstacle::BadAddress(broker));
+        }
+        match self.lag(topic, partition, broker) {
+            Some(_) => Err(Obstacle::Lagging(broker)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the number of offsets that a replica lacks, if it is more than a second behind.
+    pub(crate) fn lag(
+        self,
+        topic: &SmallString,
+        partition: &Partition,
+        broker: BrokerId,
+    ) -> Option<u64> {
+        let replicas = &self.0.get(&broker)?.lagging_replicas;
+        replicas.get(&(topic.clone(), partition.index)).copied()
+    }
+
+    fn has_working_leader(self, partition: &Partition) -> bool {
+        let works = |id| {
+            !matches!(
+                self.status(id),
+                Some(BrokerStatus::Hung | BrokerStatus::Silent)
+            ) && !partition.offline.contains(&id)
+        };
+        partition.leader.is_some_and(works) || partition.has_unlisted_leader()
+    }
+
+    fn status(self, broker: BrokerId) -> Option<BrokerStatus> {
+        self.0.get(&broker).map(|it| it.status)
     }
 }

@@ -126,6 +126,12 @@ pub enum Obstacle {
     Faulty(BrokerId, BrokerStatus),
     /// The partition has no leader, and a preferred election cannot give it one.
     Offline,
+    /// This broker's replica is in the ISR, but more than a second behind the working leader.
+    /// Electing it would lose the latest records that were written with `acks=1`.
+    Lagging(BrokerId),
+    /// This broker's advertised address refuses connections or leads to another server, while the
+    /// current leader responds at its own.
+    BadAddress(BrokerId),
 }
 
 impl Plan {
@@ -297,6 +303,27 @@ impl Plan {
         self.try_step(change, cluster).unwrap_or_else(Step::Blocked)
     }
 
+    /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
+    /// needs. [`Plan::step`] ignores those, but a move that is not urgent should wait for them.
+    /// `cluster` must be a [usable cluster](crate::View::usable_cluster).
+    ///
+    /// A drain does not wait if all followers lag, because their leader may be the cause.
+    pub fn reason_to_wait(&self, change: &Move, cluster: &Cluster) -> Option<Obstacle> {
+        let Step::Change { elect: true, .. } = self.step(change, cluster) else {
+            return None;
+        };
+        let (partition, evidence) = (change.locate(cluster).ok()?, cluster.evidence());
+        let obstacle = (evidence.may_lead(&change.topic, partition, self.goal(change)[0])).err()?;
+        let mut followers = partition
+            .in_sync()
+            .filter(|&id| partition.leader != Some(id));
+        let is_excused = matches!(obstacle, Obstacle::Lagging(_))
+            && !self.is_restore()
+            && partition.leader.is_some_and(|id| self.drains(id))
+            && followers.all(|id| evidence.lag(&change.topic, partition, id).is_some());
+        (!is_excused).then_some(obstacle)
+    }
+
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
         if self.is_restore() && !change.needs_restore() {
             return Ok(Step::Done);
@@ -305,22 +332,16 @@ impl Plan {
         let goal = self.goal(change);
         let preferred = goal[0];
         let reorder = partition.replicas != goal;
-        let working = |id| match cluster.faulty.get(&id) {
-            Some(&status) => Err(Obstacle::Faulty(id, status)),
-            None => Ok(()),
-        };
-        let in_sync = |id| {
-            working(id)?;
-            if partition.isr.contains(&id) {
-                Ok(())
-            } else if self.operation == Operation::Transfer
-                && !self.is_restore()
-                && cluster.possible_leaders(partition).next().is_none()
+        let in_sync = |id| match cluster.evidence().may_lead(&change.topic, partition, id) {
+            Err(obstacle) if obstacle.is_overridable() => Ok(()),
+            Err(Obstacle::NotInSync(_))
+                if self.operation == Operation::Transfer
+                    && !self.is_restore()
+                    && cluster.possible_leaders(partition).next().is_none() =>
             {
                 Err(Obstacle::Offline)
-            } else {
-                Err(Obstacle::NotInSync(id))
             }
+            result => result,
         };
 
         let must_lead = if self.is_restore() {
@@ -347,9 +368,11 @@ impl Plan {
         let elect = must_lead && partition.leader != Some(preferred);
         if elect {
             in_sync(preferred)?;
-        } else if ![partition.leader, partition.preferred_leader()].contains(&Some(preferred)) {
+        } else if ![partition.leader, partition.preferred_leader()].contains(&Some(preferred))
+            && let Err(fault @ Obstacle::Faulty(..)) = in_sync(preferred)
+        {
             // Automatic rebalancing would elect the new preferred replica while it is in the ISR.
-            working(preferred)?;
+            return Err(fault);
         }
         Ok(if reorder || elect {
             Step::Change { reorder, elect }
@@ -502,7 +525,14 @@ impl Obstacle {
             Self::NoOtherReplica => "no_other_replica",
             Self::Faulty(..) => "faulty_broker",
             Self::Offline => "offline",
+            Self::Lagging(_) => "lagging",
+            Self::BadAddress(_) => "bad_address",
         }
+    }
+
+    /// Whether an urgent move, which is neither paced nor strict, elects the broker nevertheless.
+    pub fn is_overridable(self) -> bool {
+        matches!(self, Self::Lagging(_) | Self::BadAddress(_))
     }
 
     /// Whether the partition or its original replica set is gone, leaving nothing to restore.
@@ -526,6 +556,10 @@ impl fmt::Display for Obstacle {
             Self::NoOtherReplica => "all replicas are on drained brokers",
             Self::Faulty(id, status) => return write!(f, "broker {id} is {}", status.name()),
             Self::Offline => "the partition is offline",
+            Self::Lagging(id) => return write!(f, "broker {id} is more than a second behind"),
+            Self::BadAddress(id) => {
+                return write!(f, "broker {id} does not respond at its advertised address");
+            }
         })
     }
 }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, SmallString};
 
 use crate::assign::Problem;
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
+use crate::{Cluster, Move, Obstacle, Operation, Partition, Plan, PlanError};
 
 /// The measure of broker load that [`balance`] evens out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,15 +56,13 @@ pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, Plan
         }
         in_preferred_rack.extend(members.map(|(&id, _)| id));
     }
-    let problem = Problem::new(cluster, |_, partition, candidates| {
+    let problem = Problem::new(cluster, |name, partition, candidates| {
         candidates.extend(
             partition
                 .in_sync()
                 .filter(|id| !options.excluded.contains(id)),
         );
-        prefer(candidates, |&id| {
-            partition.leader == Some(id) || !cluster.lagging.contains(&id)
-        });
+        prefer_eligible(candidates, cluster, name, partition);
         prefer(candidates, |id| in_preferred_rack.contains(id));
     });
     let solution = problem.solve(options.goal, options.max_moves);
@@ -145,6 +143,30 @@ pub(crate) fn require_other_broker(
         return Err(PlanError::NoBrokerLeft);
     }
     Ok(())
+}
+
+/// Keeps only the in-sync `candidates` that [may lead](crate::View::may_lead). If none may, keeps
+/// the most advanced of those that merely lag.
+pub(crate) fn prefer_eligible(
+    candidates: &mut Vec<BrokerId>,
+    cluster: &Cluster,
+    topic: &SmallString,
+    partition: &Partition,
+) {
+    let evidence = cluster.evidence();
+    let rank = |&id: &BrokerId| {
+        let has_bad_address =
+            evidence.may_lead(topic, partition, id) == Err(Obstacle::BadAddress(id));
+        // A broker that lags on other partitions is likely to lag on this one next.
+        let is_suspect = partition.leader != Some(id) && cluster.lagging.contains(&id);
+        (
+            has_bad_address,
+            evidence.lag(topic, partition, id),
+            is_suspect,
+        )
+    };
+    let best = candidates.iter().map(rank).min();
+    candidates.retain(|id| Some(rank(id)) == best);
 }
 
 /// Keeps only the `candidates` that satisfy `is_preferred`. Keeps all of them if none does.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
@@ -54,6 +55,11 @@ pub struct BrokerState {
     /// Whether one of the broker's in-sync replicas was more than a second behind its leader.
     /// Electing it would lose the latest records that were written with `acks=1`.
     pub is_lagging: bool,
+    /// The in-sync replicas that were more than a second behind their leaders, each with the number
+    /// of offsets that it still lacked after that second.
+    pub lagging_replicas: BTreeMap<PartitionId, u64>,
+    /// The broker's `replica.fetch.backoff.ms`, if it was read.
+    pub fetch_backoff: Option<Duration>,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.
     pub is_throttled: bool,
     /// The only leader behind which a hung broker stands still, if nothing shows that this leader
@@ -61,6 +67,8 @@ pub struct BrokerState {
     pub suspect: Option<BrokerId>,
     /// Whether the broker's advertised address leads, or may lead, to another server.
     pub is_misdirected: bool,
+    /// Whether the broker's advertised address refuses or closes connections.
+    pub is_refusing: bool,
     /// Whether the only evidence against the broker is a failed request of this client. A proxy or
     /// a firewall between the two can cause that too.
     pub is_unconfirmed: bool,
@@ -242,10 +250,15 @@ impl View {
 }
 
 impl Cluster {
-    /// Makes the faulty brokers unelectable, and marks the lagging ones.
+    /// Makes the faulty brokers unelectable, and keeps the evidence that planners need.
     pub(crate) fn apply_evidence(&mut self, brokers: &BTreeMap<BrokerId, BrokerState>) {
-        let faulty = brokers.iter().filter(|(_, it)| !it.status.is_usable());
-        self.faulty = faulty.map(|(&id, broker)| (id, broker.status)).collect();
+        let evidence = |broker: &BrokerState| BrokerState {
+            lagging_replicas: broker.lagging_replicas.clone(),
+            is_misdirected: broker.is_misdirected,
+            is_refusing: broker.is_refusing,
+            ..BrokerState::new(broker.status, "")
+        };
+        self.evidence = brokers.iter().map(|(&id, it)| (id, evidence(it))).collect();
         let lagging = brokers.iter().filter(|(_, broker)| broker.is_lagging);
         self.lagging = lagging.map(|(&id, _)| id).collect();
         (self.lagging).extend(brokers.values().filter_map(|broker| broker.suspect));
@@ -265,12 +278,23 @@ impl BrokerState {
             ..Self::default()
         }
     }
+
+    /// Whether the broker's advertised address refuses connections or leads to another server.
+    /// Unlike a timeout, neither is what a firewall in front of this client usually causes.
+    pub fn has_bad_address(&self) -> bool {
+        self.is_refusing || self.is_misdirected
+    }
 }
 
 impl BrokerStatus {
     /// Whether there is no evidence against the broker.
     pub fn is_usable(self) -> bool {
         matches!(self, Self::Responding | Self::Unreachable)
+    }
+
+    /// Whether the broker serves this client's requests at its advertised address.
+    pub fn responds(self) -> bool {
+        matches!(self, Self::Responding | Self::Stale | Self::Slow)
     }
 
     /// Returns a stable identifier for use in reports, such as `hung`.

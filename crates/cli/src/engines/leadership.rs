@@ -14,7 +14,7 @@ use klamm_plan::Cluster;
 
 pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
-pub(crate) use pace::{PaceArgs, not_serving_advice};
+pub(crate) use pace::{PaceArgs, not_serving_advice, note_backoff, warn_about_lag};
 pub(crate) use scope::{Scope, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 

@@ -121,6 +121,11 @@ impl Output {
         self.prose(&format!("warning: {}", printable(text)), Style::Warn);
     }
 
+    /// Prints advice that needs no immediate action.
+    pub(crate) fn note(&self, text: &str) {
+        self.prose(&format!("note: {}", printable(text)), Style::Plain);
+    }
+
     /// Prints an error.
     pub(crate) fn problem(&self, problem: &Problem) {
         self.prose(&problem.to_string(), Style::Bad);

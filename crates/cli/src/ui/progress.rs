@@ -1,6 +1,7 @@
 //! Prints the progress of leadership changes to standard error. The changes run in batches, called
 //! waves, or are paced.
 
+use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
 use klamm_client::leadership::Event;
@@ -23,7 +24,8 @@ pub(crate) struct Progress<'a> {
     out: &'a Output,
     /// The terminal region that holds the progress line, or `None` until the first draw.
     area: Option<Area>,
-    is_waiting: bool,
+    /// The kind of wait that was last printed as a line.
+    logged_wait: Option<Discriminant<Event>>,
     /// What the replicas must do to end a wait.
     goal: &'static str,
     wave: usize,
@@ -39,7 +41,7 @@ impl<'a> Progress<'a> {
         Self {
             out,
             area: None,
-            is_waiting: false,
+            logged_wait: None,
             goal: "catch up",
             wave: 0,
             waves: 0,
@@ -58,12 +60,18 @@ impl<'a> Progress<'a> {
         match event {
             Event::Waiting(count) => {
                 let partitions = plural(count, "partition");
-                let line = format!("waiting for replicas of {partitions} to {}", self.goal);
-                if self.out.can_redraw() {
-                    self.draw(&line);
-                } else if !std::mem::replace(&mut self.is_waiting, true) {
-                    self.out.talk(&line);
-                }
+                self.show_wait(
+                    &format!("waiting for replicas of {partitions} to {}", self.goal),
+                    event,
+                );
+            }
+            Event::Held {
+                partitions,
+                obstacle,
+                ..
+            } => {
+                let leaders = plural(partitions, "leader");
+                self.show_wait(&format!("waiting to elect {leaders}: {obstacle}"), event);
             }
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)
@@ -87,6 +95,15 @@ impl<'a> Progress<'a> {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn show_wait(&mut self, line: &str, event: Event) {
+        let kind = discriminant(&event);
+        if self.out.can_redraw() {
+            self.draw(line);
+        } else if self.logged_wait.replace(kind) != Some(kind) {
+            self.out.talk(line);
         }
     }
 

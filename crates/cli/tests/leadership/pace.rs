@@ -4,12 +4,18 @@ use super::*;
 
 /// Broker 1 leads 60 partitions, which takes several waves to change.
 const MANY: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 60];
+/// With this setting, leaders move one at a time.
+const SHORT_BACKOFF: &[(&str, &str)] = &[("replica.fetch.backoff.ms", "50")];
 const ELECT: &str = "elect --election-type preferred --all-topic-partitions";
 
 impl Fixture {
     /// Broker 2 leads every partition, although broker 1 is preferred and in sync.
     async fn displaced() -> Self {
-        let mut f = Self::new(MANY).await;
+        Self::displaced_with(SHORT_BACKOFF).await
+    }
+
+    async fn displaced_with(properties: &[(&str, &str)]) -> Self {
+        let mut f = Self::with(MANY, properties).await;
         f.kill(1).await;
         f.revive(1).await;
         assert_eq!(f.counts().await, [0, 60, 0]);
@@ -50,7 +56,7 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_plans_continue() {
-    let f = Fixture::new(MANY).await;
+    let f = Fixture::with(MANY, SHORT_BACKOFF).await;
     let before = f.partitions().await;
     f.interrupt_and_repeat("drain 1 --plan @p --pace", Signal::KILL, [0, 30, 30])
         .await;
@@ -108,6 +114,37 @@ async fn terminal_shows_the_hint_and_progress() {
 
     let text = screen(&format!("{ELECT} --pace")).await;
     assert!(text.contains("/60 partitions, about "), "{text}");
+    assert_eq!(f.counts().await, [60, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_backoff_gets_one_note() {
+    for (properties, notes) in [(&[][..], 1), (SHORT_BACKOFF, 0)] {
+        let f = Fixture::displaced_with(properties).await;
+        for (command, goal) in [(ELECT, [60, 0, 0]), ("drain 1 --plan @p", [0, 30, 30])] {
+            for flags in ["--pace --strict --dry-run", "--pace --strict"] {
+                let finished = klamm(&f.line(&format!("{command} {flags}"))).await;
+                let found = finished.stderr.matches("backoff.ms=50").count();
+                assert_eq!((finished.code, found), (Some(0), notes), "{finished}");
+            }
+            assert_eq!(f.counts().await, goal);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_ends_a_rest() {
+    let f = Fixture::with(MANY, &[("replica.fetch.backoff.ms", "3600000")]).await;
+    let child = f.freeze_midway("drain 1 --plan @p --pace").await;
+    signal(&child, Signal::INT);
+    signal(&child, Signal::CONT);
+    assert_eq!(finish(child).await.code, Some(130));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strict_needs_no_other_flag() {
+    let f = Fixture::displaced().await;
+    f.run(&format!("{ELECT} --strict")).await;
     assert_eq!(f.counts().await, [60, 0, 0]);
 }
 

@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use klamm_plan::Obstacle;
+
+use super::Pacing;
+
 /// A progress notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -34,5 +38,15 @@ pub enum Event {
         done: usize,
         /// The total number of elections. It falls if partitions no longer need to wait.
         total: usize,
+        /// The brokers' backoff, which decides the size of the rounds.
+        pacing: Pacing,
+    },
+    /// Execution is waiting for brokers that [may not lead](klamm_plan::View::may_lead) yet.
+    #[non_exhaustive]
+    Held {
+        /// The number of partitions whose elections wait.
+        partitions: usize,
+        /// The obstacle of one of them.
+        obstacle: Obstacle,
     },
 }

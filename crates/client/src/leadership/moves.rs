@@ -5,6 +5,7 @@ pub(super) mod batched;
 pub(super) mod election;
 pub(super) mod health;
 mod paced;
+pub(super) mod pacing;
 pub(super) mod plan;
 pub(super) mod reorder;
 pub(super) mod request;

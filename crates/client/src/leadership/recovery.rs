@@ -22,7 +22,7 @@ pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
 use super::moves::batched::{WaveOptions, run_waves};
-use super::moves::health::{HealthCheck, without_evidence};
+use super::moves::health::{Gate, HealthCheck, without_evidence};
 use super::moves::reorder::Rejections;
 use super::read::view::find_starting;
 use super::{
@@ -210,7 +210,8 @@ impl<'a> Recovery<'a> {
             strict: options.strict,
         });
         let waves = (options.batch_size, options.pause);
-        run_waves(self, &Vec::from_iter(&pending), waves, health, notify).await
+        let gate = Gate::new(health, None);
+        run_waves(self, &Vec::from_iter(&pending), waves, gate, notify).await
     }
 
     /// Each partition's plan and outcome.

@@ -155,3 +155,66 @@ fn drain_moves_leadership_to_a_lagging_broker_only_if_there_is_no_other_candidat
     let balanced = apply(&mut balance(&now, &Default::default()).unwrap(), &now);
     assert_eq!(balanced.leader_counts()[&BrokerId(2)], 0);
 }
+
+/// Makes a broker's replica of t-0 lag by `offsets`.
+fn lag(view: &mut View, broker: i32, offsets: u64) {
+    let state = view.brokers.get_mut(&BrokerId(broker)).unwrap();
+    state.lagging_replicas.insert(("t".into(), 0), offsets);
+}
+
+#[test]
+fn obstacles_depend_on_the_current_leader() {
+    let two = BrokerId(2);
+    for (leader, expected) in [
+        (Responding, Err(Obstacle::BadAddress(two))),
+        (Stale, Err(Obstacle::BadAddress(two))),
+        (Unreachable, Err(Obstacle::Lagging(two))),
+        (Hung, Ok(())),
+        (Silent, Ok(())),
+    ] {
+        let mut view = view(&cluster(2, &[&[1, 2]]), 1, leader);
+        lag(&mut view, 2, 5);
+        view.brokers.get_mut(&two).unwrap().is_refusing = true;
+        let partition = view.cluster.partition("t", 0).unwrap();
+        assert_eq!(
+            view.may_lead(&"t".into(), partition, two),
+            expected,
+            "{leader:?}"
+        );
+    }
+}
+
+#[test]
+fn planners_avoid_a_bad_address() {
+    let mut view = View::new(cluster(3, &[&[1, 2, 3] as &[i32]; 6]));
+    view.brokers.get_mut(&BrokerId(2)).unwrap().is_misdirected = true;
+    let now = view.for_moves().cluster;
+    for plan in [
+        drain(&now, &ids(&[1]), &ids(&[]), None),
+        balance(&now, &Default::default()),
+    ] {
+        let leaders = apply(&mut plan.unwrap(), &now).leader_counts();
+        assert!(leaders[&BrokerId(2)] == 0 && leaders[&BrokerId(3)] >= 3);
+    }
+}
+
+#[test]
+fn only_a_drain_proceeds_if_all_followers_lag() {
+    let mut view = View::new(cluster(3, &[&[1, 2, 3]]));
+    lag(&mut view, 3, 10);
+    let one_lags = view.clone().for_moves().cluster;
+    lag(&mut view, 2, 20);
+    let all_lag = view.for_moves().cluster;
+
+    let drain = drain(&all_lag, &ids(&[1]), &ids(&[]), None).unwrap();
+    assert_eq!(drain.moves()[0].target[0], BrokerId(3));
+    let transfer = transfer(&all_lag, "t", 0, BrokerId(3)).unwrap();
+    let lagging = Some(Obstacle::Lagging(BrokerId(3)));
+    for (plan, cluster, expected) in [
+        (&drain, &all_lag, None),
+        (&drain, &one_lags, lagging),
+        (&transfer, &all_lag, lagging),
+    ] {
+        assert_eq!(plan.reason_to_wait(&plan.moves()[0], cluster), expected);
+    }
+}

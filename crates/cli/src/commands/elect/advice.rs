@@ -3,7 +3,7 @@ use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Partition};
 
 use super::args::ElectionType;
-use super::failure::{FAULTY_BROKER, Failure, NOT_ASKED, OUTCOME_UNKNOWN};
+use super::failure::{BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ASKED, OUTCOME_UNKNOWN};
 use crate::connect::client_problem;
 use crate::engines::leadership::not_serving_advice;
 use crate::ui::errors::Problem;
@@ -154,6 +154,15 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
         None if failure.name == FAULTY_BROKER => {
             "These elections were not requested, because the new leader would not serve clients. \
              Run 'klamm check' for the cause, and repeat this command when the broker recovers."
+        }
+        None if failure.name == LAGGING => {
+            "These elections were not requested, because they would lose acks=1 records. Check the \
+             broker's disk and network, then repeat this command with a longer --wait."
+        }
+        None if failure.name == BAD_ADDRESS => {
+            "These elections were not requested, because clients may not reach the new leader. \
+             Check its advertised.listeners and any proxy in front of it, then repeat this command \
+             from a host that reaches the brokers as applications do."
         }
         None => "Check the controller's log.",
     }

@@ -84,8 +84,11 @@ pub(crate) struct ElectArgs {
     #[arg(long, requires = "gradual", help_heading = "Execution")]
     pub(crate) stop_if_degraded: bool,
 
-    /// With --stop-if-degraded, also stop if anything could not be verified.
-    #[arg(long, requires = "stop_if_degraded", help_heading = "Execution")]
+    /// Elect only verified brokers, and stop if anything could not be verified.
+    ///
+    /// A broker that lags or refuses connections is not elected. The command also stops if the
+    /// cluster gets worse, as with --stop-if-degraded.
+    #[arg(long, help_heading = "Execution")]
     pub(crate) strict: bool,
 
     #[command(flatten)]

@@ -2,6 +2,7 @@ use std::fmt;
 
 use klamm_client::ErrorCode;
 use klamm_client::leadership::Outcome;
+use klamm_plan::Obstacle;
 
 /// The error name for a request that got no response. The leader may have changed or may still
 /// change.
@@ -13,12 +14,18 @@ pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
 /// The error name for a paced election that was not requested because its broker is faulty.
 pub(crate) const FAULTY_BROKER: &str = "FAULTY_BROKER";
 
+/// The error name for an election that was not requested because its replica lags.
+pub(crate) const LAGGING: &str = "LAGGING";
+
+/// The error name for an election that was not requested because of its broker's address.
+pub(crate) const BAD_ADDRESS: &str = "BAD_ADDRESS";
+
 /// How reports show an election that failed, was not requested, or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure<'a> {
     /// Kafka's error code, or `None` without a response.
     pub(crate) code: Option<i16>,
-    /// The name of the error code, [`OUTCOME_UNKNOWN`], [`NOT_ASKED`] or [`FAULTY_BROKER`].
+    /// The name of the error code, or one of this module's constants.
     pub(crate) name: &'static str,
     /// The server's error message.
     pub(crate) message: Option<&'a str>,
@@ -35,6 +42,8 @@ impl<'a> Failure<'a> {
             ),
             Outcome::Unknown => (None, OUTCOME_UNKNOWN, None),
             Outcome::Pending => (None, NOT_ASKED, None),
+            Outcome::Skipped(Obstacle::Lagging(_)) => (None, LAGGING, None),
+            Outcome::Skipped(Obstacle::BadAddress(_)) => (None, BAD_ADDRESS, None),
             Outcome::Skipped(_) => (None, FAULTY_BROKER, None),
         };
         Some(Self {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use klamm_client::leadership::Outcome;
 use klamm_client::{ErrorCode, PartitionError, TopicPartition};
-use klamm_plan::{Cluster, forecast_preferred, forecast_unclean};
+use klamm_plan::{Cluster, View, forecast_preferred, forecast_unclean};
 use serde::Serialize;
 
 use super::advice::detail;
@@ -22,7 +22,8 @@ pub(crate) struct Report {
     pub(crate) is_all: bool,
     /// Whether a cluster-wide election was limited to the topics that the user may describe.
     pub(crate) visible_only: bool,
-    pub(crate) is_paced: bool,
+    /// Whether the election was paced or strict.
+    pub(crate) checks_leaders: bool,
     pub(crate) rows: Vec<Row>,
     /// Each broker's leader count before and after the election; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
@@ -142,7 +143,7 @@ pub(crate) fn report(
         interrupted,
         is_all: request.scope == Scope::All,
         visible_only: request.scope == Scope::All && !request.uses_null_list(),
-        is_paced: request.pace,
+        checks_leaders: request.checks_leaders(),
         rows: results.into_iter().map(row).collect(),
         brokers: before
             .zip(after)
@@ -150,11 +151,12 @@ pub(crate) fn report(
     }
 }
 
-/// The report of what an election would do.
+/// The report of what an election would do. A `view` rules out the brokers that may not lead.
 pub(crate) fn dry_run(
     request: &Request,
     partitions: &[TopicPartition],
     before: &Cluster,
+    view: Option<&View>,
 ) -> Report {
     let forecast = match request.election {
         ElectionType::Preferred => forecast_preferred,
@@ -163,6 +165,14 @@ pub(crate) fn dry_run(
     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let mut after = before.clone();
     let outcomes = partitions.iter().map(|tp| {
+        if let Some(view) = view
+            && let Some(partition) = before.partition(&tp.topic, tp.partition.0)
+            && let Ok(winner) = forecast(before, partition)
+            && partition.isr.contains(&winner)
+            && let Err(obstacle) = view.may_lead(&tp.topic, partition, winner)
+        {
+            return (tp.clone(), Outcome::Skipped(obstacle));
+        }
         let result = match after.partition_mut(&tp.topic, tp.partition.0) {
             Some(partition) => forecast(before, partition).map(|id| partition.leader = Some(id)),
             None if before.topic_errors.get(&tp.topic) == Some(&denied) => Err(denied),

@@ -85,7 +85,12 @@ impl Request {
 
     /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
     pub(crate) fn uses_null_list(&self) -> bool {
-        self.scope == Scope::All && self.batch_size.is_none() && !self.pace
+        self.scope == Scope::All && self.batch_size.is_none() && !self.checks_leaders()
+    }
+
+    /// Whether only the brokers that may lead are elected.
+    pub(crate) fn checks_leaders(&self) -> bool {
+        self.pace || self.strict
     }
 
     /// Rejects options that need topic metadata, which controllers do not serve.
@@ -96,6 +101,7 @@ impl Request {
             _ if self.pace => ("--pace", broker.to_owned()),
             _ if self.wait.is_some() => ("--wait", broker.to_owned()),
             _ if self.stop_if_degraded => ("--stop-if-degraded", broker.to_owned()),
+            _ if self.strict => ("--strict", broker.to_owned()),
             _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),
             Scope::Selected(_) => (
                 "a topic pattern, or --topic without partition numbers,",

@@ -2,15 +2,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    Election, Event, LeadershipError, Poller, ViewOptions, WaveOptions, observe, observe_merged,
-    observe_with_elr, read_view,
+    Election, Event, LeadershipError, Pacing, Poller, ViewOptions, WaveOptions, observe,
+    observe_merged, observe_with_elr, read_view,
 };
 use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
 use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
-use crate::engines::leadership::Journal;
+use crate::engines::leadership::{Journal, note_backoff, warn_about_lag};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::input;
@@ -139,25 +139,18 @@ async fn elect(
         let warned = better_replicas::warn(&admin, before, &planned, out);
         interrupt.race(warned).await.map_err(interrupted)?;
     }
+    let mut election = Election::new(&admin, request.election.into());
     if let (true, Some(before)) = (request.dry_run, &before) {
-        let forecast = dry_run(request, &planned, before);
-        show(&forecast, format, out)?;
-        args.pace.suggest(forecast.replaced_leaders(), out);
-        let waves = request
-            .batch_size
-            .map_or(1, |size| planned.len().div_ceil(size.get()));
-        if waves > 1 {
-            out.talk(&format!("It would take {waves} waves."));
-        }
+        let shown = show_dry_run(&election, args, request, &planned, before, out);
+        interrupt.race(shown).await.map_err(interrupted)??;
         return Ok(Exit::Done);
     }
     if prompts {
         let forecast = before
             .as_ref()
-            .map(|before| dry_run(request, &planned, before));
+            .map(|before| dry_run(request, &planned, before, None));
         confirm(request, forecast, &mut interrupt, out).await?;
     }
-    let mut election = Election::new(&admin, request.election.into());
     let executed = execute(&mut election, request, &planned, before.as_ref(), out);
     let (problem, signal) = match interrupt.race(executed).await {
         Ok(Ok(())) => (None, None),
@@ -179,7 +172,9 @@ async fn elect(
         Ok(Err(error)) => return Err(election_problem(&error, "no leader was elected")),
         Err(by) if election.has_results() => (None, Some(by)),
         // A read of the cluster precedes the first request.
-        Err(by) if (request.stop_if_degraded || request.pace) && !planned.is_empty() => {
+        Err(by)
+            if (request.stop_if_degraded || request.checks_leaders()) && !planned.is_empty() =>
+        {
             return Err(interrupted(by));
         }
         Err(by) => {
@@ -222,6 +217,36 @@ async fn elect(
     })
 }
 
+async fn show_dry_run(
+    election: &Election<'_>,
+    args: &ElectArgs,
+    request: &Request,
+    planned: &[TopicPartition],
+    before: &Cluster,
+    out: &Output,
+) -> Result<(), Problem> {
+    let view = match request.checks_leaders() && !planned.is_empty() {
+        true => Some(election.read_view().await.map_err(read_problem)?),
+        false => None,
+    };
+    let forecast = dry_run(request, planned, before, view.as_ref());
+    show(&forecast, args.execution.output, out)?;
+    args.pace.suggest(forecast.replaced_leaders(), out);
+    if let Some(view) = &view {
+        unverified::warn(&view.unverified, out);
+        if request.pace && forecast.replaced_leaders() > 0 {
+            note_backoff(Pacing::of(view), out);
+        }
+    }
+    let waves = request
+        .batch_size
+        .map(|size| planned.len().div_ceil(size.get()));
+    if let Some(waves @ 2..) = waves {
+        out.talk(&format!("It would take {waves} waves."));
+    }
+    Ok(())
+}
+
 async fn execute(
     election: &mut Election<'_>,
     request: &Request,
@@ -238,11 +263,21 @@ async fn execute(
     waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
     waves.strict = request.strict;
     waves.pace = request.pace;
-    let mut progress = Progress::new(out);
-    let result = election
-        .run(planned, waves, move |event| progress.update(event))
-        .await;
+    waves.leader_wait = request.wait.filter(|_| request.checks_leaders());
+    let (mut progress, mut has_noted) = (Progress::new(out), false);
+    let notify = move |event| {
+        if let Event::Paced { pacing, .. } = event
+            && !std::mem::replace(&mut has_noted, true)
+        {
+            // This erases the line of a wait.
+            progress = Progress::new(out);
+            note_backoff(pacing, out);
+        }
+        progress.update(event);
+    };
+    let result = election.run(planned, waves, notify).await;
     unverified::warn(election.unverified(), out);
+    warn_about_lag(election.lagging_leaders(), out);
     result
 }
 
@@ -262,7 +297,7 @@ async fn observe_before(
     };
     let mut unreachable = Vec::new();
     let mut read = async || {
-        if request.pace {
+        if request.checks_leaders() {
             // One stale broker could hide the partitions that need an election.
             narrow(
                 observe_merged(admin, &topics)
@@ -330,8 +365,8 @@ fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
         let advice = render::failures(report, look);
         out.talk(format!("{advice}{}", render::summary(report, look)).trim_end());
     }
-    if report.visible_only && report.is_paced {
-        out.talk("A paced election covers only the topics that this user may describe.");
+    if report.visible_only && report.checks_leaders {
+        out.talk("A paced or strict election covers only the topics that this user may describe.");
     } else if report.visible_only {
         out.talk("Waves and dry runs cover only the topics that this user may describe.");
     }

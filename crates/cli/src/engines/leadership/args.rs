@@ -58,6 +58,9 @@ pub(crate) struct ExecutionArgs {
     pub(crate) pause: Option<Duration>,
 
     /// First wait up to this long for the new leaders to be in sync. A dry run does not wait.
+    ///
+    /// With --pace or --strict, this also limits the later wait for a new leader that lags or refuses
+    /// connections, which is otherwise 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
 

@@ -1,7 +1,10 @@
 //! The `--pace` flag, and the advice that goes with it.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use klamm_client::BrokerId;
+use klamm_client::leadership::Pacing;
 
 use super::ExecutionArgs;
 use crate::ui::errors::Problem;
@@ -12,11 +15,12 @@ const MANY_LEADERS: usize = 20;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct PaceArgs {
-    /// Move leaders one at a time, so that applications stall less.
+    /// Move leaders gradually, so that applications stall less.
     ///
-    /// A broker receives its next leadership once it serves the previous one, at about 10 per
-    /// second. Partitions without a working leader do not wait. The command stops if a new leader
-    /// fails. --wait and --timeout do not limit the total time.
+    /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one leadership at a
+    /// time, at about 10 per second. Otherwise leaders move in a few large rounds. A broker that lags
+    /// or refuses connections is not elected. Partitions without a working leader do not wait. The
+    /// command stops if a new leader fails. --wait and --timeout do not limit the total time.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
 }
@@ -37,13 +41,44 @@ impl PaceArgs {
         if !self.pace && leaders >= MANY_LEADERS && out.talks_to_terminal() {
             out.talk(&format!(
                 "Moving {leaders} leaders can stall applications for seconds. Use --pace to move \
-                 them one at a time."
+                 them gradually."
             ));
         }
     }
 }
 
-/// The next step after a new leader failed. A new run could not tell a failed listener from a
+/// Recommends a short fetch backoff before a paced move, unless the brokers have one.
+pub(crate) fn note_backoff(pacing: Pacing, out: &Output) {
+    if !pacing.has_large_rounds() {
+        return;
+    }
+    let millis = pacing.backoff.as_millis();
+    let finding = if pacing.is_assumed {
+        format!(
+            "klamm assumes replica.fetch.backoff.ms={millis}, because reading it needs \
+             DESCRIBE_CONFIGS on the cluster and a connection to every broker"
+        )
+    } else {
+        format!("at least one broker has replica.fetch.backoff.ms={millis}")
+    };
+    out.note(&format!(
+        "{finding}. Leaders therefore move in large rounds, each of which can stall writes for more \
+         than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move one at a time, \
+         and applications barely notice. See docs/guides/moving-leadership.md."
+    ));
+}
+
+/// Warns about the `brokers` that a move elects although they lag.
+pub(crate) fn warn_about_lag(brokers: &BTreeSet<BrokerId>, out: &Output) {
+    for broker in brokers {
+        out.warn(&format!(
+            "broker {broker} takes over partitions on which it is more than a second behind, which \
+             loses their latest acks=1 records"
+        ));
+    }
+}
+
+/// The next step after a new leader failed. A new run could not tell a listener that times out from a
 /// firewall, and would elect the broker, so repeating at once is not safe.
 pub(crate) fn not_serving_advice(broker: BrokerId) -> String {
     format!(

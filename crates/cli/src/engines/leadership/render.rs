@@ -159,7 +159,10 @@ impl<'a> Report<'a> {
         }
         let mut awaited: BTreeMap<_, usize> = BTreeMap::new();
         for row in self.partitions.iter_mut().filter(|_| !wait.is_zero()) {
-            if let Outcome::Skipped(Obstacle::NotInSync(_) | Obstacle::Faulty(..)) = row.outcome {
+            if let Outcome::Skipped(it) = row.outcome
+                && (it.is_overridable()
+                    || matches!(it, Obstacle::NotInSync(_) | Obstacle::Faulty(..)))
+            {
                 *awaited.entry(row.detail.take()).or_default() += 1;
                 self.counts.skipped -= 1;
             }
@@ -400,6 +403,14 @@ fn advice(outcome: &Outcome) -> &'static str {
         }
         Outcome::Skipped(Obstacle::Faulty(..)) => {
             "run 'klamm check' for the cause and the next step, then repeat this command with --wait"
+        }
+        Outcome::Skipped(Obstacle::Lagging(_)) => {
+            "electing it would lose acks=1 records, so check the broker's disk and network, then \
+             repeat this command with a longer --wait"
+        }
+        Outcome::Skipped(Obstacle::BadAddress(_)) => {
+            "check the broker's advertised.listeners and any proxy in front of it, then repeat this \
+             command from a host that reaches the brokers as applications do"
         }
         Outcome::Skipped(Obstacle::Offline) => {
             "'klamm recover' compares the surviving replicas, and elects the best one or the one \

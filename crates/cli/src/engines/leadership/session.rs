@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
-use klamm_client::leadership::{ExecuteOptions, Execution, Executor, read_view};
+use klamm_client::leadership::{ExecuteOptions, Execution, Executor, Outcome, Pacing, read_view};
 use klamm_plan::{Operation, Plan, State, Unverified, View};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
-use super::{PaceArgs, Scope, conclude, execution_problem};
+use super::{PaceArgs, Scope, conclude, execution_problem, note_backoff, warn_about_lag};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -135,7 +135,16 @@ impl<'a> Session<'a> {
                 "{finding}; it receives no leadership in this state"
             ));
         }
-        self.strict.enforce(&view.unverified, self.out)?;
+        // A strict run waits for a bad address of a new leader, and fails before its first wave.
+        let can_wait = |item: &Unverified| {
+            let broker = item.broker.and_then(|id| view.brokers.get(&id));
+            !self.args.dry_run && broker.is_some_and(|it| it.has_bad_address())
+        };
+        if view.unverified.iter().all(can_wait) {
+            unverified::warn(&view.unverified, self.out);
+        } else {
+            self.strict.enforce(&view.unverified, self.out)?;
+        }
         self.warned.clone_from(&view.unverified);
         Ok(view)
     }
@@ -175,38 +184,57 @@ impl<'a> Session<'a> {
         let mut executor = Executor::with_view(admin, plan.clone(), view, read_at);
         executor.read_registrations().await;
         if self.args.dry_run {
-            let forecast = executor.forecast();
+            let forecast = executor.forecast_with(self.options());
             self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
-            self.suggest_pace(&forecast);
+            self.advise(&forecast);
             return Ok(None);
         }
         if !self.args.yes && self.out.can_ask() {
-            self.confirm(&executor.forecast()).await?;
+            self.confirm(&executor.forecast_with(self.options()))
+                .await?;
+        } else if self.pace.pace {
+            self.note_backoff(&executor.forecast());
         }
         self.save(&plan)?;
         Ok(Some(executor))
     }
 
-    /// How long the command waits for replicas before it changes anything.
-    fn wait(&self) -> Duration {
-        let default = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
-        self.args.wait.or(default).unwrap_or_default()
+    fn options(&self) -> ExecuteOptions {
+        let default_wait = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
+        let wait = self.args.wait.or(default_wait);
+        let mut options = ExecuteOptions::default();
+        options.batch_size = self.args.batch_size.unwrap_or(options.batch_size);
+        options.pause = self.args.pause.unwrap_or_default();
+        options.wait = wait.unwrap_or_default();
+        options.strict = self.strict.strict;
+        options.pace = self.pace.pace;
+        options.leader_wait = wait.filter(|_| options.pace || options.strict);
+        options
     }
 
     async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {
         let report = Report::new(forecast, self.scope.as_ref(), true);
-        let Some(preview) = report.preview(self.wait(), self.out.talk_look()) else {
+        let Some(preview) = report.preview(self.options().wait, self.out.talk_look()) else {
             return Ok(());
         };
         self.out.talk(&preview);
-        self.suggest_pace(forecast);
+        self.advise(forecast);
         if self.out.confirm("Continue?").await {
             return Ok(());
         }
         Err(Problem::failure(UNCHANGED).because("the plan was not confirmed"))
     }
 
-    fn suggest_pace(&self, forecast: &Execution) {
+    fn note_backoff(&self, forecast: &Execution) {
+        if self.pace.pace && forecast.outcomes.iter().any(|it| *it != Outcome::NotNeeded) {
+            note_backoff(Pacing::of(&forecast.view), self.out);
+        }
+    }
+
+    /// Prints what the operator should know before accepting `forecast`.
+    fn advise(&self, forecast: &Execution) {
+        warn_about_lag(&forecast.lagging_leaders, self.out);
+        self.note_backoff(forecast);
         // A forecast has the same partitions before and after.
         let pairs = forecast
             .before
@@ -223,16 +251,9 @@ impl<'a> Session<'a> {
         mut executor: Executor<'_>,
         interrupt: &mut Interrupt,
     ) -> Result<Exit, Problem> {
-        let mut options = ExecuteOptions::default();
-        options.batch_size = self.args.batch_size.unwrap_or(options.batch_size);
-        options.pause = self.args.pause.unwrap_or_default();
-        options.wait = self.wait();
-        options.strict = self.strict.strict;
-        options.pace = self.pace.pace;
-
         let mut progress = Progress::new(self.out);
         let result = interrupt
-            .race(executor.run(options, move |event| progress.update(event)))
+            .race(executor.run(self.options(), move |event| progress.update(event)))
             .await;
         let execution = executor.finish();
         let saved = self.save(&execution.plan);
@@ -264,6 +285,7 @@ impl<'a> Session<'a> {
         let mut missing = execution.view.unverified.clone();
         missing.retain(|new| self.warned.iter().all(|old| old.subject != new.subject));
         unverified::warn(&missing, self.out);
+        warn_about_lag(&execution.lagging_leaders, self.out);
         // A plan file does not record which topics its drain selected.
         if let (Source::Stored, Operation::Drain(brokers)) =
             (self.source, execution.plan.operation())

@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 use std::slice::Chunks;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, View};
+use klamm_plan::{Cluster, Obstacle, View};
 use tokio::time::sleep;
 
-use super::health::{HealthCheck, Stage};
+use super::health::{Gate, Stage};
 use crate::leadership::{Event, LeadershipError};
 
 /// How changes are divided into waves. The default is a single wave, without a health check.
@@ -30,6 +30,8 @@ pub struct WaveOptions {
     /// never elects a faulty broker. Leaderless partitions do not wait, so neither an unclean
     /// election nor a recovery has anything to pace.
     pub pace: bool,
+    /// As [`ExecuteOptions::leader_wait`](crate::leadership::ExecuteOptions::leader_wait).
+    pub leader_wait: Option<Duration>,
 }
 
 impl Default for WaveOptions {
@@ -40,6 +42,7 @@ impl Default for WaveOptions {
             baseline: None,
             strict: false,
             pace: false,
+            leader_wait: None,
         }
     }
 }
@@ -101,28 +104,39 @@ pub(crate) trait Work {
     /// Reads the view for the health check.
     async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError>;
 
+    /// Returns the obstacle for which `change` should wait according to the last view. Until a
+    /// later call finds none, that obstacle is also the change's outcome.
+    fn hold(&mut self, _change: &Self::Change) -> Option<Obstacle> {
+        None
+    }
+
     /// Makes one wave of changes, and returns how many of them failed.
     async fn apply(&mut self, wave: &[&Self::Change]) -> Result<usize, LeadershipError>;
 }
 
-/// Makes `changes` in waves, with the `health` check before each wave and after the last.
+/// Makes `changes` in waves, each of which passes `gate`.
 pub(crate) async fn run_waves<W: Work>(
     work: &mut W,
     changes: &[&W::Change],
     (batch_size, pause): (NonZeroUsize, Duration),
-    mut health: Option<HealthCheck>,
+    mut gate: Gate,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut waves = Waves::new(changes, batch_size, pause, notify);
     while let Some(wave) = waves.next().await {
-        if let Some(health) = &mut health {
-            health.run(work, Stage::BeforeWave).await?;
+        let (mut open, mut succeeded) = (wave.to_vec(), 0);
+        while !open.is_empty() {
+            let ready = if gate.is_open() {
+                std::mem::take(&mut open)
+            } else {
+                let view = work.observe(Stage::BeforeWave).await?;
+                gate.admit(work, view, &mut open, &mut waves.notify).await?
+            };
+            if !ready.is_empty() {
+                succeeded += ready.len() - work.apply(&ready).await?;
+            }
         }
-        let failed = work.apply(wave).await?;
-        waves.finish(failed);
+        waves.finish(wave.len() - succeeded);
     }
-    match &mut health {
-        Some(health) => health.run(work, Stage::Final).await,
-        None => Ok(()),
-    }
+    gate.finish(work).await
 }

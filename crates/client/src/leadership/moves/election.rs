@@ -10,13 +10,16 @@ use klamm_plan::{
 
 use super::batched::{WaveOptions, Work, run_waves};
 use super::find;
-use super::health::{HealthCheck, Stage, keep_unverified, without_evidence};
-use super::paced::{PacedWork, Pacer, has_working_leader, run_paced};
+use super::health::{Gate, HealthCheck, Stage, keep_unverified, leader_wait, without_evidence};
+use super::paced::{PacedWork, Pacer, preferred_leader, run_paced};
 use super::request::{Outcome, elect};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::read_broker_view;
 use crate::leadership::{Event, LeadershipError, Poller};
-use crate::{Admin, BrokerId, ClientError, ElectionType, TopicPartition, TopicSelection};
+use crate::{
+    Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
+    TopicSelection,
+};
 
 /// How long a report waits for one broker's metadata to show the new leaders.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +35,7 @@ pub struct Election<'a> {
     view: Option<View>,
     /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
     stops_at_fault: bool,
+    lagging_leaders: BTreeSet<BrokerId>,
 }
 
 impl<'a> Election<'a> {
@@ -43,7 +47,14 @@ impl<'a> Election<'a> {
             outcomes: BTreeMap::new(),
             view: None,
             stops_at_fault: false,
+            lagging_leaders: BTreeSet::new(),
         }
+    }
+
+    /// Reads the view on which a paced or strict run would act. Unlike
+    /// [`read_view`](crate::leadership::read_view), this needs no permission.
+    pub async fn read_view(&self) -> Result<View, LeadershipError> {
+        read_broker_view(self.admin, true, None).await
     }
 
     /// Elects leaders for `partitions`, in sorted order. An empty list only checks authorization.
@@ -59,6 +70,7 @@ impl<'a> Election<'a> {
             .map(|&id| (id.clone(), Outcome::Pending))
             .collect();
         self.view = None;
+        self.lagging_leaders.clear();
         if sorted.is_empty() {
             return self.apply(&[]).await.map(drop);
         }
@@ -69,11 +81,13 @@ impl<'a> Election<'a> {
             strict: options.strict,
         });
         self.stops_at_fault = health.is_some();
+        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
+        let gate = Gate::new(health, wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            run_paced(self, &sorted, waves, health, notify).await
+            run_paced(self, &sorted, waves, gate, notify).await
         } else {
-            run_waves(self, &sorted, waves, health, notify).await
+            run_waves(self, &sorted, waves, gate, notify).await
         }
     }
 
@@ -131,6 +145,12 @@ impl<'a> Election<'a> {
         self.view.as_ref().map_or(&[], |view| &view.unverified)
     }
 
+    /// Returns the brokers whose election was requested although the run's health check found them
+    /// more than a second behind.
+    pub fn lagging_leaders(&self) -> &BTreeSet<BrokerId> {
+        &self.lagging_leaders
+    }
+
     /// Whether any partition's election has not been requested.
     pub fn has_pending(&self) -> bool {
         self.outcomes
@@ -145,36 +165,57 @@ impl<'a> Election<'a> {
             .any(|outcome| *outcome != Outcome::Pending)
     }
 
-    /// Returns the partitions of `wave` whose election would not choose a broker that the last view
-    /// shows to be faulty.
-    fn without_faulty_winners(
+    /// Returns the partitions of `wave` whose election the last view does not rule out.
+    fn electable(
         &mut self,
         wave: &[&TopicPartition],
     ) -> Result<Vec<TopicPartition>, LeadershipError> {
         let mut kept = Vec::new();
         for &id in wave {
-            if let Some(view) = &self.view
-                && let Some(winner) = self.forecast(&view.cluster, id)
-                && let Some(finding) = view.fault(winner)
-            {
-                if self.stops_at_fault {
-                    return Err(LeadershipError::Degraded(finding));
+            let outcome = match self.obstacle(id) {
+                Some(obstacle @ Obstacle::Faulty(broker, _)) => {
+                    let fault = self.view.as_ref().and_then(|view| view.fault(broker));
+                    if let Some(finding) = fault.filter(|_| self.stops_at_fault) {
+                        return Err(LeadershipError::Degraded(finding));
+                    }
+                    Outcome::Skipped(obstacle)
                 }
-                let obstacle = Obstacle::Faulty(winner, view.brokers[&winner].status);
-                self.outcomes.insert(id.clone(), Outcome::Skipped(obstacle));
-            } else {
-                kept.push(id.clone());
-            }
+                // This is the controller's response too, unless the broker has joined the ISR since
+                // the view. A request would then elect it without any check.
+                Some(Obstacle::NotInSync(_)) => Outcome::Failed(PartitionError {
+                    code: ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+                    message: None,
+                }),
+                overridden => {
+                    if let Some(Obstacle::Lagging(broker)) = overridden {
+                        self.lagging_leaders.insert(broker);
+                    }
+                    kept.push(id.clone());
+                    continue;
+                }
+            };
+            self.outcomes.insert(id.clone(), outcome);
         }
         Ok(kept)
     }
 
-    fn forecast(&self, cluster: &Cluster, id: &TopicPartition) -> Option<BrokerId> {
+    /// Returns what the last view shows against the broker that the election would choose.
+    fn obstacle(&self, id: &TopicPartition) -> Option<Obstacle> {
+        let view = self.view.as_ref()?;
+        let partition = find(&view.cluster, id)?;
         let forecast = match self.election_type {
             ElectionType::Preferred => forecast_preferred,
             ElectionType::Unclean => forecast_unclean,
         };
-        forecast(cluster, find(cluster, id)?).ok()
+        let obstacle = match forecast(&view.cluster, partition) {
+            Ok(winner) => view.may_lead(&id.topic, partition, winner).err()?,
+            Err(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE) => {
+                Obstacle::NotInSync(partition.preferred_leader()?)
+            }
+            Err(_) => return None,
+        };
+        // A leaderless partition can get its leader from outside the ISR.
+        (partition.leader.is_some() || matches!(obstacle, Obstacle::Faulty(..))).then_some(obstacle)
     }
 
     fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
@@ -203,17 +244,24 @@ impl Work for Election<'_> {
         Ok(self.view.insert(view).clone())
     }
 
+    fn hold(&mut self, id: &TopicPartition) -> Option<Obstacle> {
+        let obstacle = self.obstacle(id).filter(|it| it.is_overridable());
+        let outcome = obstacle.map_or(Outcome::Pending, Outcome::Skipped);
+        self.outcomes.insert(id.clone(), outcome);
+        obstacle
+    }
+
     async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
-        let wave = self.without_faulty_winners(wave)?;
+        let partitions = self.electable(wave)?;
         elect(
             self.admin,
             self.election_type,
-            &wave,
+            &partitions,
             false,
             &mut self.outcomes,
         )
         .await?;
-        let outcomes = wave.iter().filter_map(|id| self.outcomes.get(id));
+        let outcomes = wave.iter().filter_map(|id| self.outcomes.get(*id));
         Ok(outcomes
             .filter(|outcome| matches!(outcome, Outcome::Failed(_)))
             .count())
@@ -223,8 +271,12 @@ impl Work for Election<'_> {
 impl PacedWork for Election<'_> {
     fn must_wait(&self, id: &TopicPartition) -> bool {
         let view = self.view.as_ref().expect("a paced run reads the view");
-        let moves = |it: &Partition| !it.is_led_by_preferred() && has_working_leader(view, it);
+        let moves = |it: &Partition| !it.is_led_by_preferred() && view.has_working_leader(it);
         self.election_type == ElectionType::Preferred && find(&view.cluster, id).is_none_or(moves)
+    }
+
+    fn new_leader(&self, id: &TopicPartition) -> Option<BrokerId> {
+        preferred_leader(self.view.as_ref()?, id)
     }
 
     async fn apply_paced<'c>(
@@ -232,7 +284,7 @@ impl PacedWork for Election<'_> {
         wave: &[&'c TopicPartition],
         pacer: &mut Pacer<impl FnMut(Event)>,
     ) -> Result<Vec<&'c TopicPartition>, LeadershipError> {
-        let partitions = self.without_faulty_winners(wave)?;
+        let partitions = self.electable(wave)?;
         let view = self.view.as_mut().expect("a paced run reads the view");
         let open = pacer
             .elect(self.admin, view, partitions, &mut self.outcomes)

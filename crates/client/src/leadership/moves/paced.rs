@@ -1,10 +1,7 @@
 //! Paced elections, which keep the stall of applications independent of the number of partitions.
 //!
-//! A broker applies leader changes one after another, with an fsync for each. A follower that
-//! fetches a partition before its new leader has applied the change backs off for
-//! `replica.fetch.backoff.ms`, and the waiting Produce request blocks its whole connection. A paced
-//! run therefore elects in *rounds* of one partition per new leader, and starts the next round only
-//! when each of those brokers serves its partition.
+//! A paced run elects in *rounds*, whose size `pacing` decides. It starts the next round only when
+//! each new leader serves its partitions.
 //!
 //! Rounds are grouped into waves, which share one read of the cluster. A plan reorders the replicas
 //! of a whole wave just after that read, because a replica list that was sent later could revert
@@ -16,32 +13,32 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Partition, Unverified, View};
+use klamm_plan::{BrokerStatus, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use super::batched::Work;
 use super::find;
-use super::health::{HealthCheck, Stage};
+use super::health::{Gate, Stage};
+use super::pacing::{Pacing, RoundSize};
 use super::request::{Outcome, elect};
 use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::{Event, LeadershipError};
-use crate::{Admin, BrokerId, ElectionType, TopicPartition};
+use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
 const MIN_GAP: Duration = Duration::from_millis(30);
-/// The maximum additional pause after a round whose leaders were slow to serve.
-const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
-/// The additional pause after a round with a leader that cannot be probed.
-const UNVERIFIED_GAP: Duration = Duration::from_millis(100);
 
-/// The maximum number of elections between two reads, however slow those are.
+/// The maximum number of elections between two reads, unless a single round has more.
 const MAX_WAVE: usize = 1_000;
 
 /// Changes that [`run_paced`] can make.
 pub(super) trait PacedWork: Work {
     /// Whether the last view shows that `change` replaces a working leader.
     fn must_wait(&self, change: &Self::Change) -> bool;
+
+    /// Returns the broker that `change` elects, unless the user may not describe the partition.
+    fn new_leader(&self, change: &Self::Change) -> Option<BrokerId>;
 
     /// Like [`Work::apply`], but elects through `pacer`. Returns the changes that are still open
     /// because the wave ended early.
@@ -53,12 +50,12 @@ pub(super) trait PacedWork: Work {
 }
 
 /// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
-/// leader. The other changes are made first. The view is read even without a `health` check.
+/// leader. The other changes are made first. The view is read even without a health check.
 pub(super) async fn run_paced<W: PacedWork>(
     work: &mut W,
     changes: &[&W::Change],
     (batch_size, pause): (NonZeroUsize, Duration),
-    mut health: Option<HealthCheck>,
+    mut gate: Gate,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut pacer = Pacer::new(notify);
@@ -68,51 +65,43 @@ pub(super) async fn run_paced<W: PacedWork>(
         // still fail to replicate.
         let started = Instant::now();
         let view = work.observe(Stage::BeforeWave).await?;
-        let size = pacer.next_wave_size(view.cluster.partitions().count(), started.elapsed());
+        let elections = pacer.next_wave_size(&view, started.elapsed());
         pacer.verify_leaders(&view)?;
-        if let Some(health) = &mut health {
-            health.check(view)?;
+        let ready = gate
+            .admit(work, view, &mut remaining, &mut pacer.notify)
+            .await?;
+        if ready.is_empty() {
+            match remaining.is_empty() {
+                true => return gate.finish(work).await,
+                false => continue,
+            }
         }
-        if remaining.is_empty() {
-            break;
-        }
-        remaining.sort_by_cached_key(|change| work.must_wait(change));
-        let urgent = remaining.partition_point(|change| !work.must_wait(change));
-        let size = if urgent > 0 { urgent } else { size };
-        let size = size.min(batch_size.get()).min(remaining.len());
-        if urgent > 0 {
-            work.apply(&remaining[..size]).await?;
-            remaining.drain(..size);
-        } else {
-            pacer.total = pacer.done + remaining.len();
+        let (mut paced, mut urgent): (Vec<_>, _) =
+            ready.into_iter().partition(|it| work.must_wait(it));
+        if urgent.is_empty() {
+            pacer.total = pacer.done + paced.len() + remaining.len();
             pacer.advance(0);
-            let open = work.apply_paced(&remaining[..size], &mut pacer).await?;
-            remaining.splice(..size, open);
+            let size = pacer.arrange_wave(&mut paced, elections, |it| work.new_leader(it));
+            let size = size.min(batch_size.get()).min(MAX_ELECTIONS_PER_REQUEST);
+            let open = work.apply_paced(&paced[..size], &mut pacer).await?;
+            paced.splice(..size, open);
+        } else {
+            let size = urgent.len().min(batch_size.get());
+            work.apply(&urgent[..size]).await?;
+            urgent.drain(..size);
         }
+        remaining = [urgent, paced, remaining].concat();
         if !remaining.is_empty() {
             sleep(pause).await;
         }
     }
-    match &mut health {
-        Some(health) => health.run(work, Stage::Final).await,
-        None => Ok(()),
-    }
-}
-
-/// Whether a partition has a leader that may be serving clients. If not, waiting would only prolong
-/// its outage.
-pub(super) fn has_working_leader(view: &View, partition: &Partition) -> bool {
-    let works = |id| {
-        let status = view.status(id);
-        !matches!(status, Some(BrokerStatus::Hung | BrokerStatus::Silent))
-            && !partition.offline.contains(&id)
-    };
-    partition.leader.is_some_and(works) || partition.has_unlisted_leader()
 }
 
 /// Runs preferred elections in rounds, and reports their progress.
 pub(super) struct Pacer<N> {
     notify: N,
+    pacing: Pacing,
+    round_size: RoundSize,
     done: usize,
     total: usize,
     /// The number of leaders that were elected, and the time that their rounds took.
@@ -129,6 +118,8 @@ impl<N: FnMut(Event)> Pacer<N> {
     fn new(notify: N) -> Self {
         Self {
             notify,
+            pacing: Pacing::ASSUMED,
+            round_size: RoundSize::FIRST,
             done: 0,
             total: 0,
             elected: 0,
@@ -164,9 +155,13 @@ impl<N: FnMut(Event)> Pacer<N> {
             config.request_timeout = config.request_timeout.min(timeout);
         });
         let forwarder = Admin { client };
-        let mut needs_view = false;
+        // The wave holds whole rounds of this size, so a new size applies to the next wave.
+        let (size, mut needs_view) = (self.round_size, false);
         while !needs_view {
-            let mut round = Vec::from_iter(queues.values_mut().filter_map(VecDeque::pop_front));
+            let mut round = Vec::new();
+            for queue in queues.values_mut() {
+                round.extend(queue.drain(..size.take(self.pacing, 1, queue.len())));
+            }
             if round.is_empty() {
                 break;
             }
@@ -176,9 +171,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             needs_view = started.elapsed() >= timeout;
             round.retain(|id| outcomes.get(id) == Some(&Outcome::Changed));
             if !round.is_empty() {
-                let leaders = round.iter().filter_map(|id| preferred_leader(view, id));
-                self.leaders.extend(leaders);
-                needs_view |= wait_for_leaders(admin, view, &round, outcomes).await?;
+                needs_view |= self.wait_for_leaders(admin, view, &round, outcomes).await?;
                 self.elected += round.len();
                 self.elapsed += started.elapsed();
             }
@@ -187,10 +180,64 @@ impl<N: FnMut(Event)> Pacer<N> {
         Ok(queues.into_values().flatten().collect())
     }
 
-    /// Returns how many elections follow a read of `partitions` that took `read_time`.
-    fn next_wave_size(&mut self, partitions: usize, read_time: Duration) -> usize {
-        // A fixed share of the cluster keeps the cost of the reads per election constant.
-        let share = (partitions / 20).clamp(25, 250);
+    /// Waits until the next round can begin, or fails if a new leader does not serve its partitions.
+    /// Returns whether the health check must run first.
+    async fn wait_for_leaders(
+        &mut self,
+        admin: &Admin,
+        view: &mut View,
+        round: &[TopicPartition],
+        outcomes: &mut BTreeMap<TopicPartition, Outcome>,
+    ) -> Result<bool, LeadershipError> {
+        let counts = count(round.iter().map(|id| preferred_leader(view, id)));
+        self.leaders.extend(counts.keys().flatten());
+        // Pausing first usually makes one probe enough, and keeps its evidence fresh.
+        sleep(MIN_GAP).await;
+        let started = Instant::now();
+        let probes = probe_leaders(admin, view, round).await;
+        let time = started.elapsed();
+        let is_verified = probes.iter().all(|(_, it)| matches!(it, Probe::Serving));
+        let needs_view = record(probes, view, outcomes)?;
+        if is_verified && let Some(largest) = counts.into_values().max() {
+            self.round_size.adapt(largest, MIN_GAP + time);
+        }
+        sleep(self.pacing.rest(time, is_verified)).await;
+        Ok(needs_view)
+    }
+
+    /// Moves the next wave to the front of `changes`, and returns its length. It consists of the
+    /// whole rounds that fit into `elections`, and at least one.
+    fn arrange_wave<C>(
+        &self,
+        changes: &mut [C],
+        elections: usize,
+        leader: impl Fn(&C) -> Option<BrokerId>,
+    ) -> usize {
+        let counts = count(changes.iter().map(&leader));
+        let share = |rounds, count| self.round_size.take(self.pacing, rounds, count);
+        let length = |rounds| counts.values().map(|&it| share(rounds, it)).sum::<usize>();
+        let rounds = (elections / length(1)).max(1);
+        // The leaders take turns, so that a wave that is cut short still includes them all.
+        let mut turns = BTreeMap::new();
+        changes.sort_by_cached_key(|change| {
+            let leader = leader(change);
+            let turn = turns.entry(leader).or_insert(0);
+            *turn += 1;
+            (*turn > share(rounds, counts[&leader]), *turn)
+        });
+        length(rounds)
+    }
+
+    /// Adopts the pacing of `view`, whose read took `read_time`, and returns how many elections
+    /// may follow before the next read.
+    fn next_wave_size(&mut self, view: &View, read_time: Duration) -> usize {
+        self.pacing = Pacing::of(view);
+        // A fixed share of the cluster keeps the cost of the reads per election constant. A large
+        // round takes long enough to deserve its own read.
+        let share = match self.pacing.has_large_rounds() {
+            true => 0,
+            false => (view.cluster.partitions().count() / 20).clamp(25, 250),
+        };
         // A single slow read is a sign of trouble, which must not postpone the next check.
         let read_time = read_time.min(std::mem::replace(&mut self.last_read_time, read_time));
         if self.elected == 0 {
@@ -230,42 +277,37 @@ impl<N: FnMut(Event)> Pacer<N> {
 
     fn advance(&mut self, partitions: usize) {
         self.done += partitions;
-        let (done, total) = (self.done, self.total);
-        (self.notify)(Event::Paced { done, total });
+        let (done, total, pacing) = (self.done, self.total, self.pacing);
+        (self.notify)(Event::Paced {
+            done,
+            total,
+            pacing,
+        });
     }
 }
 
-/// Waits until the next round can begin, or fails if a new leader does not serve its partition.
-/// Returns whether the health check must run first, because of a concurrent change or because more
-/// evidence is missing.
-async fn wait_for_leaders(
-    admin: &Admin,
+/// Records the results of a round. Returns whether the health check must run before the next one,
+/// because of a concurrent change or because more evidence is missing.
+fn record(
+    probes: Vec<(TopicPartition, Probe)>,
     view: &mut View,
-    round: &[TopicPartition],
     outcomes: &mut BTreeMap<TopicPartition, Outcome>,
 ) -> Result<bool, LeadershipError> {
-    // Pausing first usually makes one probe enough, and keeps its evidence fresh.
-    sleep(MIN_GAP).await;
-    let started = Instant::now();
-    let probes = probe_leaders(admin, view, round).await;
     let (mut result, mut needs_view) = (Ok(()), false);
-    // If a leader needed longer, its followers probably do too.
-    let mut gap = started.elapsed().min(MAX_EXTRA_GAP);
-    for (id, probe) in round.iter().zip(probes) {
+    for (id, probe) in probes {
         let partition = view.cluster.partition_mut(&id.topic, id.partition.0);
         match (probe, partition) {
             (Probe::Serving, Some(partition)) => partition.leader = partition.preferred_leader(),
             (Probe::Serving, None) => {}
             (Probe::Superseded, _) => {
-                outcomes.insert(id.clone(), Outcome::Unknown);
+                outcomes.insert(id, Outcome::Unknown);
                 needs_view = true;
             }
-            (Probe::Failed(error), _) => {
-                outcomes.insert(id.clone(), Outcome::Unknown);
-                result = Err(error);
+            (Probe::Failed { broker, cause }, _) => {
+                outcomes.insert(id, Outcome::Unknown);
+                result = Err(LeadershipError::NotServing { broker, cause });
             }
             (Probe::Unverified(reason), partition) => {
-                gap = gap.max(UNVERIFIED_GAP);
                 let item = unverified(partition.and_then(|it| it.preferred_leader()), &reason);
                 if view.unverified.iter().all(|it| it.subject != item.subject) {
                     view.unverified.push(item);
@@ -274,12 +316,16 @@ async fn wait_for_leaders(
             }
         }
     }
-    result?;
-    sleep(gap).await;
-    Ok(needs_view)
+    result.map(|()| needs_view)
 }
 
-fn preferred_leader(view: &View, id: &TopicPartition) -> Option<BrokerId> {
+fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
+    let mut counts = BTreeMap::new();
+    items.for_each(|item| *counts.entry(item).or_default() += 1);
+    counts
+}
+
+pub(super) fn preferred_leader(view: &View, id: &TopicPartition) -> Option<BrokerId> {
     find(&view.cluster, id)?.preferred_leader()
 }
 

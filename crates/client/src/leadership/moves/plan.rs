@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, Plan, Step, View};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::batched::{Work, run_waves};
-use super::health::{HealthCheck, Stage, keep_unverified, without_evidence};
-use super::paced::{PacedWork, Pacer, has_working_leader, run_paced};
+use super::health::{Gate, HealthCheck, Stage, keep_unverified, leader_wait, without_evidence};
+use super::paced::{PacedWork, Pacer, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
 use crate::client::Route;
@@ -43,11 +44,16 @@ pub struct ExecuteOptions {
     pub wait: Duration,
     /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
     pub strict: bool,
-    /// Whether to give each broker one new leadership at a time, and wait until it serves that
-    /// partition. The run takes longer, but applications stall less. It fails with
+    /// Whether to elect in rounds, and wait after each until the new leaders serve their
+    /// partitions. [`Pacing`](crate::leadership::Pacing) sizes the rounds, and `batch_size` limits
+    /// them. The run takes longer, but applications stall less. It fails with
     /// [`LeadershipError::NotServing`] if a new leader fails. A partition without a working leader
-    /// does not wait. `batch_size` then only limits the changes between two health checks.
+    /// does not wait.
     pub pace: bool,
+    /// How long to wait in total for new leaders that lag or have a bad address, before their
+    /// partitions are skipped; see [`View::may_lead`]. Without a value, a paced or strict run waits
+    /// for 30 s, and any other run elects these brokers.
+    pub leader_wait: Option<Duration>,
 }
 
 impl Default for ExecuteOptions {
@@ -58,6 +64,7 @@ impl Default for ExecuteOptions {
             wait: Duration::ZERO,
             strict: false,
             pace: false,
+            leader_wait: None,
         }
     }
 }
@@ -77,6 +84,8 @@ pub struct Execution {
     /// The last view, whose cluster is [`Self::after`]. A drain has reached its goal only if
     /// [`View::leaderships`] finds none: a plan omits hidden partitions and those created later.
     pub view: View,
+    /// The brokers whose election was requested although they were more than a second behind.
+    pub lagging_leaders: BTreeSet<BrokerId>,
 }
 
 /// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
@@ -98,6 +107,7 @@ pub struct Executor<'a> {
     /// The controller's response for each partition whose change has been requested, and the
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
+    lagging_leaders: BTreeSet<BrokerId>,
 }
 
 impl<'a> Executor<'a> {
@@ -106,13 +116,23 @@ impl<'a> Executor<'a> {
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
         Self {
             read_at: None,
-            ..Self::with_view(admin, plan, without_evidence(cluster), Instant::now())
+            ..Self::with_view(
+                admin,
+                plan,
+                without_evidence(cluster),
+                Instant::now().into_std(),
+            )
         }
     }
 
     /// Like [`Executor::new`], but the forecast also accounts for the evidence in `view`.
     /// `read_at` is when [`read_view`] returned it: a run that starts at once needs no new one.
-    pub fn with_view(admin: &'a Admin, plan: Plan, view: View, read_at: Instant) -> Self {
+    pub fn with_view(
+        admin: &'a Admin,
+        plan: Plan,
+        view: View,
+        read_at: std::time::Instant,
+    ) -> Self {
         let view = view.for_moves();
         Self {
             admin,
@@ -120,28 +140,45 @@ impl<'a> Executor<'a> {
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
             view,
-            read_at: Some(read_at),
+            read_at: Some(Instant::from_std(read_at)),
             is_verified: false,
             requested: BTreeMap::new(),
+            lagging_leaders: BTreeSet::new(),
         }
     }
 
     /// Predicts the result of executing the plan, without sending any request.
     pub fn forecast(&self) -> Execution {
-        let mut after = self.view.clone();
-        after.cluster = self.plan.forecast(&self.view.cluster);
-        let mut rejected = BTreeMap::new();
+        self.forecast_with(ExecuteOptions::default())
+    }
+
+    /// Like [`Executor::forecast`], for a run with `options`. The partitions for which that run
+    /// would wait are shown as skipped.
+    pub fn forecast_with(&self, options: ExecuteOptions) -> Execution {
+        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
+        let (cluster, mut after) = (&self.view.cluster, self.view.clone());
+        after.cluster = self.plan.forecast(cluster);
+        let (mut unchanged, mut lagging_leaders) = (BTreeMap::new(), BTreeSet::new());
         for change in self.plan.moves() {
-            if let Step::Change { reorder: true, .. } = self.step(change)
-                && let Some(error) = self.rejections.predict(self.plan.goal(change))
-                && let Some(old) = self.view.cluster.partition(&change.topic, change.partition)
+            let Step::Change { reorder, elect } = self.step(change) else {
+                continue;
+            };
+            let held = wait.and_then(|_| self.plan.reason_to_wait(change, cluster));
+            let rejected = (self.rejections.predict(self.plan.goal(change))).filter(|_| reorder);
+            if let Some(outcome) = held.map(Outcome::Skipped).or(rejected.map(Outcome::Failed))
+                && let Some(old) = cluster.partition(&change.topic, change.partition)
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
             {
                 new.clone_from(old);
-                rejected.insert(id(change), Outcome::Failed(error));
+                unchanged.insert(id(change), outcome);
+            } else if elect {
+                lagging_leaders.extend(self.lagging_leader(change));
             }
         }
-        self.execution(after, &rejected)
+        Execution {
+            lagging_leaders,
+            ..self.execution(after, &unchanged)
+        }
     }
 
     /// Looks for unregistered brokers in the replica lists, so that the forecast shows the changes
@@ -171,11 +208,13 @@ impl<'a> Executor<'a> {
             ignored: self.drained(),
             strict: options.strict,
         };
+        let wait = leader_wait(options.leader_wait, options.pace, options.strict);
+        let gate = Gate::new(Some(health), wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            run_paced(self, &open, waves, Some(health), notify).await
+            run_paced(self, &open, waves, gate, notify).await
         } else {
-            run_waves(self, &open, waves, Some(health), notify).await
+            run_waves(self, &open, waves, gate, notify).await
         }
     }
 
@@ -211,6 +250,7 @@ impl<'a> Executor<'a> {
             after,
             outcomes,
             view,
+            lagging_leaders: self.lagging_leaders.clone(),
         }
     }
 
@@ -229,6 +269,17 @@ impl<'a> Executor<'a> {
             Step::Done => None,
         };
         None
+    }
+
+    /// Returns the broker that `change` elects, if its replica lags.
+    fn lagging_leader(&self, change: &Move) -> Option<BrokerId> {
+        let partition = self
+            .view
+            .cluster
+            .partition(&change.topic, change.partition)?;
+        let leader = self.plan.goal(change)[0];
+        let verdict = self.view.may_lead(&change.topic, partition, leader);
+        (verdict == Err(Obstacle::Lagging(leader))).then_some(leader)
     }
 
     /// The brokers that this run drains.
@@ -327,6 +378,9 @@ impl<'a> Executor<'a> {
         }
         // After a failed reorder, an election would choose the old preferred replica.
         elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));
+        for change in batch.iter().filter(|it| elections.contains(&id(it))) {
+            self.lagging_leaders.extend(self.lagging_leader(change));
+        }
         Ok(elections)
     }
 
@@ -452,6 +506,15 @@ impl Work for Executor<'_> {
         Ok(self.view.clone())
     }
 
+    fn hold(&mut self, change: &Move) -> Option<Obstacle> {
+        let obstacle = self.plan.reason_to_wait(change, &self.view.cluster);
+        match obstacle {
+            Some(it) => self.requested.insert(id(change), Outcome::Skipped(it)),
+            None => self.requested.remove(&id(change)),
+        };
+        obstacle
+    }
+
     async fn apply(&mut self, wave: &[&Move]) -> Result<usize, LeadershipError> {
         // The controller's limit on records per operation applies to reassignments as well.
         for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
@@ -468,7 +531,11 @@ impl PacedWork for Executor<'_> {
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
         matches!(self.step(change), Step::Change { elect: true, .. })
-            && partition.is_some_and(|it| has_working_leader(&self.view, it))
+            && partition.is_some_and(|it| self.view.has_working_leader(it))
+    }
+
+    fn new_leader(&self, change: &Move) -> Option<BrokerId> {
+        self.plan.goal(change).first().copied()
     }
 
     async fn apply_paced<'c>(

@@ -19,6 +19,7 @@ mod starting;
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder};
+pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
 pub use quorum::confirm_quorum;
@@ -149,7 +150,7 @@ async fn read_brokers<'a>(
         view = reader.read().await?;
     }
     if replication {
-        let findings = replication::check(admin, &view).await;
+        let mut findings = replication::check(admin, &view).await;
         if !findings.faults.is_empty() {
             // The metadata may have changed while the faults were established.
             reader.faults.extend(findings.faults);
@@ -158,9 +159,13 @@ async fn read_brokers<'a>(
         view.unverified.extend(findings.unverified);
         for (id, broker) in &mut view.brokers {
             broker.lag = findings.lags.get(id).copied();
-            broker.is_lagging = findings.lagging.contains(id);
+            broker.is_lagging = findings.lagging.contains_key(id);
+            broker.lagging_replicas = findings.lagging.remove(id).unwrap_or_default();
             broker.is_throttled = findings.throttled.contains(id);
         }
+    }
+    for (id, broker) in &mut view.brokers {
+        broker.fetch_backoff = identities.fetch_backoffs.get(id).copied();
     }
     view.unverified.extend(identities.unverified);
     Ok((view, reader))

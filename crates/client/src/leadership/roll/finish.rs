@@ -198,7 +198,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ..Default::default()
         };
         let result = executor.run(options, |event| {
-            if let Event::Paced { done, total } = event
+            if let Event::Paced { done, total, .. } = event
                 && done > 0
             {
                 (self.notify)(RollEvent::Electing { done, total });

@@ -1,6 +1,10 @@
 //! Paced elections that move the partitions of `t` from broker 3 to brokers 1 and 2 in turn.
 
+mod leaders;
+mod rounds;
+
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use klamm_client::ElectionType;
 use klamm_client::leadership::plan::{self, Obstacle};
@@ -30,24 +34,43 @@ struct Fixture {
     cluster: Cluster,
     /// When each partition was elected.
     elections: Arc<Mutex<BTreeMap<i32, Instant>>>,
+    /// The options of both APIs.
+    options: ExecuteOptions,
 }
 
 struct Finished {
     result: Result<(), LeadershipError>,
     outcomes: Vec<Outcome>,
     unverified: String,
+    lagging_leaders: Vec<BrokerId>,
 }
 
 impl Fixture {
+    /// Brokers with a short backoff, which receive one leadership at a time.
     fn new() -> Self {
-        let (cluster, elections) = (healthy(&modern(), PARTITIONS), Arc::default());
+        Self::with(PARTITIONS, ["50"; 3])
+    }
+
+    fn with(partitions: usize, backoffs: [&'static str; 3]) -> Self {
+        let (cluster, elections) = (healthy(&modern(), partitions), Arc::default());
         for it in &mut cluster.metadata().topics[0].partitions {
             (it.leader_id, it.leader_epoch) = (3, 0);
             it.replica_nodes = [1 + it.partition_index % 2, 3].into_iter().collect();
             it.isr_nodes = it.replica_nodes.clone();
         }
-        let fixture = Self { cluster, elections };
-        for id in 1..=3 {
+        let mut options = ExecuteOptions::default();
+        options.pace = true;
+        let fixture = Self {
+            cluster,
+            elections,
+            options,
+        };
+        for (id, backoff) in (1..).zip(backoffs) {
+            set_configs(
+                &fixture.cluster,
+                id,
+                Ok(vec![("replica.fetch.backoff.ms", backoff)]),
+            );
             let f = fixture.clone();
             fixture
                 .cluster
@@ -88,6 +111,15 @@ impl Fixture {
 
     /// Sets a broker's error for a consumer's ListOffsets. Those of the health check succeed.
     fn on_probe(&self, id: usize, error: fn(&Self, i32) -> ErrorCode) {
+        self.on_late_probe(id, Duration::ZERO, error);
+    }
+
+    fn on_late_probe(
+        &self,
+        id: usize,
+        latency: Duration,
+        error: impl Fn(&Self, i32) -> ErrorCode + Send + 'static,
+    ) {
         let f = self.clone();
         self.cluster
             .broker(id)
@@ -109,10 +141,13 @@ impl Fixture {
                     partitions: partitions.collect(),
                     ..Default::default()
                 };
-                Reply::Answer(ListOffsetsResponse {
-                    topics: vec![topic],
-                    ..Default::default()
-                })
+                Reply::After(
+                    latency,
+                    ListOffsetsResponse {
+                        topics: vec![topic],
+                        ..Default::default()
+                    },
+                )
             });
     }
 
@@ -138,18 +173,23 @@ impl Fixture {
     }
 
     async fn run(&self, api: Api) -> Finished {
-        let (admin, indexes) = (self.cluster.admin().await, 0..PARTITIONS as i32);
-        let (result, unverified, outcomes) = match api {
+        let indexes = 0..self.cluster.metadata().topics[0].partitions.len() as i32;
+        let admin = self.cluster.admin().await;
+        let (result, unverified, lagging_leaders, outcomes) = match api {
             Api::Election => {
                 let partitions = Vec::from_iter(indexes.map(|index| partition("t", index)));
                 let mut election = Election::new(&admin, ElectionType::Preferred);
                 let mut options = WaveOptions::default();
-                options.pace = true;
+                options.pace = self.options.pace;
+                options.strict = self.options.strict;
+                options.batch_size = self.options.batch_size;
+                options.leader_wait = self.options.leader_wait;
                 let result = election.run(&partitions, options, |_| {}).await;
                 let unverified = election.unverified().to_vec();
                 (
                     result,
                     unverified,
+                    election.lagging_leaders().clone(),
                     election.finish().into_values().collect(),
                 )
             }
@@ -158,12 +198,15 @@ impl Fixture {
                 let mut plan = plan::elect(&view.cluster, indexes.map(|it| ("t", it))).unwrap();
                 plan.begin_apply(&view.cluster).unwrap();
                 let mut executor =
-                    Executor::with_view(&admin, plan, view, std::time::Instant::now());
-                let mut options = ExecuteOptions::default();
-                options.pace = true;
-                let result = executor.run(options, |_| {}).await;
+                    Executor::with_view(&admin, plan, view, Instant::now().into_std());
+                let result = executor.run(self.options, |_| {}).await;
                 let execution = executor.finish();
-                (result, execution.view.unverified, execution.outcomes)
+                (
+                    result,
+                    execution.view.unverified,
+                    execution.lagging_leaders,
+                    execution.outcomes,
+                )
             }
         };
         let unverified = unverified.iter().map(ToString::to_string).collect();
@@ -171,6 +214,7 @@ impl Fixture {
             result,
             outcomes,
             unverified,
+            lagging_leaders: Vec::from_iter(lagging_leaders),
         }
     }
 
@@ -193,7 +237,7 @@ impl Finished {
 
     fn assert_complete(&self) {
         self.result.as_ref().unwrap();
-        assert_eq!(self.count(&Outcome::Changed), PARTITIONS);
+        assert_eq!(self.count(&Outcome::Changed), self.outcomes.len());
     }
 }
 
@@ -285,7 +329,9 @@ async fn missing_probe_is_reported() {
         .into_iter()
         .flat_map(|api| obstacles.map(|it| (api, it)))
     {
-        let f = Fixture::new();
+        let mut f = Fixture::new();
+        // An unreachable broker's backoff is unknown, which would otherwise make the rounds large.
+        f.options.batch_size = NonZeroUsize::new(2).unwrap();
         f.on_probe(1, |_, _| ErrorCode::OFFSET_NOT_AVAILABLE);
         obstacle(&f);
         let finished = f.run(api).await;

@@ -1,25 +1,25 @@
-//! Waits until a newly elected leader serves its partition. A broker's Metadata response shows the
+//! Waits until newly elected leaders serve their partitions. A broker's Metadata response shows the
 //! change before the broker has applied it, so the probe is a consumer's ListOffsets request, which
 //! only a leader answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, View};
+use klamm_plan::View;
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tokio::time::Instant;
 
 use crate::client::Route;
 use crate::error::is_authorization;
+use crate::leadership::Poller;
 use crate::leadership::moves::find;
 use crate::leadership::read::metadata::read_metadata;
-use crate::leadership::read::view::{Brokers, forwarder};
-use crate::leadership::{LeadershipError, Poller};
+use crate::leadership::read::view::{Brokers, failure_reason, forwarder};
 use crate::{
     Admin, BrokerId, ClientError, ErrorCode, ReplicaOffsetKind, TopicPartition, TopicSelection,
 };
 
-/// How long a broker denies that it is the leader before the partition's metadata is read again.
+/// How long a broker serves no further partition before the metadata is read again.
 const REREAD_AFTER: Duration = Duration::from_millis(250);
 
 /// The cause of a failure if the broker has been fenced.
@@ -33,85 +33,121 @@ pub(super) enum Probe {
     /// The broker cannot be probed, for this reason.
     Unverified(String),
     /// The broker does not serve the partition.
-    Failed(LeadershipError),
+    Failed {
+        broker: BrokerId,
+        cause: String,
+    },
 }
 
-/// Probes the preferred leaders of `round`, which must be distinct, and returns one result for each
-/// partition. `view` must be from before the election.
+/// Probes the preferred leaders of `round`, and returns one result for each partition. `view` must
+/// be from before the election.
 pub(super) async fn probe_leaders(
     admin: &Admin,
     view: &View,
     round: &[TopicPartition],
-) -> Vec<Probe> {
-    let leaders = Vec::from_iter(round.iter().map(|id| NewLeader::of(&view.cluster, id)));
-    let by_broker = BTreeMap::from_iter(leaders.iter().flatten().map(|it| (it.broker, it)));
+) -> Vec<(TopicPartition, Probe)> {
     let mut brokers = Brokers::responding(admin, view);
+    let (mut results, mut by_broker) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    for id in round {
+        let reason = match find(&view.cluster, id).and_then(|it| Some((it.preferred_leader()?, it)))
+        {
+            Some((broker, partition)) if brokers.addresses.contains_key(&broker) => {
+                let before = Before {
+                    topic_id: view.cluster.topics[&id.topic].id,
+                    epoch: partition.leader_epoch,
+                };
+                by_broker
+                    .entry(broker)
+                    .or_default()
+                    .insert(id.clone(), before);
+                continue;
+            }
+            Some(_) => "this client cannot reach the broker",
+            None => "this user may not describe some of the topics",
+        };
+        results.push((id.clone(), Probe::Unverified(reason.to_owned())));
+    }
     brokers.addresses.retain(|id, _| by_broker.contains_key(id));
-    let tasks = brokers.spawn(|id, broker| by_broker[&id].clone().wait(broker, admin.clone()));
-    let mut results = BTreeMap::from_iter(tasks.join_all().await);
-
-    let unverified = |reason: &str| Probe::Unverified(reason.to_owned());
-    let result = |leader: Option<NewLeader>| match leader {
-        None => unverified("this user may not describe some of the topics"),
-        Some(NewLeader { broker, .. }) => match results.remove(&broker) {
-            None => unverified("this client cannot reach the broker"),
-            Some(Ok(probe)) => probe,
-            Some(Err(cause)) => Probe::Failed(LeadershipError::NotServing { broker, cause }),
-        },
-    };
-    leaders.into_iter().map(result).collect()
+    let tasks = brokers.spawn(|broker, pinned| {
+        let leader = NewLeader {
+            broker,
+            open: by_broker[&broker].clone(),
+            results: Vec::new(),
+        };
+        leader.probe(pinned, admin.clone())
+    });
+    results.extend(
+        BTreeMap::from_iter(tasks.join_all().await)
+            .into_values()
+            .flatten(),
+    );
+    results
 }
 
-/// A broker that was just elected, with the partition's state before the election.
-#[derive(Clone)]
+/// A partition's state before its election.
+#[derive(Clone, Copy)]
+struct Before {
+    topic_id: Option<Uuid>,
+    epoch: Option<LeaderEpoch>,
+}
+
+/// A broker that was just elected.
 struct NewLeader {
     broker: BrokerId,
-    partition: TopicPartition,
-    topic_id: Option<Uuid>,
-    old_epoch: Option<LeaderEpoch>,
+    /// The partitions that have no result yet.
+    open: BTreeMap<TopicPartition, Before>,
+    results: Vec<(TopicPartition, Probe)>,
 }
 
 impl NewLeader {
-    fn of(cluster: &Cluster, id: &TopicPartition) -> Option<Self> {
-        let partition = find(cluster, id)?;
-        Some(Self {
-            broker: partition.preferred_leader()?,
-            partition: id.clone(),
-            topic_id: cluster.topics[&id.topic].id,
-            old_epoch: partition.leader_epoch,
-        })
+    async fn probe(mut self, pinned: Admin, admin: Admin) -> Vec<(TopicPartition, Probe)> {
+        if let Err(cause) = self.wait(&pinned, &admin).await {
+            let broker = self.broker;
+            self.conclude(|_, _| {
+                Some(Probe::Failed {
+                    broker,
+                    cause: cause.clone(),
+                })
+            });
+        }
+        self.results
     }
 
-    /// Polls the broker through the `pinned` client, and returns the cause if it fails.
+    /// Polls the broker through the `pinned` client until no partition is open, and returns the
+    /// cause if it fails.
     ///
     /// The broker must respond within that client's short timeout. It has the whole timeout of
-    /// `admin` to apply the change, which may be queued behind an automatic rebalance.
-    async fn wait(self, pinned: Admin, admin: Admin) -> Result<Probe, String> {
+    /// `admin` to apply the changes, which may be queued behind an automatic rebalance.
+    async fn wait(&mut self, pinned: &Admin, admin: &Admin) -> Result<(), String> {
         let (started, mut poller) = (Instant::now(), Poller::new(admin.deadline(None).total()));
-        let mut response_due = pinned.deadline(None);
+        let (mut response_due, mut advanced_at) = (pinned.deadline(None), started);
         loop {
-            let cause = match self.list_offsets(&pinned).await {
-                // The second code comes from a leader that is waiting for its followers.
-                Ok(ErrorCode::NONE | ErrorCode::OFFSET_NOT_AVAILABLE) => return Ok(Probe::Serving),
-                Ok(code) if is_authorization(code) => {
-                    return Ok(Probe::Unverified(format!("ListOffsets failed with {code}")));
+            let open = Vec::from_iter(self.open.keys().cloned());
+            let (kind, timeout) = (ReplicaOffsetKind::HighWatermark, response_due.total());
+            let response = pinned
+                .replica_offsets(self.broker, &open, kind, timeout)
+                .await;
+            let code = |id: &TopicPartition| {
+                let offsets = response.as_ref()?;
+                Ok(offsets[id]
+                    .as_ref()
+                    .map_or_else(|it| it.code, |_| ErrorCode::NONE))
+            };
+            self.conclude(|id, _| interpret(code(id)));
+            if response.is_ok() {
+                if self.open.len() < open.len() {
+                    advanced_at = Instant::now();
+                } else if advanced_at.elapsed() > REREAD_AFTER {
+                    self.find_superseded(admin).await?;
                 }
-                Ok(_) if started.elapsed() > REREAD_AFTER && self.is_superseded(&admin).await? => {
-                    return Ok(Probe::Superseded);
-                }
-                Ok(code) => {
-                    response_due = pinned.deadline(None);
-                    code.to_string()
-                }
-                Err(error @ ClientError::Unsupported { .. }) => {
-                    return Ok(Probe::Unverified(error.to_string()));
-                }
-                Err(error) => error.to_string(),
+                response_due = pinned.deadline(None);
+            }
+            let Some(partition) = self.open.keys().next() else {
+                return Ok(());
             };
             if response_due.is_over() || !poller.tick().await {
-                let (partition, waited) = (self.partition, klamm_net::seconds(started.elapsed()));
-                // The advice after a semicolon is for a mistyped bootstrap address.
-                let cause = cause.split("; ").next().unwrap_or_default();
+                let waited = klamm_net::seconds(started.elapsed());
+                let cause = code(partition).map_or_else(failure_reason, |it| it.to_string());
                 return Err(format!(
                     "ListOffsets for {partition} still failed {waited} after its election: {cause}"
                 ));
@@ -119,34 +155,49 @@ impl NewLeader {
         }
     }
 
-    async fn list_offsets(&self, admin: &Admin) -> Result<ErrorCode, ClientError> {
-        let partitions = std::slice::from_ref(&self.partition);
-        let (kind, timeout) = (
-            ReplicaOffsetKind::HighWatermark,
-            admin.deadline(None).total(),
-        );
-        let results = admin.replica_offsets(self.broker, partitions, kind, timeout);
-        let error = results.await?.into_values().find_map(Result::err);
-        Ok(error.map_or(ErrorCode::NONE, |error| error.code))
-    }
-
-    /// Whether another broker's metadata shows a later change. The old leader at the old epoch only
+    /// Looks for later changes in another broker's metadata. The old leader at the old epoch only
     /// means that the election has not reached that broker. Fails if this broker is fenced.
-    async fn is_superseded(&self, admin: &Admin) -> Result<bool, String> {
-        let name = &self.partition.topic;
-        let (route, topic) = (
-            Route::Avoiding(self.broker),
-            TopicSelection::named([name.clone()]),
-        );
-        let Ok(cluster) = read_metadata(&forwarder(admin), route, &topic).await else {
-            return Ok(false);
+    async fn find_superseded(&mut self, admin: &Admin) -> Result<(), String> {
+        let names = BTreeSet::from_iter(self.open.keys().map(|id| id.topic.clone()));
+        let (broker, topics) = (self.broker, TopicSelection::named(names));
+        let route = Route::Avoiding(broker);
+        let Ok(cluster) = read_metadata(&forwarder(admin), route, &topics).await else {
+            return Ok(());
         };
-        if !cluster.brokers.contains_key(&self.broker) {
+        if !cluster.brokers.contains_key(&broker) {
             return Err(NOT_LIVE.to_owned());
         }
-        Ok(find(&cluster, &self.partition).is_none_or(|partition| {
-            cluster.topics[name].id != self.topic_id
-                || partition.leader != Some(self.broker) && partition.leader_epoch > self.old_epoch
-        }))
+        self.conclude(|id, before| {
+            let is_superseded = find(&cluster, id).is_none_or(|partition| {
+                cluster.topics[&id.topic].id != before.topic_id
+                    || partition.leader != Some(broker) && partition.leader_epoch > before.epoch
+            });
+            is_superseded.then_some(Probe::Superseded)
+        });
+        Ok(())
+    }
+
+    /// Closes the open partitions for which `result` returns one.
+    fn conclude(&mut self, result: impl Fn(&TopicPartition, Before) -> Option<Probe>) {
+        self.open.retain(|id, before| {
+            let Some(probe) = result(id, *before) else {
+                return true;
+            };
+            self.results.push((id.clone(), probe));
+            false
+        });
+    }
+}
+
+/// Returns what a partition's ListOffsets result proves, or `None` if the probe must be repeated.
+fn interpret(result: Result<ErrorCode, &ClientError>) -> Option<Probe> {
+    match result {
+        // The second code comes from a leader that is waiting for its followers.
+        Ok(ErrorCode::NONE | ErrorCode::OFFSET_NOT_AVAILABLE) => Some(Probe::Serving),
+        Ok(code) if is_authorization(code) => {
+            Some(Probe::Unverified(format!("ListOffsets failed with {code}")))
+        }
+        Err(error @ ClientError::Unsupported { .. }) => Some(Probe::Unverified(error.to_string())),
+        _ => None,
     }
 }

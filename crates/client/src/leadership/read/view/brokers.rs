@@ -41,10 +41,7 @@ impl<'a> Brokers<'a> {
     /// Selects the brokers that serve this client's requests.
     pub(crate) fn responding(admin: &'a Admin, view: &View) -> Self {
         Self::of(admin, &view.cluster, |id| {
-            matches!(
-                view.status(id),
-                Some(BrokerStatus::Responding | BrokerStatus::Stale | BrokerStatus::Slow)
-            )
+            view.status(id).is_some_and(BrokerStatus::responds)
         })
     }
 

@@ -2,6 +2,7 @@
 //! a port forward or a load balancer, one broker would otherwise respond for several.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use klamm_plan::{BrokerState, Unverified, View};
 use klamm_protocol::{BrokerId, ErrorCode};
@@ -10,16 +11,20 @@ use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, TopicPartition};
 
+const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
+
 /// The result of [`verify`].
 #[derive(Default)]
 pub(super) struct Identities {
     /// The brokers whose responses do not count.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     pub(super) unverified: Vec<Unverified>,
+    /// The configuration that the brokers returned as their proof.
+    pub(super) fetch_backoffs: BTreeMap<BrokerId, Duration>,
 }
 
 enum Identity {
-    Verified,
+    Verified { fetch_backoff: Option<Duration> },
     OtherBroker,
     Unknown(String),
 }
@@ -40,7 +45,10 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
         let address = &addresses[&id];
         let is_shared = addresses.values().filter(|it| *it == address).count() > 1;
         let reason = match identity {
-            Identity::Verified => continue,
+            Identity::Verified { fetch_backoff } => {
+                (identities.fetch_backoffs).extend(fetch_backoff.map(|it| (id, it)));
+                continue;
+            }
             Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
             Identity::Unknown(_) if is_shared => {
                 format!("several brokers advertise its address, {address}")
@@ -61,14 +69,19 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
 /// request that only the leader of `led` serves is proof too.
 async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
     let options = DescribeConfigsOptions {
-        keys: Some(vec!["broker.id".into()]),
+        keys: Some(vec!["broker.id".into(), FETCH_BACKOFF.into()]),
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
     let reason = match broker.describe_configs(&own, &options).await {
-        Ok(results) => match results.into_values().find_map(Result::err) {
-            None => return Identity::Verified,
-            Some(error) => match error.code {
+        Ok(results) => match results.into_values().next().transpose() {
+            Ok(configs) => {
+                let millis =
+                    configs.and_then(|it| it.get(FETCH_BACKOFF)?.value.as_ref()?.parse().ok());
+                let fetch_backoff = millis.map(|it: u32| Duration::from_millis(it.into()));
+                return Identity::Verified { fetch_backoff };
+            }
+            Err(error) => match error.code {
                 ErrorCode::INVALID_REQUEST => return Identity::OtherBroker,
                 ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
                     "this user lacks DESCRIBE_CONFIGS on the cluster".to_owned()
@@ -85,7 +98,9 @@ async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> I
             .await
         && offsets.values().all(Result::is_ok)
     {
-        return Identity::Verified;
+        return Identity::Verified {
+            fetch_backoff: None,
+        };
     }
     Identity::Unknown(reason)
 }

@@ -18,6 +18,11 @@ pub(super) async fn list_brokers(admin: &Admin) -> Result<Cluster, ClientError> 
     observe(admin, &TopicSelection::Named(Vec::new())).await
 }
 
+/// Describes why a request to one broker failed.
+pub(crate) fn failure_reason(error: &ClientError) -> String {
+    Failure::new(error).reason
+}
+
 /// A broker's failure to respond.
 pub(super) struct Failure {
     symptom: Symptom,
@@ -99,6 +104,7 @@ impl Failure {
         };
         let mut state = BrokerState::new(status, self.reason);
         state.is_misdirected = self.symptom == Symptom::Misdirected;
+        state.is_refusing = self.symptom == Symptom::Refused;
         state.is_unconfirmed = is_alive != Some(false);
         state
     }

@@ -10,7 +10,7 @@ mod throttles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, PartitionId, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
@@ -33,8 +33,9 @@ pub(super) struct Findings {
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     /// The total lag of each broker that reported its offsets.
     pub(super) lags: BTreeMap<BrokerId, u64>,
-    /// The brokers with an in-sync replica that was more than [`MAX_DELAY`] behind.
-    pub(super) lagging: BTreeSet<BrokerId>,
+    /// The brokers with an in-sync replica that was more than [`MAX_DELAY`] behind, and the number
+    /// of offsets that each such replica then lacked, if the broker reported it.
+    pub(super) lagging: BTreeMap<BrokerId, BTreeMap<PartitionId, u64>>,
     /// The brokers with a throttled replica that is behind.
     pub(super) throttled: BTreeSet<BrokerId>,
     pub(super) unverified: Vec<Unverified>,
@@ -66,8 +67,14 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
         let sample = sampler.read(replicas).await;
         links.update(|broker, id| sample.get(&id.topic, id.partition.0, broker));
         links.drop_inconclusive();
-        let late = links.replicas().filter(|(_, it)| is_late && it.is_in_sync);
-        findings.lagging.extend(late.map(|(link, _)| link.follower));
+        for (link, replica) in links.replicas().filter(|(_, it)| is_late && it.is_in_sync) {
+            let lagging = findings.lagging.entry(link.follower).or_default();
+            if let Ok(end) = &replica.end {
+                let TopicPartition { topic, partition } = &replica.partition;
+                let lag = replica.target.offset.0.abs_diff(end.offset.0);
+                lagging.entry((topic.clone(), partition.0)).or_insert(lag);
+            }
+        }
     }
     let throttled = throttles::mark(&forwarder, &mut links, |it| it.is_in_sync).await;
     findings.throttled.extend(throttled);

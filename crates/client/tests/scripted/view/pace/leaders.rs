@@ -1,0 +1,138 @@
+//! Paced and strict runs elect only the brokers that may lead.
+
+use super::*;
+
+const TWO: BrokerId = BrokerId(2);
+const FOREVER: Duration = Duration::MAX;
+
+/// Yields a fixture for each API in each mode that checks the leaders.
+fn modes() -> impl Iterator<Item = (Api, Fixture)> {
+    let modes = [(true, false), (false, true), (true, true)];
+    let cases = APIS
+        .into_iter()
+        .flat_map(move |api| modes.map(|it| (api, it)));
+    cases.map(|(api, mode)| {
+        let mut f = Fixture::with(PARTITIONS, ["1000"; 3]);
+        (f.options.pace, f.options.strict) = mode;
+        (api, f)
+    })
+}
+
+impl Fixture {
+    /// All partitions are being written. For `duration`, broker 2 is two seconds behind on t-1.
+    fn lag(&self, duration: Duration) {
+        let start = Instant::now();
+        for id in 1..=3 {
+            set_end_offsets(&self.cluster, id, move |index| {
+                let lags = (id, index) == (2, 1) && start.elapsed() < duration;
+                start.elapsed().as_millis() as i64 + if lags { 0 } else { 2_000 }
+            });
+        }
+    }
+
+    fn elected_at(&self, index: i32) -> Option<Instant> {
+        self.elections.lock().unwrap().get(&index).copied()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lagging_replica_is_skipped() {
+    for (api, f) in modes() {
+        let start = Instant::now();
+        f.lag(FOREVER);
+        let finished = f.run(api).await;
+        assert_eq!(
+            finished.outcomes[1],
+            Outcome::Skipped(Obstacle::Lagging(TWO))
+        );
+        assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
+        assert_eq!(f.elected_at(1), None);
+        assert!(
+            f.elected_at(3) < Some(start + 5 * SECOND),
+            "the others must not wait"
+        );
+        assert!((30..45).contains(&start.elapsed().as_secs()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_is_elected_once_it_catches_up() {
+    for (api, f) in modes() {
+        let start = Instant::now();
+        f.lag(20 * SECOND);
+        f.run(api).await.assert_complete();
+        assert!(f.elected_at(1) >= Some(start + 20 * SECOND));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_sample_skips_nothing() {
+    for api in APIS {
+        let mut f = Fixture::with(2, ["1000"; 3]);
+        f.options.leader_wait = Some(Duration::ZERO);
+        f.set_leader(0, 1);
+        f.lag(3 * SECOND);
+        assert_eq!(f.run(api).await.outcomes[1], Outcome::Changed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn urgent_move_reports_lag() {
+    let (mut f, start) = (Fixture::new(), Instant::now());
+    f.options.pace = false;
+    f.lag(FOREVER);
+    let finished = f.run(Api::Plan).await;
+    finished.assert_complete();
+    assert_eq!(finished.lagging_leaders, [TWO]);
+    assert!(start.elapsed() < 3 * SECOND, "only the first view may wait");
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_with_a_bad_address_is_skipped() {
+    let faults: [fn(&Cluster); 2] = [
+        |it| it.network.remove(&broker(2)),
+        |it| it.network.add(&broker(2), it.broker(1)),
+    ];
+    for fault in faults {
+        for (api, f) in modes() {
+            fault(&f.cluster);
+            let finished = f.run(api).await;
+            let skipped = Outcome::Skipped(Obstacle::BadAddress(TWO));
+            assert_eq!(finished.count(&skipped), PARTITIONS / 2);
+            assert_eq!(f.elections_of(2), []);
+            assert_eq!(f.elections_of(1).is_empty(), f.options.strict);
+            assert_eq!(finished.result.is_err(), f.options.strict);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repaired_address_ends_the_wait() {
+    for (api, f) in modes() {
+        f.cluster.network.remove(&broker(2));
+        let repair = async {
+            tokio::time::sleep(40 * SECOND).await;
+            assert_eq!(f.elections_of(2), []);
+            f.cluster.network.add(&broker(2), f.cluster.broker(2));
+        };
+        tokio::join!(f.run(api), repair).0.assert_complete();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_strict_runs_stop_at_a_firewall() {
+    for (api, f) in modes() {
+        f.cluster.network.swallow(&broker(2));
+        assert_eq!(f.run(api).await.result.is_err(), f.options.strict);
+        assert_eq!(f.elections_of(2).is_empty(), f.options.strict);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_outside_the_isr_is_not_requested() {
+    for (api, f) in modes() {
+        f.cluster.metadata().topics[0].partitions[1].isr_nodes = [3].into_iter().collect();
+        assert_eq!(f.run(api).await.count(&Outcome::Changed), PARTITIONS - 1);
+        assert_eq!(f.elected_at(1), None);
+    }
+}

@@ -1,0 +1,109 @@
+//! Large rounds, for brokers with a long fetch backoff.
+
+use super::*;
+
+const DEFAULT: [&str; 3] = ["1000"; 3];
+
+impl Fixture {
+    /// The new leaders need `millis` for each partition of a round, and respond after `latency`.
+    fn set_speed(&self, millis: u32, latency: Duration) {
+        for id in 1..=2 {
+            self.on_late_probe(id, latency, move |f, index| {
+                let elections = f.elections.lock().unwrap();
+                let elected_at = elections[&index];
+                let earlier = elections.range(..=index).rev();
+                let turn = earlier.take_while(|(_, at)| **at == elected_at).count() / 2;
+                match elected_at.elapsed() >= turn as u32 * millis * SECOND / 1_000 {
+                    true => ErrorCode::NONE,
+                    false => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                }
+            });
+        }
+    }
+
+    /// Returns the size of each round of broker 1, and the shortest time between two.
+    fn rounds(&self) -> (Vec<usize>, Duration) {
+        let times = self.elections_of(1);
+        assert_eq!(
+            times,
+            self.elections_of(2),
+            "the leaders must share their rounds"
+        );
+        let gaps = times.windows(2).map(|it| it[1] - it[0]);
+        let gap = gaps.filter(|it| !it.is_zero()).min().unwrap_or_default();
+        (times.chunk_by(PartialEq::eq).map(<[_]>::len).collect(), gap)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn largest_backoff_decides() {
+    for (backoffs, first, rest) in [
+        (["100"; 3], 1, 0),
+        (["50", "50", "101"], 50, 202),
+        (["50", "50", "unreadable"], 50, 2_000),
+        (["50", "3000", "unreadable"], 50, 6_000),
+    ] {
+        for api in APIS {
+            let f = Fixture::with(200, backoffs);
+            f.set_speed(0, Duration::ZERO);
+            f.run(api).await.assert_complete();
+            let (sizes, gap) = f.rounds();
+            assert_eq!(sizes[0], first, "{backoffs:?}");
+            assert!(
+                (rest..rest + 100).contains(&gap.as_millis()),
+                "{backoffs:?}: {gap:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_follow_the_leaders_speed() {
+    for (millis, second) in [(0, 200..=200), (4, 80..=100), (10, 32..=40), (100, 25..=25)] {
+        for api in APIS {
+            let f = Fixture::with(600, DEFAULT);
+            f.set_speed(millis, Duration::ZERO);
+            f.run(api).await.assert_complete();
+            let (sizes, _) = f.rounds();
+            assert!(second.contains(&sizes[1]), "{millis} ms: {sizes:?}");
+            assert!(sizes.iter().all(|&it| it >= 25), "{millis} ms: {sizes:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn latency_keeps_the_floor() {
+    for (api, millis) in APIS.into_iter().flat_map(|api| [(api, 300), (api, 2_000)]) {
+        let f = Fixture::with(620, DEFAULT);
+        f.set_speed(2, Duration::from_millis(millis));
+        f.run(api).await.assert_complete();
+        assert_eq!(f.rounds().0.into_iter().min(), Some(25));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_size_limits_a_round() {
+    for api in APIS {
+        let mut f = Fixture::with(PARTITIONS, DEFAULT);
+        f.options.batch_size = NonZeroUsize::new(20).unwrap();
+        f.run(api).await.assert_complete();
+        assert_eq!(f.rounds().0, [10; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_unserved_partition_ends_the_run() {
+    for api in APIS {
+        let f = Fixture::with(200, DEFAULT);
+        f.on_probe(2, |_, index| match index {
+            31 => ErrorCode::KAFKA_STORAGE_ERROR,
+            _ => ErrorCode::NONE,
+        });
+        let finished = f.run(api).await;
+        assert_eq!(finished.outcomes[31], Outcome::Unknown);
+        assert_eq!(finished.count(&Outcome::Changed), 99);
+        assert_eq!(f.rounds().0, [50]);
+        let error = finished.result.unwrap_err().to_string();
+        assert!(error.contains("t-31 still failed"), "{error}");
+    }
+}
