@@ -14,7 +14,7 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
-    # .ci/run installs Debian packages, and the capture suite needs root for tcpdump.
+    # .ci/run installs Debian packages.
     container:
       image: rust:1.95-trixie
       options: --init
@@ -72,8 +72,9 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/full install guard
 
-  # .ci/full draws a seed, and prints how to replay it.
-  fresh-seeds:
+  # The frozen suites, and the random ones. .ci/full draws a seed, and prints how to replay it.
+  # The captures suite needs the container's root for tcpdump.
+  nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     container:
@@ -83,7 +84,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suites: [tests, codec controller twins, safety, lifecycle]
+        suites:
+          - tests
+          - codec controller twins
+          - safety
+          - lifecycle
+          - toolkit
+          - quorum mixed
+          - migration detection
+          - storage site captures
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
