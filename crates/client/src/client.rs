@@ -245,13 +245,15 @@ impl Client {
     }
 
     /// The servers to try, starting with the cluster nodes other than `node`. Bootstrap servers come
-    /// later, because they may be aliases of `node`.
+    /// later, because they may be aliases of `node`. The preferred servers stay first, because the
+    /// others may be unreachable.
     fn candidates_avoiding(&self, node: BrokerId) -> Vec<ServerAddress> {
         let mut candidates = self.candidates();
-        if let Some(cluster) = &self.known().cluster {
+        let known = self.known();
+        if let Some(cluster) = &known.cluster {
             let others = cluster.nodes.iter().filter(|(id, _)| **id != node);
             let others: HashSet<_> = others.map(|(_, server)| server).collect();
-            candidates.sort_by_key(|server| !others.contains(server));
+            candidates.sort_by_key(|it| (!known.preferred.contains(it), !others.contains(it)));
         }
         candidates
     }
