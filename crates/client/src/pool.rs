@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(crate) struct Pool {
     /// Whether a closed connection may mean that the server requires SASL. True if the client has
     /// no SASL settings and has so far received only ApiVersions responses.
     may_need_sasl: AtomicBool,
-    peers: Mutex<HashMap<ServerAddress, Arc<Peer>>>,
+    peers: Mutex<BTreeMap<ServerAddress, Arc<Peer>>>,
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
 }
 
@@ -87,6 +87,20 @@ impl Pool {
     #[cfg(feature = "leadership")]
     pub(crate) fn tls(&self) -> Option<&klamm_security::TlsClient> {
         self.connector.security()?.tls()
+    }
+
+    /// The connector without TLS and SASL, for the listeners that have other settings.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn unsecured(&self) -> &dyn Connector {
+        const TCP: klamm_net::TcpConnector = klamm_net::TcpConnector {
+            timeout: klamm_net::TcpConnector::DEFAULT_TIMEOUT,
+        };
+        match (self.connector.unsecured(), self.connector.security()) {
+            (Some(inner), _) => inner,
+            (None, None) => &*self.connector,
+            // A wrapper hides the inner connector.
+            (None, Some(_)) => &TCP,
+        }
     }
 
     /// The servers with an open connection, least busy first.

@@ -5,7 +5,7 @@ mod rotation;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,20 @@ pub trait Connector: Send + Sync + 'static {
     /// Resolves a server's host name in the background, so that a later DNS failure does not
     /// prevent the first connection to it. Does nothing by default.
     fn prefetch(&self, _server: &ServerAddress) {}
+
+    /// Returns the IP addresses of a server's host, or none if they are unknown, as by default.
+    fn lookup<'a>(
+        &'a self,
+        _server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    /// The connector to which this one adds TLS and SASL, if it adds them. A connector that wraps
+    /// a [`SecureConnector`](crate::SecureConnector) should delegate this method to it.
+    fn unsecured(&self) -> Option<&dyn Connector> {
+        None
+    }
 }
 
 impl Connector for Arc<dyn Connector> {
@@ -62,6 +76,17 @@ impl Connector for Arc<dyn Connector> {
 
     fn prefetch(&self, server: &ServerAddress) {
         (**self).prefetch(server);
+    }
+
+    fn lookup<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
+        (**self).lookup(server)
+    }
+
+    fn unsecured(&self) -> Option<&dyn Connector> {
+        (**self).unsecured()
     }
 }
 
@@ -101,6 +126,16 @@ impl Connector for TcpConnector {
 
     fn prefetch(&self, server: &ServerAddress) {
         RESOLVER.prefetch(server);
+    }
+
+    fn lookup<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
+        Box::pin(async move {
+            let addresses = RESOLVER.resolve(server).await.unwrap_or_default();
+            addresses.iter().map(SocketAddr::ip).collect()
+        })
     }
 }
 

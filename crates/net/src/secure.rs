@@ -1,5 +1,6 @@
 //! A connector that applies `security.protocol`.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 
 use klamm_security::{ClientSecurity, SecurityError, TlsClient};
@@ -47,6 +48,17 @@ impl<C: Connector> Connector for SecureConnector<C> {
 
     fn prefetch(&self, server: &ServerAddress) {
         self.inner.prefetch(server);
+    }
+
+    fn lookup<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
+        self.inner.lookup(server)
+    }
+
+    fn unsecured(&self) -> Option<&dyn Connector> {
+        Some(&self.inner)
     }
 }
 

@@ -16,7 +16,7 @@ mod run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroUsize;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
     Controllers, Partition, PlanError, RollNode, RollPlan, RollState, Unverified, View,
@@ -54,6 +54,9 @@ pub struct RollOptions {
     pub again: BTreeSet<BrokerId>,
     /// The names of the listeners whose faults and changes are accepted.
     pub excluded_listeners: BTreeSet<String>,
+    /// The wall clock. This field is only for simulations.
+    #[doc(hidden)]
+    pub clock: fn() -> SystemTime,
 }
 
 impl Default for RollOptions {
@@ -68,6 +71,7 @@ impl Default for RollOptions {
             pace: true,
             again: BTreeSet::new(),
             excluded_listeners: BTreeSet::new(),
+            clock: SystemTime::now,
         }
     }
 }
@@ -250,6 +254,7 @@ impl<'a> Roll<'a> {
             };
             // A failure interrupts every phase except a restart, whose outcome must be recorded.
             let watches = tokio::select! {
+                biased;
                 _ = failures.changed() => Ok(Vec::new()),
                 watches = next_step => watches,
             };

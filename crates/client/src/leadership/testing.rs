@@ -11,6 +11,11 @@ use crate::{Admin, ApiKey, Bootstrap, ClientConfig, ServerAddress};
 
 /// Returns broker 1 of a cluster without other brokers or topics, and a client of it.
 pub(super) async fn single_broker() -> (FakeServer, Admin) {
+    single_broker_in(&FakeNetwork::new()).await
+}
+
+/// Like [`single_broker`], in a network that the test controls.
+pub(super) async fn single_broker_in(network: &FakeNetwork) -> (FakeServer, Admin) {
     let apis = [ApiKey::METADATA, ApiKey::LIST_GROUPS, ApiKey::OFFSET_FETCH];
     let server = FakeServer::offering(&apis.map(|api| (api, api.stable_versions())));
     let mut metadata = MetadataResponse::default();
@@ -21,10 +26,10 @@ pub(super) async fn single_broker() -> (FakeServer, Admin) {
         ..Default::default()
     });
     server.on(move |_, _: MetadataRequest| Reply::Answer(metadata.clone()));
-    let (network, address) = (FakeNetwork::new(), ServerAddress::new("broker-1", 9092));
+    let address = ServerAddress::new("broker-1", 9092);
     network.add(&address, &server);
     let config = ClientConfig::new(Bootstrap::Brokers(vec![address]));
-    let admin = Admin::connect_with(config, Arc::new(network)).await;
+    let admin = Admin::connect_with(config, Arc::new(network.clone())).await;
     (
         server,
         admin.expect("the client should connect to the scripted broker"),

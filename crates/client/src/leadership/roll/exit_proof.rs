@@ -10,15 +10,15 @@
 //! the connection is a client session in use: a proxy may close an idle connection at any time, or
 //! choose a broker only after the TLS handshake.
 
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use klamm_net::{Cause, Transport};
 use klamm_plan::{BrokerStatus, PartitionId, RollNode, View};
 use klamm_protocol::{BrokerId, LeaderEpoch};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::RestartError;
@@ -51,7 +51,7 @@ pub(super) struct Watch {
     is_broker: bool,
     /// Whether the node was down already, so that there is nothing to prove.
     is_down: bool,
-    connection: Option<(ServerAddress, TcpStream)>,
+    connection: Option<(ServerAddress, Box<dyn Transport>)>,
     /// A partition that the node leads. Its epoch shows even a restart between two polls.
     led: Option<(PartitionId, Option<LeaderEpoch>)>,
     session: Option<Session>,
@@ -92,7 +92,7 @@ impl Watch {
         let led = led.map(|(name, _, it)| ((name.clone(), it.index), it.leader_epoch));
         async move {
             let stream = match &address {
-                Some(address) => Some(connect(address).await),
+                Some(address) => Some(connect(&admin, address).await),
                 None => None,
             };
             // The cluster lists a crashed broker until it is fenced, and a poll can miss that.
@@ -141,7 +141,7 @@ impl Watch {
         } else {
             (address?, None)
         };
-        let stream = connect(&address).await.ok()?;
+        let stream = connect(admin, &address).await.ok()?;
         Some(Self {
             node: node.id,
             is_broker: node.is_broker,
@@ -212,9 +212,9 @@ impl Watch {
         let refused = async {
             for attempt in 0.. {
                 // A server sends nothing before a request, so this returns only at the end.
-                let _ = stream.peek(&mut [0]).await;
+                let _ = stream.read(&mut [0]).await;
                 has_closed.store(true, Ordering::Relaxed);
-                match connect(&address).await {
+                match connect(admin, &address).await {
                     Err(error) if is_refusal(&error) => return,
                     Err(_) => {}
                     Ok(new) => stream = new,
@@ -235,8 +235,10 @@ impl Watch {
                     Some(session) => session.has_broken().await,
                     None => has_closed.swap(false, Ordering::Relaxed),
                 };
-                let is_refused =
-                    is_recent(lost_at) && connect(&address).await.is_err_and(|it| is_refusal(&it));
+                let is_refused = is_recent(lost_at)
+                    && connect(admin, &address)
+                        .await
+                        .is_err_and(|it| is_refusal(&it));
                 if has_broken || is_refused {
                     broken_at = Some(Instant::now());
                 }
@@ -247,6 +249,7 @@ impl Watch {
             }
         };
         tokio::select! {
+            biased;
             () = refused => {}
             () = lost => {}
         }
@@ -309,25 +312,27 @@ impl Session {
     }
 }
 
-fn is_refusal(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::ConnectionRefused
+fn is_refusal(cause: &Cause) -> bool {
+    matches!(cause, Cause::Refused)
 }
 
-pub(super) async fn connect(address: &ServerAddress) -> io::Result<TcpStream> {
-    let connecting = TcpStream::connect((address.host(), address.port()));
-    timeout(CONNECT_TIMEOUT, connecting).await?
+pub(super) async fn connect(
+    admin: &Admin,
+    address: &ServerAddress,
+) -> Result<Box<dyn Transport>, Cause> {
+    let (connector, after) = (admin.client.pool().unsecured(), CONNECT_TIMEOUT);
+    let result = timeout(after, connector.connect(address)).await;
+    result.unwrap_or(Err(Cause::ConnectTimeout { after }))
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leadership::testing::single_broker;
+    use crate::leadership::testing::{single_broker, single_broker_in};
 
     #[tokio::test]
     async fn crash_before_fencing_is_an_exit() {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let closed = ServerAddress::new("127.0.0.1", socket.local_addr().unwrap().port());
+        let closed = ServerAddress::new("closed", 9092);
         let (_server, admin) = single_broker().await;
         let mut view = View::new(observe(&admin, &TopicSelection::All).await.unwrap());
         let plan = klamm_plan::RollPlan::new(&view, &[].into(), false, None);
@@ -343,33 +348,26 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn refused_connection_proves_a_restart_but_a_connect_timeout_does_not() {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let listener = socket.listen(1).unwrap();
-        let address = ServerAddress::new("127.0.0.1", listener.local_addr().unwrap().port());
-        let stream = connect(&address).await.unwrap();
-        let _accepted = listener.accept().await.unwrap();
-        // Linux drops SYNs while the accept queue is full, as a network partition would.
-        let _queued = (connect(&address).await, connect(&address).await);
-        tokio::time::pause();
-        let error = connect(&address).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-
-        let (_server, admin) = single_broker().await;
+        let network = klamm_net::testing::FakeNetwork::new();
+        let (server, admin) = single_broker_in(&network).await;
+        let address = ServerAddress::new("broker-2", 9092);
+        network.add(&address, &server);
+        let stream = connect(&admin, &address).await.unwrap();
+        network.swallow(&address);
         let fenced = Watch {
             node: BrokerId(2),
             is_broker: true,
             is_down: false,
-            connection: Some((address, stream)),
+            connection: Some((address.clone(), stream)),
             led: None,
             session: None,
             last_fetch: Instant::now(),
         };
         let mut ended = pin!(fenced.ended(&admin, POLL_INTERVAL));
         assert!(timeout(COINCIDENCE, &mut ended).await.is_err());
-        drop(listener);
+        network.remove(&address);
         assert!(timeout(COINCIDENCE, ended).await.is_ok());
     }
 }

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::exit_proof::connect;
-use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL, unix_time_ms};
+use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
 use super::{RollEvent, Topics, WaitReason, listeners};
 use crate::leadership::{Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller};
 
@@ -54,10 +54,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if settled_at.elapsed() >= SETTLE_INTERVAL {
             self.settle(first, Duration::ZERO).await?;
         }
+        let now = self.unix_time_ms();
         for node in &nodes {
             let node = self.node_mut(node.id);
             (node.state, node.failure) = (RollState::Finished, None);
-            node.finished_at_ms = Some(unix_time_ms());
+            node.finished_at_ms = Some(now);
         }
         self.save()?;
         let finished = nodes.iter().map(|node| RollEvent::Finished(node.id));
@@ -77,7 +78,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         // A controller that is shutting down closes its listener before it leaves the quorum.
         for node in nodes.iter().filter(|it| it.is_reachable && !it.is_broker) {
             while let Some(address) = self.roll.addresses.get(&node.id)
-                && let Err(error) = connect(address).await
+                && let Err(error) = connect(self.roll.admin, address).await
             {
                 let detail = format!("failed to connect to controller {}: {error}", node.id);
                 self.retry(&mut poller, WaitReason::NotInSync.at(node.id, detail))
@@ -156,7 +157,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> Result<(), LeadershipError> {
         let (first, mut left) = (nodes[0].id, self.roll.options.wait);
         loop {
-            let read_at = std::time::Instant::now();
+            let read_at = Instant::now().into_std();
             self.check_listeners(&view, nodes).await?;
             let detail = match self.elect(view, read_at, nodes).await {
                 Ok(Ok(())) => return Ok(()),

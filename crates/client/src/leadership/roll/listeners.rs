@@ -1,12 +1,17 @@
 //! Finds a broker's listeners with DescribeConfigs, and probes them without credentials.
 
+use std::io;
 use std::time::Duration;
 
-use klamm_net::{Connection, TcpConnector, VersionsError};
+use klamm_net::{Connection, VersionsError};
 use klamm_plan::{Listener, ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
 use klamm_security::{CertificateReport, TlsClient};
-use tokio::net::TcpStream;
+use tokio::io::{
+    AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, copy_bidirectional,
+    duplex,
+};
+use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
@@ -52,7 +57,6 @@ pub(super) fn probe(
         let Some(address) = address.filter(|_| is_reachable) else {
             return Err(unlisted("it does not respond".to_owned(), false));
         };
-        let tls = admin.client.pool().tls().cloned();
         let client = admin.client.pinned_to(address.clone());
         let options = DescribeConfigsOptions {
             keys: Some(KEYS.map(Into::into).into()),
@@ -70,10 +74,10 @@ pub(super) fn probe(
             return Err(unlisted("its configuration lists none".to_owned(), false));
         }
         let probes = listeners.into_iter().map(|(name, mut listener)| {
-            let tls = tls.clone();
+            let admin = broker.clone();
             async move {
                 if !listener.is_in_use {
-                    let result = timeout(PROBE_TIMEOUT, connect(&listener, tls, limit)).await;
+                    let result = timeout(PROBE_TIMEOUT, connect(&admin, &listener, limit)).await;
                     let expired = |_| Err("the probe timed out".to_owned());
                     record(&mut listener, result.unwrap_or_else(expired));
                 }
@@ -118,33 +122,57 @@ fn parse([advertised, bound, protocols, controllers]: [&str; 4], own: &ServerAdd
 
 /// Performs a TLS handshake, or else sends ApiVersions, which a broker serves before SASL.
 async fn connect(
+    admin: &Admin,
     listener: &Listener,
-    tls: Option<TlsClient>,
     limit: Duration,
 ) -> Result<Option<CertificateReport>, String> {
     let address = listener.address.parse::<ServerAddress>();
     let address = address.map_err(|error| error.to_string())?;
+    let connector = admin.client.pool().unsecured();
     if !listener.protocol.ends_with("SSL") {
-        let (tcp, options) = (TcpConnector::default(), Default::default());
-        let opened = Connection::open_negotiated(&tcp, &address, &options, Instant::now() + limit);
+        let (options, deadline) = (Default::default(), Instant::now() + limit);
+        let opened = Connection::open_negotiated(connector, &address, &options, deadline);
         return match opened.await {
             Ok(_) => Ok(None),
             Err(VersionsError::Net(error)) => Err(error.cause.to_string()),
             Err(error) => Err(error.to_string()),
         };
     }
-    let stream = timeout(limit, TcpStream::connect((address.host(), address.port()))).await;
+    let stream = timeout(limit, connector.connect(&address)).await;
     let stream = stream.map_err(|_| "the connection timed out".to_owned())?;
-    let inspect = move || {
-        let stream = stream?.into_std()?;
-        stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(limit))?;
-        TlsClient::inspect(tls.as_ref(), address.host(), stream).map_err(std::io::Error::other)
-    };
-    let report = spawn_blocking(inspect)
-        .await
-        .unwrap_or_else(|error| Err(error.into()));
+    let mut stream = stream.map_err(|cause| cause.to_string())?;
+    let (tls, (near, far)) = (admin.client.pool().tls().cloned(), duplex(16 * 1024));
+    let handshake = move || TlsClient::inspect(tls.as_ref(), address.host(), BlockingStream(far));
+    let report = spawn_blocking(handshake);
+    // The relay ends with this future, and the blocked thread with the relay.
+    let mut relay = JoinSet::new();
+    relay.spawn(async move {
+        // The limit starts at the first byte, because loading the trusted roots can be slow.
+        let mut near = BufReader::new(near);
+        near.fill_buf().await?;
+        timeout(limit, copy_bidirectional(&mut near, &mut stream)).await?
+    });
+    let report = report.await.map_err(|error| error.to_string())?;
     report.map(Some).map_err(|error| error.to_string())
+}
+
+/// Lets a blocking thread of the runtime use a stream.
+struct BlockingStream(DuplexStream);
+
+impl io::Read for BlockingStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        Handle::current().block_on(self.0.read(buffer))
+    }
+}
+
+impl io::Write for BlockingStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Handle::current().block_on(self.0.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn record(listener: &mut Listener, result: Result<Option<CertificateReport>, String>) {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::exit_proof::Watch;
 use super::rivals::QUIET_PERIODS;
-use super::run::{REPORT_INTERVAL, Run, unix_time_ms};
+use super::run::{REPORT_INTERVAL, Run};
 use super::{RestartError, Roll, RollEvent, RollWait, Topics, WaitReason};
 use crate::ClientError;
 use crate::leadership::read::view::{confirm_voters, forwarder, read_broker_view};
@@ -119,7 +119,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     where
         F: Future<Output = Result<(), RestartError>> + Send + 'static,
     {
-        let (wait, now) = (self.roll.options.wait, unix_time_ms());
+        let (wait, now) = (self.roll.options.wait, self.unix_time_ms());
         for watch in &watches {
             let node = self.node_mut(watch.node);
             // An earlier command that has not stopped the node within the limit never will.

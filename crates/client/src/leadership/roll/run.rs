@@ -170,9 +170,9 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         let node = self.roll.plan.nodes.iter_mut().find(|node| node.id == id);
         node.expect("a step has only planned nodes")
     }
-}
 
-pub(super) fn unix_time_ms() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    pub(super) fn unix_time_ms(&self) -> u64 {
+        let now = (self.roll.options.clock)().duration_since(SystemTime::UNIX_EPOCH);
+        u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    }
 }
