@@ -20,14 +20,18 @@ use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use super::batched::Work;
 use super::find;
 use super::health::{Gate, Stage};
-use super::pacing::{Pacing, RoundSize};
+use super::pacing::{Pacing, ROUND_TIME, RoundSize};
 use super::request::{Outcome, elect};
-use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::read::view::{evidence_timeout, wait_for_followers};
 use crate::leadership::{Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
 const MIN_GAP: Duration = Duration::from_millis(30);
+/// The maximum additional pause after single elections whose leaders were slow to serve.
+const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
+/// The additional pause after single elections with a leader that cannot be probed.
+const UNVERIFIED_GAP: Duration = Duration::from_millis(100);
 
 /// The maximum number of elections between two reads, unless a single round has more.
 const MAX_WAVE: usize = 1_000;
@@ -171,7 +175,9 @@ impl<N: FnMut(Event)> Pacer<N> {
             needs_view = started.elapsed() >= timeout;
             round.retain(|id| outcomes.get(id) == Some(&Outcome::Changed));
             if !round.is_empty() {
-                needs_view |= self.wait_for_leaders(admin, view, &round, outcomes).await?;
+                needs_view |= self
+                    .wait_for_leaders(admin, view, &round, started, outcomes)
+                    .await?;
                 self.elected += round.len();
                 self.elapsed += started.elapsed();
             }
@@ -187,6 +193,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         admin: &Admin,
         view: &mut View,
         round: &[TopicPartition],
+        requested_at: Instant,
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
     ) -> Result<bool, LeadershipError> {
         let counts = count(round.iter().map(|id| preferred_leader(view, id)));
@@ -199,9 +206,22 @@ impl<N: FnMut(Event)> Pacer<N> {
         let is_verified = probes.iter().all(|(_, it)| matches!(it, Probe::Serving));
         let needs_view = record(probes, view, outcomes)?;
         if is_verified && let Some(largest) = counts.into_values().max() {
-            self.round_size.adapt(largest, MIN_GAP + time);
+            self.round_size.adapt(largest, requested_at.elapsed());
         }
-        sleep(self.pacing.rest(time, is_verified)).await;
+        let backoff = self.pacing.backoff;
+        match (self.pacing.has_large_rounds(), is_verified) {
+            // If a leader needed longer, its followers probably do too.
+            (false, true) => sleep(time.min(MAX_EXTRA_GAP)).await,
+            (false, false) => sleep(time.clamp(UNVERIFIED_GAP, MAX_EXTRA_GAP)).await,
+            (true, false) => sleep(ROUND_TIME + 2 * backoff).await,
+            // An old leader that must truncate its log backs off a second time. Clients catch up
+            // only afterwards, and a retry that met the next round would wait for both.
+            (true, true) => {
+                sleep(backoff).await;
+                wait_for_followers(admin, view, round).await;
+                sleep(backoff).await;
+            }
+        }
         Ok(needs_view)
     }
 

@@ -1,4 +1,4 @@
-//! The size of paced rounds, and the rest between them.
+//! The size of paced rounds.
 //!
 //! A broker applies leader changes one after another, with an fsync for each. A follower that
 //! fetches a partition before its new leader has applied the change backs off for
@@ -23,14 +23,10 @@ const FIRST_ROUND: usize = 50;
 /// The smallest large round. Without a floor, the latency to a distant cluster would shrink the
 /// rounds to one partition.
 const MIN_ROUND: usize = 25;
-/// The time in which a leader should apply a large round.
-const ROUND_TIME: Duration = Duration::from_millis(400);
+/// The time from the request of a large round until its leaders serve it. Followers that return
+/// from the default backoff before that would back off again.
+pub(super) const ROUND_TIME: Duration = Duration::from_millis(700);
 const MAX_GROWTH: f64 = 4.0;
-
-/// The longest rest after a round of single elections.
-const MAX_SHORT_REST: Duration = Duration::from_secs(1);
-/// The shortest rest after a round of single elections with a leader that cannot be probed.
-const UNVERIFIED_REST: Duration = Duration::from_millis(100);
 
 /// How a cluster's elections are paced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,18 +61,6 @@ impl Pacing {
     /// can stall applications for longer than the backoff. Otherwise they move one at a time.
     pub fn has_large_rounds(self) -> bool {
         self.backoff > SHORT_BACKOFF
-    }
-
-    /// Returns the pause after a round whose leaders were probed for `probe_time`.
-    pub(super) fn rest(self, probe_time: Duration, is_verified: bool) -> Duration {
-        match (self.has_large_rounds(), is_verified) {
-            // The followers wait for one backoff, and the clients catch up during the other.
-            (true, true) => 2 * self.backoff,
-            (true, false) => 2 * self.backoff + ROUND_TIME,
-            // If a leader needed longer, its followers probably do too.
-            (false, true) => probe_time.min(MAX_SHORT_REST),
-            (false, false) => probe_time.clamp(UNVERIFIED_REST, MAX_SHORT_REST),
-        }
     }
 }
 

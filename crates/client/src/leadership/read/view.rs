@@ -25,6 +25,7 @@ pub use min_isr::read_min_isr;
 pub use quorum::confirm_quorum;
 pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
 pub use replication::compare_followers;
+pub(crate) use replication::wait_for_followers;
 pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;
@@ -166,9 +167,24 @@ async fn read_brokers<'a>(
     }
     for (id, broker) in &mut view.brokers {
         broker.fetch_backoff = identities.fetch_backoffs.get(id).copied();
+        if let Some(earlier) = previous.and_then(|view| view.brokers.get(id)) {
+            keep_evidence(broker, earlier);
+        }
     }
     view.unverified.extend(identities.unverified);
     Ok((view, reader))
+}
+
+/// Keeps the `earlier` evidence about a broker that one read can miss.
+fn keep_evidence(broker: &mut BrokerState, earlier: &BrokerState) {
+    broker.fetch_backoff = broker.fetch_backoff.or(earlier.fetch_backoff);
+    // A replica shows no lag during a gap in its writes, so it counts as lagging until its whole
+    // broker has caught up.
+    if !broker.lagging_replicas.is_empty() {
+        for (id, &lag) in &earlier.lagging_replicas {
+            broker.lagging_replicas.entry(id.clone()).or_insert(lag);
+        }
+    }
 }
 
 /// Fails if the metadata is known to be stale, and records it if that could not be tested.

@@ -10,7 +10,7 @@ mod throttles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, PartitionId, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, Cluster, PartitionId, Topic, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
@@ -95,6 +95,27 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     }
     (findings.faults).extend(diagnose(&sampler.brokers, failures).await);
     findings
+}
+
+/// Waits until the followers of the sorted `partitions` have the records that their leaders have
+/// now, or for the evidence timeout. The next view finds any fault.
+pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &[TopicPartition]) {
+    let mut cluster = Cluster::new(&view.cluster.id);
+    cluster.brokers.clone_from(&view.cluster.brokers);
+    cluster
+        .brokers
+        .retain(|&id, _| view.status(id) == Some(BrokerStatus::Responding));
+    cluster.addresses.clone_from(&view.cluster.addresses);
+    for ids in partitions.chunk_by(|a, b| a.topic == b.topic) {
+        let found = ids
+            .iter()
+            .filter_map(|id| view.cluster.partition(&id.topic, id.partition.0));
+        (cluster.topics).insert(
+            ids[0].topic.clone(),
+            Topic::new(None, found.cloned().collect()),
+        );
+    }
+    check(admin, &View::new(cluster)).await;
 }
 
 async fn find_behind(

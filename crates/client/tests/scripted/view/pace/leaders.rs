@@ -66,6 +66,21 @@ async fn replica_is_elected_once_it_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn gap_in_writes_does_not_end_the_wait() {
+    for api in APIS {
+        let (f, start) = (Fixture::with(4, ["1000"; 3]), Instant::now());
+        for id in 1..=3 {
+            set_end_offsets(&f.cluster, id, move |index| {
+                let end = start.elapsed().as_millis() as i64 + if id == 2 { 0 } else { 2_000 };
+                if index == 1 { end.min(10_000) } else { end }
+            });
+        }
+        f.run(api).await.result.unwrap();
+        assert_eq!(f.elections_of(2), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_sample_skips_nothing() {
     for api in APIS {
         let mut f = Fixture::with(2, ["1000"; 3]);

@@ -59,7 +59,12 @@ async fn largest_backoff_decides() {
 
 #[tokio::test(start_paused = true)]
 async fn rounds_follow_the_leaders_speed() {
-    for (millis, second) in [(0, 200..=200), (4, 80..=100), (10, 32..=40), (100, 25..=25)] {
+    for (millis, second) in [
+        (0, 200..=200),
+        (4, 140..=175),
+        (10, 56..=70),
+        (100, 25..=25),
+    ] {
         for api in APIS {
             let f = Fixture::with(600, DEFAULT);
             f.set_speed(millis, Duration::ZERO);
@@ -77,7 +82,25 @@ async fn latency_keeps_the_floor() {
         let f = Fixture::with(620, DEFAULT);
         f.set_speed(2, Duration::from_millis(millis));
         f.run(api).await.assert_complete();
-        assert_eq!(f.rounds().0.into_iter().min(), Some(25));
+        let (sizes, _) = f.rounds();
+        assert!(sizes.iter().all(|&it| it >= 25), "{millis} ms: {sizes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_backoff_extends_the_rest() {
+    for api in APIS {
+        let f = Fixture::with(200, DEFAULT);
+        (1..=2).for_each(|id| set_end_offset(&f.cluster, id, || 10));
+        let elections = f.elections.clone();
+        set_end_offsets(&f.cluster, 3, move |index| {
+            match elections.lock().unwrap().get(&index) {
+                Some(at) if at.elapsed() < 3 * SECOND => 9,
+                _ => 10,
+            }
+        });
+        f.run(api).await.assert_complete();
+        assert_eq!(f.rounds().1.as_secs(), 4);
     }
 }
 
