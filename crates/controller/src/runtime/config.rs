@@ -52,7 +52,7 @@ pub struct Config {
     pub unclean_elections_wait: bool,
     /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
-    /// The number of preferred elections in one wave, unless 0.05% of the partitions are more.
+    /// The number of preferred elections in one wave, unless 2% of the partitions are more.
     pub min_rebalance_wave: usize,
     /// `unclean.leader.election.interval.ms`: how often leaderless partitions get an unclean
     /// election, if their topics allow one.
@@ -91,7 +91,7 @@ impl Config {
             unclean_recovery_timeout: None,
             unclean_elections_wait: true,
             rebalance_interval: None,
-            min_rebalance_wave: 1,
+            min_rebalance_wave: 50,
             unclean_election_interval: None,
             token_expiry_interval: None,
             max_idle_interval: None,

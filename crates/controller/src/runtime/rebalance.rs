@@ -12,16 +12,17 @@ use klamm_protocol::BrokerId;
 use crate::rounds::elect;
 use crate::{Decision, ElectionKind, MAX_ELECTIONS_PER_ROUND, Now, View, Why};
 
-/// The pause between two waves. Waves are small and frequent, because a broker applies leader
-/// changes in turn, and a follower that fetches before its turn backs off for a second.
-pub(super) const WAVE_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause between two waves. Under continuous traffic, a wave of any size stalls `acks=all`
+/// writes for one or two follower backoffs, so waves are large, and far enough apart for clients to
+/// catch up.
+pub(super) const WAVE_INTERVAL: Duration = Duration::from_secs(4);
 /// How long leadership is kept away from a broker that is suspect, or does not catch up.
 const MAX_CATCH_UP_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// The state of automatic rebalancing. One pass over the partitions takes several waves.
 #[derive(Debug, Default)]
 pub(super) struct Rebalancer {
-    /// A wave moves at most 0.05% of the cluster's partitions, unless those are fewer than this.
+    /// A wave moves at most 2% of the cluster's partitions, unless those are fewer than this.
     min_wave: usize,
     /// The last partition of the previous wave, if the pass is unfinished.
     cursor: Option<Place>,
@@ -53,7 +54,7 @@ impl Rebalancer {
             let checked = std::mem::take(&mut self.is_catching_up);
             self.lagging_since.retain(|id, _| checked.contains_key(id));
         }
-        let size = (topics.partition_count() / 2_000).clamp(self.min_wave, MAX_ELECTIONS_PER_ROUND);
+        let size = (topics.partition_count() / 50).clamp(self.min_wave, MAX_ELECTIONS_PER_ROUND);
         let is_due = |(_, partition): &(Place, &Partition)| {
             let is_ready = |id| self.check(view, id, is_suspect(id), now);
             partition.leader().known().is_none()

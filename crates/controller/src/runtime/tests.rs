@@ -429,7 +429,7 @@ fn leader_rebalance_pauses_after_each_batch_of_elections() {
     let mut node = Node::new(1, &fixture);
     node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
     node.bootstrap();
-    for (millis, remaining) in [(10, 2_499), (20, 2_498), (30, 2_497)] {
+    for (millis, remaining) in [(10, 2_450), (20, 2_400), (30, 2_350)] {
         assert_eq!(
             node.runtime.deadline(&node.raft),
             Some(Duration::from_millis(millis))
