@@ -53,7 +53,7 @@ pub use format::FormatError;
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use merge::{Difference, Snapshots};
-pub use placement::{Assignment, PlacementObstacle, PlacementOptions, place_replicas};
+pub use placement::{Assignment, DiskSpace, PlacementObstacle, PlacementOptions, place_replicas};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer};
 pub use recovery::{

@@ -1,5 +1,6 @@
 //! Places new replicas, to raise a replication factor or to replace brokers.
 
+mod space;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 use thiserror::Error;
 
-use self::spread::Spreader;
+pub use self::space::DiskSpace;
+use self::spread::{Draft, Spreader};
 use crate::{BrokerStatus, Partition, PartitionId, View};
 
 /// The goal of [`place_replicas`]. The default changes nothing.
@@ -64,8 +66,12 @@ type Slots = Vec<Option<BrokerId>>;
 /// partitions that cannot meet it, by obstacle.
 ///
 /// It adds as few replicas as possible, and keeps the others in their positions. A new replica goes
-/// to the rack with the fewest replicas of its partition, then to the broker with the fewest
-/// replicas of its topic, and then to the broker with the fewest replicas in all.
+/// to the rack with the fewest replicas of its partition. Further criteria are, in order:
+///
+/// 1. a broker whose [disks](DiskSpace) stay below 90%, or else the least full one;
+/// 2. the fewest replicas of the topic;
+/// 3. for a new preferred leader, the fewest preferred leaderships;
+/// 4. the fewest replicas in all.
 pub fn place_replicas(
     view: &View,
     options: &PlacementOptions,
@@ -73,7 +79,7 @@ pub fn place_replicas(
 ) -> Result<Vec<Assignment>, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
     let mut candidates = BTreeSet::from_iter(view.brokers.keys().copied());
     candidates.retain(|&id| view.accepts_replicas(id) && !options.remove.contains(&id));
-    let mut spreader = Spreader::new(&view.cluster, &candidates);
+    let mut spreader = Spreader::new(view, &candidates);
     let mut assignments = Vec::new();
     let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     let mut reject = |obstacle, id| obstacles.entry(obstacle).or_default().insert(id);
@@ -84,7 +90,7 @@ pub fn place_replicas(
         reject(PlacementObstacle::Hidden, id.clone());
     }
     for (name, topic) in &view.cluster.topics {
-        let (mut changed, mut lists) = (Vec::new(), Vec::new());
+        let (mut changed, mut drafts) = (Vec::new(), Vec::new());
         for partition in &topic.partitions {
             if !is_selected(name, partition.index) || options.is_met(view, name, partition) {
                 continue;
@@ -92,16 +98,17 @@ pub fn place_replicas(
             match options.slots(view, partition, &candidates) {
                 Ok(slots) => {
                     changed.push(partition);
-                    lists.push(slots);
+                    let bytes = view.partition_bytes(&(name.clone(), partition.index));
+                    drafts.push(Draft::new(slots, bytes.unwrap_or_default()));
                 }
                 Err(obstacle) => {
                     reject(obstacle, (name.clone(), partition.index));
                 }
             }
         }
-        spreader.fill(topic, &mut lists);
-        assignments.extend(changed.into_iter().zip(lists).map(|(partition, slots)| {
-            let replicas = slots.iter().flatten().copied();
+        spreader.fill(topic, &mut drafts);
+        assignments.extend(changed.into_iter().zip(drafts).map(|(partition, draft)| {
+            let replicas = draft.slots.iter().flatten().copied();
             Assignment {
                 partition: (name.clone(), partition.index),
                 replicas: replicas.clone().collect(),

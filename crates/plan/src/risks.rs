@@ -15,7 +15,7 @@ const INTERNAL_TOPICS: [&str; 3] = [
 ];
 
 /// The share of a volume from which it counts as nearly full.
-const NEARLY_FULL_PERCENT: u128 = 90;
+pub(crate) const NEARLY_FULL_PERCENT: u128 = 90;
 
 impl View {
     /// Lists the standing risks by kind, with at most one of each kind for a topic. They do not

@@ -70,7 +70,7 @@ fn follow(cluster: &Cluster, output: &[u8]) {
     for line in str::from_utf8(output).unwrap().lines() {
         let words = Vec::from_iter(line.split(' ').map(|word| word.trim_matches('\'')));
         match words.strip_prefix(&[""; 4]).unwrap_or_default() {
-            ["kafka-configs.sh", args @ ..] => tool(CONFIGS, args),
+            ["kafka-configs.sh", ..] => panic!("a step starts a JVM for one config: {line}"),
             ["kafka-reassign-partitions.sh", args @ ..] => tool(REASSIGN, args),
             ["klamm", args @ .., ">", file] => {
                 let file = File::create(cluster.dir().join(file)).unwrap();

@@ -1,6 +1,8 @@
 //! `klamm reassignments`: lists, awaits and cancels running reassignments, and generates new ones.
 
 mod cancel;
+mod configs;
+mod file;
 mod generate;
 mod progress;
 mod report;
@@ -25,6 +27,7 @@ use crate::ui::table::plural;
 use crate::ui::unverified::StrictArgs;
 
 use cancel::Outcome;
+use configs::ConfigArgs;
 use generate::GenerateArgs;
 use progress::Progress;
 use report::Report;
@@ -47,7 +50,7 @@ Examples:
   klamm reassignments --generate --remove-broker 3 > remove-3.json
 
 Exit status:
-  0         listed, generated, or no selected reassignment is still running
+  0         listed, generated, configured, or no selected reassignment remains
   1         a reassignment was not cancelled or did not finish within --wait,
             the placement is impossible, or the command failed
   2         invalid arguments
@@ -99,6 +102,9 @@ pub(crate) struct ReassignmentsArgs {
     placement: GenerateArgs,
 
     #[command(flatten)]
+    configs: ConfigArgs,
+
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
@@ -112,6 +118,9 @@ impl ReassignmentsArgs {
 pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
     if args.placement.generate {
         return generate::run(args, out);
+    }
+    if let Some((action, path)) = args.configs.action() {
+        return configs::run(action, path, args, out);
     }
     let is_changing = args.cancel && !args.dry_run;
     if is_changing && !args.yes && !out.can_ask() {

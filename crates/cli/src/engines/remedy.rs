@@ -140,7 +140,7 @@ fn reuse_id(view: &View, obstacles: &BTreeMap<PlacementObstacle, BTreeSet<Partit
 }
 
 /// Formats `--topic` for klamm and for Apache Kafka's tools. A topic name can start with a hyphen.
-pub(crate) fn topic_flag(name: &str) -> String {
+fn topic_flag(name: &str) -> String {
     let separator = if name.starts_with('-') { '=' } else { ' ' };
     format!("--topic{separator}{}", quoted(name))
 }

@@ -1,6 +1,37 @@
 //! `klamm reassignments`.
 
+use klamm_client::{ConfigResource, ConfigSource};
+
 use super::*;
+
+impl Fixture {
+    /// Waits until every running broker reports `value` as the resource's own config.
+    async fn wait_for_config(&self, resource: ConfigResource, key: &str, value: Option<&str>) {
+        let (resources, options) = ([resource], Default::default());
+        for server in self.cluster.bootstrap_servers().split(',') {
+            let admin = Admin::connect(config(server)).await.unwrap();
+            eventually(&format!("{key} to be {value:?}"), async || {
+                let described = admin.describe_configs(&resources, &options).await.unwrap();
+                let entry = described[&resources[0]].as_ref().unwrap().get(key);
+                let own = entry.filter(|it| {
+                    matches!(
+                        it.source,
+                        ConfigSource::DynamicTopic | ConfigSource::DynamicBroker
+                    )
+                });
+                own.and_then(|it| it.value.as_deref()) == value
+            })
+            .await;
+        }
+    }
+
+    /// Generates the file `@file`.
+    async fn generate(&self, flags: &str) -> String {
+        let file = self.run(&format!("reassignments --generate {flags}")).await;
+        fs::write(self.expand("@file"), &file).unwrap();
+        file
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reassignments_to_a_down_broker_are_listed_as_stuck_and_can_be_cancelled() {
@@ -78,17 +109,17 @@ async fn generated_file_unblocks_a_stop() {
         .await;
     let generated = klamm(&f.line(command)).await;
     expect![[r#"
-        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}
+        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}]}
     "#]]
     .assert_eq(&generated.stdout);
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
     expect![[r#"
         1 partition to reassign; the cluster is unchanged. Next steps:
         1. Save the JSON as reassignment.json.
-        2. Lower min.insync.replicas to the current number of replicas, or writes with acks=all fail during
-        the copy. Save these steps first: you must restore it even if you abandon this file, and another
-        --generate cannot know the old value:
-            kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --add-config min.insync.replicas=1
+        2. Lower min.insync.replicas of t to the current number of replicas, or writes with acks=all fail
+        during the copy. Do not overwrite the file: it has the old values, which you must restore even if
+        you abandon the reassignment:
+            klamm reassignments --lower-min-isr reassignment.json --bootstrap-server SERVERS
         3. Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:
             kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --execute --throttle 50000000
         4. Wait for the copy. Continue only once this command succeeds:
@@ -96,7 +127,7 @@ async fn generated_file_unblocks_a_stop() {
         5. Remove the throttle. This must report every partition as completed:
             kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --verify
         6. Restore min.insync.replicas:
-            kafka-configs.sh --bootstrap-server SERVERS --alter --topic t --delete-config min.insync.replicas
+            klamm reassignments --restore-min-isr reassignment.json --bootstrap-server SERVERS
         7. Check the result:
             klamm check --bootstrap-server SERVERS
     "#]].assert_eq(&steps.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
@@ -146,7 +177,9 @@ async fn impossible_or_invalid_request_prints_no_file() {
     let command = "reassignments --cancel --all --yes --exclude-topic t";
     f.expect(command, 2, "cannot be used").await;
     let command = "reassignments --generate --remove-broker 3 --exclude-topic lost";
-    let file = f.expect(command, 0, "throttled.replicas=[0:2]").await;
+    let file = f
+        .expect(command, 0, "--set-throttle reassignment.json")
+        .await;
     assert!(
         file.contains(r#"[{"topic":"t","partition":0,"replicas":[1,2]}]"#),
         "{file}"
@@ -165,4 +198,115 @@ async fn wait_succeeds_only_once_the_reassignment_has_finished() {
         .await;
     f.revive(3).await;
     assert_eq!(finish(waiting).await.code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn throttle_covers_new_and_running_replicas() {
+    let mut f = Fixture::new(&[&[1, 3], &[1, 2]]).await;
+    f.create("u", &[&[2, 3]]).await;
+    f.kill(3).await;
+    f.generate("--remove-broker 3").await;
+    f.reassign(1, &[1, 2, 3]).await;
+    f.expect(
+        "reassignments --set-throttle @file --throttle 77",
+        0,
+        "4 configs changed",
+    )
+    .await;
+    for (resource, key, value) in [
+        (ConfigResource::topic("t"), "replicas", "0:2,1:3"),
+        (ConfigResource::topic("u"), "replicas", "0:1"),
+        (ConfigResource::broker(BrokerId(1)), "rate", "77"),
+        (ConfigResource::broker(BrokerId(2)), "rate", "77"),
+    ] {
+        let key = format!("follower.replication.throttled.{key}");
+        f.wait_for_config(resource, &key, Some(value)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn min_isr_is_lowered_only_during_the_copy() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    let (lower, restore) = (
+        "reassignments --lower-min-isr @file",
+        "reassignments --restore-min-isr @file",
+    );
+    let min_isr = async |f: &Fixture, name: &str, value| {
+        f.wait_for_config(ConfigResource::topic(name), "min.insync.replicas", value)
+            .await;
+    };
+    let configs = [("min.insync.replicas".to_owned(), "3".to_owned())].into();
+    let created = f
+        .cluster
+        .create_topic_with_configs("own", 1, Some(2), &configs);
+    created.await.unwrap();
+    let file = f.generate("--replication-factor 3 --all").await;
+    fs::write(
+        f.expand("@file-old"),
+        file.replace(r#""original":3"#, r#""original":4"#),
+    )
+    .unwrap();
+    f.expect(
+        &format!("{lower}-old"),
+        1,
+        "topic own: min.insync.replicas has changed",
+    )
+    .await;
+    f.run(lower).await;
+    min_isr(&f, "t", Some("1")).await;
+    min_isr(&f, "own", Some("2")).await;
+
+    f.kill(3).await;
+    f.reassign(0, &[1, 2, 3]).await;
+    f.expect(restore, 1, "topic t: a reassignment is still running")
+        .await;
+    min_isr(&f, "own", Some("3")).await;
+    min_isr(&f, "t", Some("1")).await;
+
+    f.cluster.start_broker(BrokerId(3)).await.unwrap();
+    f.run("reassignments --wait 2m").await;
+    f.run(restore).await;
+    f.expect(lower, 1, "topic t: replicas were added").await;
+    min_isr(&f, "t", None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_config_step_is_rejected() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    let file = f.generate("--replication-factor 3 --all").await;
+    for (name, text) in [
+        ("@other", file.replace(r#""t""#, r#""x""#)),
+        ("@newer", file.replace(r#""version":1"#, r#""version":2"#)),
+        ("@plain", r#"{"version":1,"partitions":[]}"#.to_owned()),
+    ] {
+        fs::write(f.expand(name), text).unwrap();
+    }
+    f.kill(1).await;
+    f.kill(2).await;
+    for (flags, status, text) in [
+        ("--lower-min-isr @file", 1, "eligible leader replicas"),
+        ("--restore-min-isr @other", 1, "topic x: "),
+        ("--restore-min-isr @plain", 2, "records no min.insync"),
+        ("--set-throttle @file", 1, "broker 2: down"),
+        ("--set-throttle @other", 1, "x-0 does not exist"),
+        ("--set-throttle @newer", 2, "unsupported version 2"),
+        ("--set-throttle @missing", 2, "failed to read"),
+        ("--set-throttle @file --topic t", 2, "cannot be used"),
+        ("--set-throttle @file --dry-run", 2, "cannot be used"),
+        (
+            "--set-throttle @file --remove-broker 1",
+            2,
+            "cannot be used",
+        ),
+        (
+            "--set-throttle @file --lower-min-isr @file",
+            2,
+            "cannot be used",
+        ),
+        ("--lower-min-isr @file --throttle 5", 2, "cannot be used"),
+        ("--throttle 5", 2, "--generate"),
+    ] {
+        f.expect(&format!("reassignments {flags}"), status, text)
+            .await;
+    }
 }

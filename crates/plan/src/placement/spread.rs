@@ -1,112 +1,184 @@
 //! Chooses the brokers for new replicas.
 //!
 //! A greedy pass alone can leave the last partitions with only the fullest brokers to choose from.
-//! Further passes therefore move each new replica to a strictly better broker, until there is none.
-//! They terminate because each move lowers a sum of squared replica counts.
+//! Further passes therefore move each new replica to a strictly better rack, or to a broker with a
+//! strictly lower [load](Broker::load), until there is none. They terminate because a move never
+//! worsens the racks, and one between equal racks lowers the higher of the two brokers' loads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
-use super::Slots;
-use crate::{Cluster, Partition, Topic};
+use super::{DiskSpace, Slots};
+use crate::{Topic, View};
 
 pub(super) struct Spreader {
-    /// The live brokers, sorted by id.
-    brokers: Vec<Broker>,
+    /// The brokers that may get replicas, sorted by id.
+    candidates: Vec<Broker>,
+    /// Each live broker's index into `in_rack`. The brokers without a rack share one.
+    racks: BTreeMap<BrokerId, usize>,
     /// The number of replicas in each rack, of the partition that is being placed.
     in_rack: Vec<usize>,
+    /// The number of partitions placed in earlier topics.
+    placed: usize,
+}
+
+/// A partition whose new replicas are being placed.
+pub(super) struct Draft {
+    pub(super) slots: Slots,
+    /// The indexes of the slots that get new replicas.
+    open: Vec<usize>,
+    bytes: u64,
 }
 
 struct Broker {
     id: BrokerId,
-    /// An index into [`Spreader::in_rack`]. The brokers without a rack share one.
     rack: usize,
-    is_candidate: bool,
+    space: Option<DiskSpace>,
+    /// The size of the new replicas, in a type in which their sum cannot overflow.
+    incoming_bytes: u128,
     /// The number of replicas of the topic that is being placed.
     in_topic: usize,
+    /// The number of partitions of which it is the preferred leader.
+    leaders: usize,
     total: usize,
 }
 
+impl Draft {
+    pub(super) fn new(slots: Slots, bytes: u64) -> Self {
+        let open = (0..slots.len()).filter(|&it| slots[it].is_none()).collect();
+        Self { slots, open, bytes }
+    }
+}
+
 impl Spreader {
-    pub(super) fn new(cluster: &Cluster, candidates: &BTreeSet<BrokerId>) -> Self {
-        let racks = BTreeMap::from_iter(cluster.brokers.values().zip(0..));
-        let brokers = cluster.brokers.iter().map(|(&id, rack)| Broker {
+    pub(super) fn new(view: &View, candidates: &BTreeSet<BrokerId>) -> Self {
+        let (brokers, space) = (&view.cluster.brokers, view.disk_space());
+        let indexes = BTreeMap::from_iter(brokers.values().zip(0..));
+        let racks = BTreeMap::from_iter(brokers.iter().map(|(&id, rack)| (id, indexes[rack])));
+        let candidates = racks.iter().filter(|(id, _)| candidates.contains(id));
+        let candidates = candidates.map(|(&id, &rack)| Broker {
             id,
-            rack: racks[rack],
-            is_candidate: candidates.contains(&id),
+            rack,
+            space: space.get(&id).copied(),
+            incoming_bytes: 0,
             in_topic: 0,
+            leaders: 0,
             total: 0,
         });
         let mut spreader = Self {
-            brokers: brokers.collect(),
-            in_rack: vec![0; cluster.brokers.len()],
+            candidates: candidates.collect(),
+            racks,
+            in_rack: vec![0; brokers.len()],
+            placed: 0,
         };
-        spreader.count(cluster.partitions().map(|(.., it)| it), |it| &mut it.total);
+        let lists = || view.cluster.partitions().map(|(.., it)| &it.replicas);
+        spreader.count(lists().flatten(), |it| &mut it.total);
+        spreader.count(lists().filter_map(|it| it.first()), |it| &mut it.leaders);
         spreader
     }
 
-    /// Fills the empty slots in `lists`, which belong to `topic`. There must be enough candidates.
-    pub(super) fn fill(&mut self, topic: &Topic, lists: &mut [Slots]) {
+    /// Fills the empty slots of `drafts`, which belong to `topic`. There must be enough candidates.
+    pub(super) fn fill(&mut self, topic: &Topic, drafts: &mut [Draft]) {
         let mut open = Vec::new();
-        for (list, slots) in lists.iter().enumerate() {
-            let empty = (0..slots.len()).filter(|&slot| slots[slot].is_none());
-            open.extend(empty.map(|slot| (list, slot)));
+        for (index, draft) in drafts.iter().enumerate() {
+            open.extend(draft.open.iter().map(|&slot| (index, slot)));
         }
-        self.count(topic.partitions.iter(), |it| &mut it.in_topic);
+        // Preferred leaders go first, while the choice of brokers is widest.
+        open.sort_by_key(|&(_, slot)| slot > 0);
+        let replicas = topic.partitions.iter().flat_map(|it| &it.replicas);
+        self.count(replicas, |it| &mut it.in_topic);
         let mut has_moved = true;
         while std::mem::take(&mut has_moved) {
-            for &(list, slot) in &open {
-                has_moved |= self.place(&mut lists[list], slot, list);
+            for &(index, slot) in &open {
+                has_moved |= self.place(&mut drafts[index], slot, self.placed + index);
             }
+        }
+        self.placed += drafts.len();
+        for draft in drafts.iter_mut().filter(|it| it.open.contains(&0)) {
+            self.choose_leader(draft);
         }
     }
 
     /// Puts the best broker in a slot, and returns whether the slot changed. Ties rotate with
     /// `turn`, so that one broker's partitions do not all fail over to the same peer.
-    fn place(&mut self, slots: &mut Slots, slot: usize, turn: usize) -> bool {
+    fn place(&mut self, draft: &mut Draft, slot: usize, turn: usize) -> bool {
+        let (slots, bytes, is_leader) = (&mut draft.slots, draft.bytes, slot == 0);
         let current = slots[slot].take().and_then(|id| self.position(id));
         if let Some(current) = current {
-            self.brokers[current].in_topic -= 1;
-            self.brokers[current].total -= 1;
+            self.candidates[current].remove(bytes, is_leader);
         }
         self.in_rack.fill(0);
-        for &id in slots.iter().flatten() {
-            if let Some(other) = self.position(id) {
-                self.in_rack[self.brokers[other].rack] += 1;
-            }
+        for &rack in slots.iter().flatten().filter_map(|id| self.racks.get(id)) {
+            self.in_rack[rack] += 1;
         }
-        let count = self.brokers.len();
+        let count = self.candidates.len();
         let start = (turn + turn / count) % count;
-        // The first minimum wins, so the current broker keeps a tie.
-        let order = current.into_iter().chain(start..count).chain(0..start);
-        let (best, _) = order
-            .map(|position| (position, &self.brokers[position]))
-            .filter(|(_, it)| it.is_candidate && !slots.contains(&Some(it.id)))
-            .min_by_key(|(_, it)| (self.in_rack[it.rack], it.in_topic, it.total))
+        let (best, _) = ((start..count).chain(0..start))
+            .map(|position| (position, &self.candidates[position]))
+            .filter(|(_, it)| !slots.contains(&Some(it.id)))
+            .min_by_key(|&(position, it)| {
+                let is_move = current != Some(position);
+                let tie_break = (is_move, is_leader.then_some(it.leaders), it.total);
+                (self.in_rack[it.rack], it.load(bytes), tie_break)
+            })
             .expect("the caller has counted the candidates");
-        let broker = &mut self.brokers[best];
-        broker.in_topic += 1;
-        broker.total += 1;
-        slots[slot] = Some(broker.id);
+        self.candidates[best].add(bytes, is_leader);
+        slots[slot] = Some(self.candidates[best].id);
         current != Some(best)
     }
 
-    /// Sets a counter of each broker to its number of replicas in `partitions`.
+    /// Swaps the new replica with the fewest leaderships into the first slot, which must be open.
+    fn choose_leader(&mut self, draft: &mut Draft) {
+        let locate = |&slot: &usize| Some((slot, self.position(draft.slots[slot]?)?));
+        let new = Vec::from_iter(draft.open.iter().filter_map(locate));
+        let (_, first) = new[0];
+        self.candidates[first].leaders -= 1;
+        let (slot, best) = (new.into_iter())
+            .min_by_key(|&(_, position)| self.candidates[position].leaders)
+            .expect("the first slot has a new replica");
+        self.candidates[best].leaders += 1;
+        draft.slots.swap(0, slot);
+    }
+
+    /// Sets a counter of each candidate to its number of occurrences in `replicas`.
     fn count<'a>(
         &mut self,
-        partitions: impl Iterator<Item = &'a Partition>,
+        replicas: impl Iterator<Item = &'a BrokerId>,
         counter: impl Fn(&mut Broker) -> &mut usize,
     ) {
-        self.brokers.iter_mut().for_each(|it| *counter(it) = 0);
-        for &id in partitions.flat_map(|it| &it.replicas) {
+        self.candidates.iter_mut().for_each(|it| *counter(it) = 0);
+        for &id in replicas {
             if let Some(position) = self.position(id) {
-                *counter(&mut self.brokers[position]) += 1;
+                *counter(&mut self.candidates[position]) += 1;
             }
         }
     }
 
     fn position(&self, id: BrokerId) -> Option<usize> {
-        self.brokers.binary_search_by_key(&id, |it| it.id).ok()
+        self.candidates.binary_search_by_key(&id, |it| it.id).ok()
+    }
+}
+
+impl Broker {
+    /// Ranks the broker for a replica of this size. Disk usage counts only from 90%.
+    fn load(&self, bytes: u64) -> (Option<u128>, usize) {
+        let incoming = u64::try_from(self.incoming_bytes + u128::from(bytes)).unwrap_or(u64::MAX);
+        let percent = self.space.and_then(|it| it.nearly_full_percent(incoming));
+        (percent, self.in_topic)
+    }
+
+    fn add(&mut self, bytes: u64, is_leader: bool) {
+        self.incoming_bytes += u128::from(bytes);
+        self.in_topic += 1;
+        self.leaders += usize::from(is_leader);
+        self.total += 1;
+    }
+
+    fn remove(&mut self, bytes: u64, is_leader: bool) {
+        self.incoming_bytes -= u128::from(bytes);
+        self.in_topic -= 1;
+        self.leaders -= usize::from(is_leader);
+        self.total -= 1;
     }
 }

@@ -151,3 +151,93 @@ fn impossible_placement_names_every_partition() {
     let selected = place_replicas(&view, &options, |_, index| index >= 5);
     assert_eq!(selected.unwrap().len(), 1);
 }
+
+/// Gives a broker a disk of 1,000 bytes, with replicas of the first partitions of `t`.
+fn set_disk(view: &mut View, id: i32, free: u64, sizes: &[u64]) {
+    let mut dir = LogDir::default();
+    (dir.total_bytes, dir.usable_bytes) = (Some(1_000), Some(free));
+    dir.replicas = ((0..).zip(sizes))
+        .map(|(index, &size)| (("t".into(), index), size))
+        .collect();
+    view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(vec![dir]);
+}
+
+fn without_racks(brokers: i32, lists: &[&[i32]]) -> View {
+    let mut cluster = cluster(brokers, lists);
+    cluster.brokers.values_mut().for_each(|rack| *rack = None);
+    View::new(cluster)
+}
+
+fn preferred_count(view: &View, id: i32) -> usize {
+    let preferred = partitions(&view.cluster).filter(|it| it.replicas[0] == BrokerId(id));
+    preferred.count()
+}
+
+#[test]
+fn nearly_full_broker_is_the_last_choice() {
+    for seed in 0..500 {
+        let mut rng = Rng::with_seed(seed);
+        let mut view = without_racks(4, &[&[1][..]; 12]);
+        let sizes = [0; 12].map(|_| rng.u64(..100));
+        set_disk(&mut view, 1, 0, &sizes);
+        let mut free = [0; 5].map(|_| rng.i64(0..600));
+        for id in 2..=4 {
+            set_disk(&mut view, id, free[id as usize] as u64, &[]);
+        }
+        let after = reassigned(&view, &options(0, &[1]));
+        let brokers = partitions(&after.cluster).map(|it| it.replicas[0].0 as usize);
+        let placed = Vec::from_iter(brokers.zip(sizes.map(u64::cast_signed)));
+        for &(id, size) in &placed {
+            free[id] -= size;
+        }
+        for (id, size) in placed {
+            let fits_elsewhere = free[2..].iter().any(|free| free - size > 100);
+            assert!(free[id] > 100 || !fits_elsewhere, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn running_reassignments_reserve_space() {
+    let mut view = without_racks(3, &[&[3, 2], &[1], &[3]]);
+    set_disk(&mut view, 1, 900, &[0, 100]);
+    set_disk(&mut view, 2, 400, &[200]);
+    set_disk(&mut view, 3, 400, &[500]);
+    let target =
+        |view: &View| place_replicas(view, &options(0, &[1]), |_, _| true).unwrap()[0].adding[0];
+    assert_eq!(target(&view), BrokerId(2));
+    let mut running = Reassignment::default();
+    running.adding = vec![BrokerId(2)];
+    view.reassignments.insert(("t".into(), 0), running);
+    assert_eq!(target(&view), BrokerId(3));
+    for leader in [Some(BrokerId(3)), None] {
+        view.cluster.partition_mut("t", 0).unwrap().leader = leader;
+        assert_eq!(view.disk_space()[&BrokerId(2)].pending_bytes, 300);
+    }
+}
+
+#[test]
+fn new_preferred_leaders_are_spread() {
+    let lists: [&[i32]; 3] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+    for size in [1, 2, 3, 6, 20] {
+        for (remove, free) in [
+            (&[1][..], 900),
+            (&[1, 2], 900),
+            (&[1, 2, 3], 900),
+            (&[1, 2, 3], 50),
+        ] {
+            let mut view = without_racks(6, &lists.repeat(7)[..size]);
+            set_disk(&mut view, 6, free, &[]);
+            let topic = view.cluster.topics["t"].clone();
+            let copies = (1..100).map(|it| (format!("t{it}").into(), topic.clone()));
+            view.cluster.topics.extend(copies);
+            let after = reassigned(&view, &options(0, remove));
+            let mut counts = [4, 5, 6].map(|id| preferred_count(&after, id));
+            counts.sort_unstable();
+            assert!(
+                counts[2] - counts[0] <= 1,
+                "{size} partitions, without {remove:?}: {counts:?}"
+            );
+        }
+    }
+}

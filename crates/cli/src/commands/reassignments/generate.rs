@@ -11,11 +11,11 @@ use klamm_client::leadership::read_view;
 use klamm_plan::{
     Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
 };
-use serde::Serialize;
 
 use self::steps::Procedure;
 use self::volume::Volume;
 use super::ReassignmentsArgs;
+use super::file::File;
 use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::ui::errors::{Problem, plan_problem};
@@ -43,7 +43,7 @@ pub(super) struct GenerateArgs {
     ///
     /// Standard error shows the bytes that each broker will receive, and the commands that execute
     /// the file under a throttle.
-    #[arg(long, requires = "goal")]
+    #[arg(long, requires = "goal", group = "throttled")]
     pub(super) generate: bool,
 
     /// Add replicas to the partitions that have fewer than this; requires --topic or --all.
@@ -60,24 +60,10 @@ pub(super) struct GenerateArgs {
     #[arg(long, value_name = "PATTERN", requires = "generate")]
     exclude_topic: Vec<TopicArg>,
 
-    /// The replication throttle in the printed commands, in bytes per second for each broker.
+    /// The replication throttle, in bytes per second for each broker.
     #[arg(long, value_name = "BYTES", value_parser = between(1, i64::MAX))]
-    #[arg(default_value = "50000000", requires = "generate")]
-    throttle: i64,
-}
-
-/// Apache Kafka's reassignment file.
-#[derive(Serialize)]
-struct File<'a> {
-    version: u8,
-    partitions: Vec<Entry<'a>>,
-}
-
-#[derive(Serialize)]
-struct Entry<'a> {
-    topic: &'a str,
-    partition: i32,
-    replicas: Vec<i32>,
+    #[arg(default_value = "50000000", requires = "throttled")]
+    pub(super) throttle: i64,
 }
 
 pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
@@ -88,30 +74,21 @@ pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         );
     }
     let target = broker_target(&args.connection, out)?;
-    let (assignments, instructions) = block_on(async {
+    let (file, instructions) = block_on(async {
         let result = Interrupt::new().race(generate(args, &target, out)).await;
         result.map_err(|by| Problem::interrupted(by, NO_FILE))?
     })?;
-    let entries = assignments.iter().map(|it| Entry {
-        topic: &it.partition.0,
-        partition: it.partition.1,
-        replicas: it.replicas.iter().map(|id| id.0).collect(),
-    });
-    let file = File {
-        version: 1,
-        partitions: entries.collect(),
-    };
     show(&json_line(&file), out)?;
     out.talk(instructions.trim_end());
     Ok(Exit::Done)
 }
 
-/// Returns the new replica lists, and the text for standard error.
+/// Returns the file, and the text for standard error.
 async fn generate(
     args: &ReassignmentsArgs,
     target: &Target,
     out: &Output,
-) -> Result<(Vec<Assignment>, String), Problem> {
+) -> Result<(File, String), Problem> {
     let admin = target.connect().await?;
     let view = read_view(&admin, Default::default()).await;
     let mut view = view.map_err(read_problem)?;
@@ -121,7 +98,7 @@ async fn generate(
     if assignments.is_empty() {
         let text = "nothing to execute: the selected partitions already have the requested \
                     replicas, or are being reassigned to them";
-        return Ok((assignments, text.to_owned()));
+        return Ok((File::new(&assignments, overrides), text.to_owned()));
     }
     let volume = Volume::new(&view, &assignments);
     volume.require_space()?;
@@ -150,7 +127,7 @@ async fn generate(
         volume.table(look),
         procedure.render(look)
     );
-    Ok((assignments, text))
+    Ok((File::new(&assignments, overrides), text))
 }
 
 fn warn_if_too_low(view: &View, assignments: &[Assignment], factor: usize, out: &Output) {
@@ -173,6 +150,7 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
     validate_selection(args, view)?;
     let excluded = &args.placement.exclude_topic;
     warn_if_unmatched(view, excluded, out);
+    let mut unused: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (&id, broker) in &view.brokers {
         if !view.accepts_replicas(id) && !options.remove.contains(&id) {
             let state = if view.is_cordoned(id) {
@@ -180,8 +158,14 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
             } else {
                 broker.status.name()
             };
-            out.warn(&format!("broker {id} gets no new replicas: it is {state}"));
+            unused.entry(state).or_default().push(id);
         }
+    }
+    for (state, ids) in unused {
+        out.warn(&format!(
+            "{state} brokers get no new replicas: {}",
+            abridged(ids, MAX_NAMED)
+        ));
     }
     let is_selected = |name: &str, index| {
         args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))

@@ -12,18 +12,8 @@ use klamm_plan::{Assignment, Cluster, Partition, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::NO_FILE;
+use crate::commands::reassignments::file::{MIN_ISR, Override};
 use crate::ui::errors::Problem;
-
-pub(super) const MIN_ISR: &str = "min.insync.replicas";
-
-/// A topic whose `min.insync.replicas` must be lower during the reassignment.
-pub(super) struct Override {
-    pub(super) topic: SmallString,
-    /// The min ISR that is in effect now.
-    pub(super) temporary: usize,
-    /// The topic's own value, or `None` if it inherits the brokers' default.
-    pub(super) original: Option<usize>,
-}
 
 /// Reads the min ISRs into `view`, and finds the topics that need an override. A failure to read
 /// them is recorded as unverified.
@@ -40,7 +30,7 @@ pub(super) async fn overrides(
             Vec::new()
         });
     for Override { topic, .. } in &overrides {
-        let partitions = &view.cluster.topics[topic].partitions;
+        let partitions = &view.cluster.topics[topic.as_str()].partitions;
         if partitions.iter().any(Partition::is_offline) {
             return Err(Problem::failure(NO_FILE)
                 .because(format!(
@@ -79,7 +69,7 @@ async fn read(
             let is_inherited = entry.is_some_and(|it| it.source != ConfigSource::DynamicTopic);
             Override {
                 original: (!is_inherited).then(|| cluster.topics[&topic].min_isr),
-                topic,
+                topic: topic.to_string(),
                 temporary,
             }
         });

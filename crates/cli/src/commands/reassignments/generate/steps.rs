@@ -1,16 +1,16 @@
 //! The commands that execute a generated file.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use klamm_plan::{Assignment, BrokerId, BrokerStatus, View};
 
-use super::min_isr::{MIN_ISR, Override};
-use crate::engines::remedy::{Remedy, topic_flag};
+use crate::commands::reassignments::file::Override;
+use crate::engines::remedy::Remedy;
 use crate::ui::escape::quoted;
-use crate::ui::table::{Look, command_lines, wrapped};
+use crate::ui::table::{Look, abridged, command_lines, wrapped};
 
 /// The name in the commands if standard output is not a file.
 const DEFAULT_FILE: &str = "reassignment.json";
+/// The number of topics that a step names.
+const MAX_TOPICS: usize = 5;
 
 pub(super) struct Procedure<'a> {
     pub(super) view: &'a View,
@@ -44,16 +44,19 @@ impl Procedure<'_> {
         if file.is_none() {
             step(&format!("Save the JSON as {DEFAULT_FILE}."), Vec::new());
         }
+        let file = quoted(file.unwrap_or(DEFAULT_FILE));
+        let klamm = |args: &str| vec![format!("klamm reassignments {args} {flags}")];
         if !self.overrides.is_empty() {
-            let lower = |it: &Override| self.set_min_isr(&it.topic, Some(it.temporary));
+            let topics = abridged(self.overrides.iter().map(|it| &it.topic), MAX_TOPICS);
             step(
-                "Lower min.insync.replicas to the current number of replicas, or writes with \
-                 acks=all fail during the copy. Save these steps first: you must restore it even \
-                 if you abandon this file, and another --generate cannot know the old value:",
-                self.overrides.iter().map(lower).collect(),
+                &format!(
+                    "Lower min.insync.replicas of {topics} to the current number of replicas, or \
+                     writes with acks=all fail during the copy. Do not overwrite the file: it has \
+                     the old values, which you must restore even if you abandon the reassignment:"
+                ),
+                klamm(&format!("--lower-min-isr {file}")),
             );
         }
-        let file = quoted(file.unwrap_or(DEFAULT_FILE));
         let tool = format!("kafka-reassign-partitions.sh {flags} --reassignment-json-file {file}");
         let mut execute = format!("{tool} --execute");
         if !self.view.reassignments.is_empty() {
@@ -64,7 +67,7 @@ impl Procedure<'_> {
                 &format!(
                     "Set the throttle. The tool's own --throttle would time out on broker {id}:"
                 ),
-                self.throttle_commands(),
+                klamm(&format!("--set-throttle {file} --throttle {throttle}")),
             ),
             None => execute += &format!(" --throttle {throttle}"),
         }
@@ -74,17 +77,16 @@ impl Procedure<'_> {
         );
         step(
             "Wait for the copy. Continue only once this command succeeds:",
-            vec![format!("klamm reassignments --wait 24h {flags}")],
+            klamm("--wait 24h"),
         );
         step(
             "Remove the throttle. This must report every partition as completed:",
             vec![format!("{tool} --verify")],
         );
         if !self.overrides.is_empty() {
-            let restore = |it: &Override| self.set_min_isr(&it.topic, it.original);
             step(
                 "Restore min.insync.replicas:",
-                self.overrides.iter().map(restore).collect(),
+                klamm(&format!("--restore-min-isr {file}")),
             );
         }
         step("Check the result:", vec![format!("klamm check {flags}")]);
@@ -99,56 +101,6 @@ impl Procedure<'_> {
         let partitions = ids.filter_map(|(name, index)| self.view.cluster.partition(name, *index));
         let mut replicas = partitions.flat_map(|it| it.replicas.iter().copied());
         replicas.find(|&id| self.view.status(id) != Some(BrokerStatus::Responding))
-    }
-
-    /// Throttles the new replicas. The tool's `--verify` removes these settings too.
-    fn throttle_commands(&self) -> Vec<String> {
-        let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        let entry = |index: i32| move |id: &BrokerId| format!("{index}:{id}");
-        for Assignment {
-            partition: (name, index),
-            adding,
-            ..
-        } in self.assignments
-        {
-            (topics.entry(name).or_default()).extend(adding.iter().map(entry(*index)));
-        }
-        // The list replaces that of a running reassignment.
-        for ((name, index), running) in &self.view.reassignments {
-            if let Some(replicas) = topics.get_mut(name.as_str()) {
-                replicas.extend(running.adding.iter().map(entry(*index)));
-            }
-        }
-        let brokers = BTreeSet::from_iter(self.assignments.iter().flat_map(|it| &it.adding));
-        let rates = brokers.into_iter().map(|id| {
-            let rate = format!(
-                "--add-config follower.replication.throttled.rate={}",
-                self.throttle
-            );
-            self.alter(&format!("--broker {id}"), &rate)
-        });
-        let lists = topics.into_iter().map(|(name, replicas)| {
-            let replicas = replicas.join(",");
-            let list =
-                format!("--add-config 'follower.replication.throttled.replicas=[{replicas}]'");
-            self.alter(&topic_flag(name), &list)
-        });
-        rates.chain(lists).collect()
-    }
-
-    fn set_min_isr(&self, topic: &str, value: Option<usize>) -> String {
-        let change = match value {
-            Some(value) => format!("--add-config {MIN_ISR}={value}"),
-            None => format!("--delete-config {MIN_ISR}"),
-        };
-        self.alter(&topic_flag(topic), &change)
-    }
-
-    fn alter(&self, resource: &str, change: &str) -> String {
-        format!(
-            "kafka-configs.sh {} --alter {resource} {change}",
-            self.flags
-        )
     }
 }
 

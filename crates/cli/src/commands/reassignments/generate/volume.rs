@@ -1,13 +1,16 @@
 //! The amount of data that each broker will receive.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use klamm_plan::{Assignment, BrokerId, LogDir, PartitionId, View};
+use klamm_plan::{Assignment, BrokerId, DiskSpace, View};
 
-use super::NO_FILE;
+use super::{MAX_NAMED, NO_FILE};
 use crate::commands::reassignments::report::size;
 use crate::ui::errors::Problem;
-use crate::ui::table::{Align, Look, Table};
+use crate::ui::table::{Align, Look, Table, abridged};
+
+const MAX_ROWS: usize = 20;
 
 pub(super) struct Volume(BTreeMap<BrokerId, Incoming>);
 
@@ -15,23 +18,19 @@ pub(super) struct Volume(BTreeMap<BrokerId, Incoming>);
 struct Incoming {
     replicas: usize,
     bytes: u64,
-    /// Whether `bytes` omits a partition whose leader did not report its size.
+    /// Whether `bytes` omits a partition whose size no broker reported.
     is_partial: bool,
-    /// An upper bound, because log directories can share a file system.
-    free_bytes: Option<u64>,
-    /// The free space of the fullest log directory.
-    least_free_bytes: Option<u64>,
+    space: Option<DiskSpace>,
 }
 
 impl Volume {
     pub(super) fn new(view: &View, assignments: &[Assignment]) -> Self {
-        let mut brokers = BTreeMap::new();
+        let (mut brokers, space) = (BTreeMap::new(), view.disk_space());
         for assignment in assignments {
-            let bytes = leader_bytes(view, &assignment.partition);
+            let bytes = view.partition_bytes(&assignment.partition);
             for &id in &assignment.adding {
                 let incoming = brokers.entry(id).or_insert_with(|| Incoming {
-                    free_bytes: free_bytes(view, id).reduce(u64::saturating_add),
-                    least_free_bytes: free_bytes(view, id).min(),
+                    space: space.get(&id).copied(),
                     ..Default::default()
                 });
                 incoming.replicas += 1;
@@ -44,76 +43,105 @@ impl Volume {
 
     /// Fails if the new replicas would fill a broker's disks, which would take it offline.
     pub(super) fn require_space(&self) -> Result<(), Problem> {
-        for (id, incoming) in &self.0 {
-            if let Some(free) = incoming.free_bytes.filter(|&free| free < incoming.bytes) {
-                let (needed, free) = (size(incoming.bytes), size(free));
+        for (id, bytes, space) in self.disks() {
+            if bytes.saturating_add(space.pending_bytes) > space.free_bytes {
+                let (needed, free) = (size(bytes), size(space.free_bytes));
+                let mut cause =
+                    format!("broker {id} would receive {needed}, but has only {free} free");
+                if space.pending_bytes > 0 {
+                    let pending = size(space.pending_bytes);
+                    cause +=
+                        &format!(", and running reassignments have yet to copy {pending} to it");
+                }
                 return Err(Problem::failure(NO_FILE)
-                    .because(format!(
-                        "broker {id} would receive {needed}, but has only {free} free"
-                    ))
-                    .next("free disk space, add a broker, or select fewer topics"));
+                    .because(cause)
+                    .next("free disk space, add a broker to its rack, or select fewer topics"));
             }
         }
         Ok(())
     }
 
-    /// Warns of each broker that may run out of space nevertheless. Logs grow, and the broker
+    /// Warns of the brokers that may run out of space nevertheless. Logs grow, and a broker
     /// chooses the directory of a new replica without regard to its size.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let brokers = self.0.iter();
-        let tight =
-            brokers.filter(|(_, it)| it.least_free_bytes.is_some_and(|free| it.bytes > free / 2));
-        let warnings = tight.map(|(id, _)| {
-            format!("the new replicas can take over half of the free space in a log directory of broker {id}; watch its disks")
-        });
-        warnings.collect()
+        let (mut full, mut tight) = (Vec::new(), Vec::new());
+        for (id, bytes, space) in self.disks() {
+            if let Some(percent) = space.nearly_full_percent(bytes) {
+                full.push(format!("broker {id} ({percent}%)"));
+            } else if bytes.saturating_add(space.pending_bytes) > space.least_free_bytes / 2 {
+                tight.push(format!("broker {id}"));
+            }
+        }
+        let risks = [
+            (
+                full,
+                "no broker in a suitable rack has more room, so the new replicas nearly fill",
+            ),
+            (
+                tight,
+                "the new replicas can take over half of the free space in a log directory of",
+            ),
+        ];
+        (risks.into_iter())
+            .filter(|(brokers, _)| !brokers.is_empty())
+            .map(|(brokers, risk)| {
+                format!("{risk} {}; watch the disks", abridged(brokers, MAX_NAMED))
+            })
+            .collect()
     }
 
+    /// Renders the brokers that receive the most.
     pub(super) fn table(&self, look: Look) -> String {
-        let columns = ["BROKER", "NEW REPLICAS", "RECEIVES", "FREE"];
+        let columns = ["BROKER", "NEW REPLICAS", "RECEIVES", "PENDING", "FREE"];
         let mut table = Table::new(&columns.map(|name| (name, Align::Right)));
-        for (id, incoming) in &self.0 {
+        let mut rows = Vec::from_iter(&self.0);
+        rows.sort_by_key(|(_, it)| Reverse(it.bytes));
+        for (id, incoming) in rows.iter().take(MAX_ROWS) {
             let bound = if incoming.is_partial { "at least " } else { "" };
+            let cell = |bytes: Option<u64>| bytes.map_or("-".to_owned(), size).into();
             table.row(vec![
                 id.0.into(),
                 incoming.replicas.into(),
                 format!("{bound}{}", size(incoming.bytes)).into(),
-                incoming.free_bytes.map_or("-".to_owned(), size).into(),
+                cell(incoming.space.map(|it| it.pending_bytes)),
+                cell(incoming.space.map(|it| it.free_bytes)),
             ]);
         }
-        table.render(look)
+        match rows.len().saturating_sub(MAX_ROWS) {
+            0 => table.render(look),
+            more => format!("{}and {more} more\n", table.render(look)),
+        }
     }
-}
 
-fn log_dirs(view: &View, id: BrokerId) -> Option<impl Iterator<Item = &LogDir>> {
-    Some(view.brokers.get(&id)?.log_dirs.as_ref()?.iter())
-}
-
-fn leader_bytes(view: &View, id: &PartitionId) -> Option<u64> {
-    let leader = view.cluster.partition(&id.0, id.1)?.leader?;
-    log_dirs(view, leader)?.find_map(|dir| dir.replicas.get(id).copied())
-}
-
-/// Iterates over the free space of the log directories that accept replicas, if it was reported.
-fn free_bytes(view: &View, id: BrokerId) -> impl Iterator<Item = u64> {
-    let dirs = log_dirs(view, id).into_iter().flatten();
-    let usable = dirs.filter(|dir| dir.error.is_none() && !dir.is_cordoned);
-    usable.filter_map(|dir| dir.usable_bytes)
+    /// Iterates over the brokers that report their disk space, with the bytes that they receive.
+    fn disks(&self) -> impl Iterator<Item = (BrokerId, u64, DiskSpace)> {
+        (self.0.iter()).filter_map(|(&id, it)| Some((id, it.bytes, it.space?)))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use klamm_plan::{PlacementOptions, place_replicas};
+    use klamm_plan::{LogDir, PlacementOptions, Reassignment, place_replicas};
 
     use super::*;
     use crate::connect::testing::cluster;
 
     #[test]
     fn replicas_must_fit_on_their_broker() {
-        for (free, fits) in [(Some(100), true), (Some(99), false), (None, true)] {
+        for (free, pending, fits) in [
+            (Some(100), 0, true),
+            (Some(99), 0, false),
+            (None, 0, true),
+            (Some(150), 50, true),
+            (Some(150), 51, false),
+        ] {
             let mut view = View::new(cluster(&[1, 2], &[("t", 0, 1, &[1], &[1])]));
             let mut dirs = [LogDir::default(), LogDir::default()];
             dirs[0].replicas.insert(("t".into(), 0), 100);
+            dirs[0].replicas.insert(("moving".into(), 0), pending);
+            let mut running = Reassignment::default();
+            running.adding.push(BrokerId(2));
+            view.reassignments.insert(("moving".into(), 0), running);
             dirs[1].usable_bytes = free;
             for (broker, dir) in view.brokers.values_mut().zip(dirs) {
                 broker.log_dirs = Some(vec![dir]);
