@@ -2,6 +2,7 @@
 
 mod bans;
 mod layers;
+mod licenses;
 mod links;
 mod module_layers;
 mod modules;
@@ -62,7 +63,9 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
     }
     links::check(&paths, &sources, &mut findings);
     modules::check(&sources, &mut findings);
-    layers::check(&metadata(root)?, &sources, &mut findings);
+    let metadata = metadata(root)?;
+    layers::check(&metadata, &sources, &mut findings);
+    licenses::check(root, &metadata, &mut findings);
     findings.sort();
     for finding in &findings {
         println!("{finding}");

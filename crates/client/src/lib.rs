@@ -33,6 +33,15 @@
 //! transient failures are retried with exponential backoff and jitter, reconnecting as needed. A
 //! non-idempotent request is not retried once it may have reached a server; the error then reports
 //! an unknown outcome. Elections are safe to retry.
+//!
+//! # Cargo features
+//!
+//! No feature is enabled by default.
+//!
+//! - `leadership`: the toolkit in the `leadership` module, with cluster views, paced elections,
+//!   plan execution, rolling restarts and recovery.
+//! - `tls`: `SSL` and `SASL_SSL`, with the system's OpenSSL.
+//! - `tls-vendored`: the same, with an OpenSSL that is built from source and linked statically.
 
 mod admin;
 mod api;
