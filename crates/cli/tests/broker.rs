@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use tokio::net::{TcpListener, TcpSocket};
+use klamm_testkit::UnusedPort;
+use tokio::net::TcpListener;
 
 use crate::support::klamm;
 
@@ -33,13 +34,8 @@ async fn alone(dir: &Path, controller: &str) -> String {
 #[tokio::test]
 async fn broker_registration_timeout_reports_the_controller_address_and_error() {
     let dir = tempfile::tempdir().expect("failed to create a temporary directory");
-    // A socket that does not listen refuses connections, and keeps other tests off its port.
-    let gone = TcpSocket::new_v4().expect("failed to create a socket");
-    gone.bind(([127, 0, 0, 1], 0).into())
-        .expect("failed to bind a free port");
-    let gone_at = gone
-        .local_addr()
-        .expect("failed to get the socket's local address");
+    let gone = UnusedPort::reserve();
+    let gone_at = gone.address();
     // Accepts connections but never responds, like a hung controller.
     let silent = TcpListener::bind("127.0.0.1:0")
         .await

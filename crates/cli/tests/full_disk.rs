@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const TOPIC: &str = "orders";
 /// The broker with the full disk, which is the initial partition leader.
 const FULL: i32 = 3;
-const RECORDS: usize = 32;
+const RECORDS: usize = 40;
 
 /// Formats a directory for a broker of the cluster, and returns its configuration.
 async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> String {
@@ -89,7 +89,7 @@ async fn broker_exits_on_full_disk_without_losing_acknowledged_records() {
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients.clone(), options).await;
     let producer = producer.expect("producer should connect");
-    // The total size exceeds the file size limit.
+    // The total size exceeds the file size limit, whether the shell's unit is 512 or 1,024 bytes.
     let sent: Vec<String> = (0..RECORDS).map(|n| format!("{n:>16000}")).collect();
     for value in &sent {
         let record = ProducerRecord::new(TOPIC).partition(0).value(value.clone());

@@ -9,8 +9,9 @@ use klamm_protocol::messages::fetch_snapshot::FetchSnapshotRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use klamm_protocol::{ErrorCode, Request, VersionRange};
+use klamm_testkit::UnusedPort;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 
 use crate::support::{FakeCluster, OFFERS, file, klamm, part};
 
@@ -42,15 +43,8 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 
 #[tokio::test]
 async fn connection_refused_by_the_bootstrap_server_is_reported() {
-    // A socket that does not listen refuses connections, and keeps other tests off its port.
-    let socket = TcpSocket::new_v4().expect("failed to create a socket");
-    socket
-        .bind(([127, 0, 0, 1], 0).into())
-        .expect("failed to bind a free port");
-    let port = socket
-        .local_addr()
-        .expect("failed to get the socket's local address")
-        .port();
+    let unused = UnusedPort::reserve();
+    let port = unused.address().port();
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr

@@ -311,7 +311,7 @@ impl EmbeddedCluster {
     /// If another process has taken the port, the broker's next start reports it.
     fn reserve_broker_port(&mut self, id: BrokerId) {
         if let Some(broker) = self.brokers.get_mut(&id) {
-            broker.reservation = ports::reserve(self.hosts.bind_address(broker.port)).ok();
+            broker.reservation = ports::reserve_while_stopped(self.hosts.bind_address(broker.port));
         }
     }
 

@@ -17,9 +17,8 @@ use klamm_net::ServerAddress;
 use klamm_server::format::{self, InitialQuorum, Plan};
 use klamm_server::settings::ServerSettings;
 use klamm_server::{ServerNode, StartError};
-use klamm_testkit::{Client, TIMEOUT};
+use klamm_testkit::{Client, TIMEOUT, UnusedPort};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 
 pub(crate) const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 /// The node ID of a single dedicated controller.
@@ -44,9 +43,8 @@ pub(crate) struct Cluster {
     pub(crate) release: Option<&'static str>,
     /// A node without an entry is a broker.
     pub(crate) roles: BTreeMap<i32, Role>,
-    /// The controllers' ports. A bound socket that does not listen keeps other tests from getting
-    /// the port, but lets the controller bind it.
-    ports: BTreeMap<i32, TcpSocket>,
+    /// The controllers' ports.
+    ports: BTreeMap<i32, UnusedPort>,
     properties: String,
     /// All nodes share their properties, so each may warn about the keys of the other role.
     allows_role_warnings: bool,
@@ -62,7 +60,10 @@ impl Cluster {
             nodes: BTreeMap::new(),
             id: CLUSTER_ID,
             release: None,
-            ports: roles.keys().map(|id| (*id, reserve_port())).collect(),
+            ports: roles
+                .keys()
+                .map(|id| (*id, UnusedPort::reserve()))
+                .collect(),
             roles,
             properties: String::new(),
             allows_role_warnings: true,
@@ -256,7 +257,7 @@ impl Cluster {
     }
 
     pub(crate) fn controller_address(&self, id: i32) -> ServerAddress {
-        ServerAddress::new("127.0.0.1", self.ports[&id].local_addr().unwrap().port())
+        ServerAddress::new("127.0.0.1", self.ports[&id].address().port())
     }
 
     pub(crate) fn broker_address(&self, id: i32) -> ServerAddress {
@@ -275,13 +276,6 @@ impl Cluster {
             _ => Client::connect(&self.broker_address(id)).await,
         }
     }
-}
-
-fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    socket
 }
 
 /// The sorted names of a directory's entries.

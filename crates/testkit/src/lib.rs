@@ -5,6 +5,7 @@
 //! - [`Client`]: sends raw requests, without version negotiation or retries.
 //! - [`ScriptedBroker`]: registers and sends heartbeats on command, and hosts no replicas.
 //! - [`MetadataFollower`]: fetches the metadata log as a broker does.
+//! - [`UnusedPort`]: refuses connections.
 //!
 //! A method that does not return a `Result` panics on failure.
 
@@ -12,8 +13,10 @@ mod broker;
 mod client;
 mod follower;
 mod poll;
+mod port;
 
 pub use broker::{BackgroundBroker, Incarnation, ScriptedBroker, closing_port};
 pub use client::{Client, Error, call, describe_quorum_request};
 pub use follower::MetadataFollower;
 pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};
+pub use port::UnusedPort;

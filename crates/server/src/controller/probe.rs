@@ -254,7 +254,8 @@ mod tests {
 
     #[tokio::test]
     async fn liveness_probe_of_a_closed_port_reports_connection_refused() {
-        let (_socket, address) = bind();
+        let unused = klamm_testkit::UnusedPort::reserve();
+        let address = ServerAddress::new("127.0.0.1", unused.address().port());
         let outcome = perform(&TcpConnector::default(), &address, false).await;
         assert_eq!(outcome, ProbeOutcome::Refused);
     }

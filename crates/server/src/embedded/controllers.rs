@@ -4,7 +4,6 @@
 //! quorum. A static quorum does not store its addresses in the metadata log, so the cluster can
 //! restart from the same directory on new ports.
 
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use klamm_config::Properties;
@@ -33,7 +32,7 @@ impl Controller {
             address: ServerAddress::new("127.0.0.1", 0),
             source,
         };
-        let socket = reserve_port(0).map_err(failed)?;
+        let socket = ports::reserve(loopback(0)).map_err(failed)?;
         Ok(Self {
             port: socket.local_addr().map_err(failed)?.port(),
             reservation: Some(socket),
@@ -46,8 +45,8 @@ impl Controller {
     }
 }
 
-fn reserve_port(port: u16) -> io::Result<TcpSocket> {
-    ports::reserve((Ipv4Addr::LOCALHOST, port).into())
+fn loopback(port: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, port).into()
 }
 
 impl EmbeddedCluster {
@@ -120,7 +119,7 @@ impl EmbeddedCluster {
         let node = controller.node.take().ok_or(EmbeddedError::RunsNot(id))?;
         let stopped = node.stop_and_unbind().await;
         // If another process has taken the port, the next start reports it.
-        controller.reservation = reserve_port(controller.port).ok();
+        controller.reservation = ports::reserve_while_stopped(loopback(controller.port));
         stopped.map_err(EmbeddedError::Controller)
     }
 
@@ -129,7 +128,7 @@ impl EmbeddedCluster {
         let controller = self.controller(id)?;
         let node = controller.node.take().ok_or(EmbeddedError::RunsNot(id))?;
         node.kill().await;
-        controller.reservation = reserve_port(controller.port).ok();
+        controller.reservation = ports::reserve_while_stopped(loopback(controller.port));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use tokio::net::TcpSocket;
 
-/// Binds a socket that does not listen, so that connections to it are refused.
+/// Binds a socket that does not listen.
 pub(super) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -14,6 +14,12 @@ pub(super) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
+}
+
+/// Reserves the port of a stopped node, which must refuse connections. Only Linux is known to refuse
+/// them on a reserved port, so other systems leave it free.
+pub(super) fn reserve_while_stopped(address: SocketAddr) -> Option<TcpSocket> {
+    reserve(address).ok().filter(|_| cfg!(target_os = "linux"))
 }
 
 /// Takes a reservation, for the caller to hold until the node listens. Only Linux lets a listener

@@ -80,7 +80,9 @@ async fn controller_startup_fails_if_its_listener_port_is_in_use() {
     let address = other.local_addr().unwrap().to_string();
     cluster.set("listeners", &format!("CONTROLLER://{address}"));
     let error = startup_error(&cluster).await.replace(&address, "ADDRESS");
-    expect!["listener CONTROLLER cannot listen on ADDRESS: Address already in use (os error 98); check listeners"]
+    let in_use = TcpListener::bind(&address).unwrap_err();
+    let error = error.replace(&in_use.to_string(), "IN_USE");
+    expect!["listener CONTROLLER cannot listen on ADDRESS: IN_USE; check listeners"]
         .assert_eq(&error);
 }
 
@@ -91,7 +93,10 @@ async fn controller_startup_fails_if_its_http_port_is_in_use() {
     let address = other.local_addr().unwrap().to_string();
     cluster.set("klamm.http.listener", &address);
     let error = startup_error(&cluster).await.replace(&address, "ADDRESS");
-    expect!["klamm.http.listener cannot listen on ADDRESS: Address already in use (os error 98); give another address"].assert_eq(&error);
+    let in_use = TcpListener::bind(&address).unwrap_err();
+    let error = error.replace(&in_use.to_string(), "IN_USE");
+    expect!["klamm.http.listener cannot listen on ADDRESS: IN_USE; give another address"]
+        .assert_eq(&error);
 }
 
 #[tokio::test]
