@@ -59,6 +59,7 @@ class Cluster:
     the default takes milliseconds. `secure` enables TLS, SASL and ACLs; see `client_config`.
     `racks` names the rack of each broker. `startup_errors` returns Apache Kafka's first errors for
     an auto-created topic and a new coordinator, where the brokers otherwise wait.
+    `seed` selects another replica placement than that of the default, 0.
 
     Client faults take the keywords `topic`, `partition`, `group` and `client_id`, and then hit only
     the requests that match all of them.
@@ -74,6 +75,7 @@ class Cluster:
         secure: bool = False,
         racks: Sequence[str] | None = None,
         startup_errors: bool = False,
+        seed: int | None = None,
     ) -> None:
         switches = {"secure": secure, "startup_errors": startup_errors}
         for name, value in switches.items():
@@ -84,6 +86,7 @@ class Cluster:
         flags = [f"--brokers={brokers}", f"--controllers={controllers}", "--log-level=info"]
         flags += [f"--failover={failover}"]
         flags += ["--" + name.replace("_", "-") for name, is_on in switches.items() if is_on]
+        flags += [] if seed is None else [f"--seed={seed}"]
         flags += [f"--rack={rack}" for rack in racks or []]
         flags += [f"--property={k}={v}" for k, v in _as_text("properties", properties).items()]
         self._process = Process(flags)

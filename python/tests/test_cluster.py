@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import ssl
 import struct
 import sys
 import time
@@ -16,7 +17,12 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
+from confluent_kafka.admin import (  # type: ignore[attr-defined]
+    AdminClient,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+)
 
 from klamm import Cluster, KlammError, RequestError
 from support import IS_FULL, exchange, processes_using, send, wait_until
@@ -351,3 +357,37 @@ def test_consecutive_clusters_leave_nothing(
     assert not processes_using(tmp_path)
     assert not os.listdir(tmp_path)
     assert len(os.listdir("/proc/self/fd")) <= descriptors
+
+
+def test_placement_depends_only_on_the_seed() -> None:
+    def placement(order: str, seed: int | None) -> list[list[int]]:
+        with Cluster(seed=seed) as cluster:
+            admin = AdminClient(cluster.client_config())
+            for created in admin.create_topics([NewTopic(it, 2, 3) for it in order]).values():
+                created.result(60)
+            for grown in admin.create_partitions([NewPartitions(it, 4) for it in order]).values():
+                grown.result(60)
+            # This returns once every broker has applied the changes so far.
+            cluster.create_topic("last")
+            cluster.coordinator(group="billing")
+            topics = *sorted(order), "__consumer_offsets"
+            return [it.replicas for topic in topics for it in cluster.partitions(topic)]
+
+    default = placement("abc", None)
+    assert default == placement("cba", 0) != placement("abc", 1)
+    # A change of the default placement would change the outcome of users' tests.
+    assert "".join(str(replicas[0]) for replicas in default) == "233131312331312"
+
+
+@pytest.mark.klamm(brokers=1, secure=True)
+def test_pause_holds_tls_handshakes(klamm_cluster: Cluster) -> None:
+    context = ssl.create_default_context(cafile=klamm_cluster.client_config()["ssl.ca.location"])
+    host, port = klamm_cluster.bootstrap_servers.split(":")
+    klamm_cluster.pause(1)
+    plain = socket.create_connection((host, int(port)), timeout=1)
+    with context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False) as link:
+        with pytest.raises(TimeoutError):
+            link.do_handshake()
+        klamm_cluster.resume(1)
+        link.settimeout(60)
+        link.do_handshake()

@@ -22,6 +22,7 @@ BUGS = {
     "test_isolated_leader": [('"all"', '"1"', "assert 0 == 1")],
     "test_coordinator_failover": [("45_000", "6_000", "_WAIT_COORD")],
     "test_delivery_timeout": [("30_000", "5_000", "_MSG_TIMED_OUT")],
+    "test_rolling_restart": [('replicas": 2', 'replicas": 3', "assert 1 == 0")],
 }
 
 

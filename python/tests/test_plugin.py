@@ -72,7 +72,7 @@ def test_only_failed_tests_get_the_log_under_xdist(pytester: pytest.Pytester) ->
     result = pytester.runpytest_subprocess("--numprocesses=2", "-rA")
     result.assert_outcomes(passed=1, failed=2, errors=1)
     for fault in "kill broker 2", "pause broker 3", "isolate broker 1":
-        result.stdout.fnmatch_lines(["*Captured klamm log*", f"*: {fault}"])
+        result.stdout.fnmatch_lines(["*Captured klamm log*", "*seed=0*", f"*: {fault}"])
     result.stdout.no_fnmatch_line("*: kill broker 1")
 
 

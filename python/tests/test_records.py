@@ -1,5 +1,8 @@
 """Reading a topic's committed records."""
 
+import re
+from pathlib import Path
+
 import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -69,3 +72,18 @@ def test_read_fails_beyond_its_limit(cluster: Cluster, count: int, size: int) ->
     admin, first = AdminClient(cluster.client_config()), TopicPartition("orders", 0, 1)
     admin.delete_records([first])[first].result(60)
     assert len(cluster.records("orders")) == count
+
+
+@pytest.mark.klamm(brokers=1)
+def test_read_takes_little_memory(cluster: Cluster) -> None:
+    def peak_kib() -> int:
+        status = Path(f"/proc/{cluster._process._child.pid}/status").read_text()
+        return int(re.findall(r"VmHWM:\s*(\d+)", status)[0])
+
+    producer, count = Producer(cluster.client_config()), 20_000
+    for _ in range(count):
+        producer.produce("orders", b"a", headers=[(name, b"1") for name in "abcdefgh"])
+    assert producer.flush(120) == 0
+    before = peak_kib()
+    assert len(cluster.records("orders")) == count
+    assert peak_kib() - before < 3 * count

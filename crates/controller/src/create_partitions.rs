@@ -43,12 +43,24 @@ impl CreatePartitions<'_> {
         quota: &mut MutationQuota,
         mut random: impl FnMut(usize) -> usize,
     ) -> Decision<CreatePartitionsResponse> {
+        self.decide_per_topic(view, quota, |_, len| random(len))
+    }
+
+    /// Like [`Self::decide_with_quota`], but `random` also receives the topic's name, so that a
+    /// topic's placement can be independent of the others in the request.
+    pub fn decide_per_topic(
+        &self,
+        view: &View<'_>,
+        quota: &mut MutationQuota,
+        mut random: impl FnMut(&str, usize) -> usize,
+    ) -> Decision<CreatePartitionsResponse> {
         let topics = &self.request.topics;
         let repeated = repeated(topics.iter().map(|topic| &*topic.name));
         let mut answered = BTreeSet::new();
         let mut results = Vec::with_capacity(topics.len());
         let mut records = Vec::new();
         for requested in topics.iter().filter(|topic| answered.insert(&*topic.name)) {
+            let mut random = |len| random(&requested.name, len);
             let added = match repeated.contains(&*requested.name) {
                 true => Err(Refusal::new(
                     ErrorCode::INVALID_REQUEST,

@@ -53,8 +53,20 @@ impl CreateTopics<'_> {
         &self,
         view: &View<'_>,
         quota: &mut MutationQuota,
-        mut ids: impl FnMut() -> Uuid,
+        ids: impl FnMut() -> Uuid,
         mut random: impl FnMut(usize) -> usize,
+    ) -> Decision<CreateTopicsResponse> {
+        self.decide_per_topic(view, quota, ids, |_, len| random(len))
+    }
+
+    /// Like [`Self::decide_with_quota`], but `random` also receives the topic's name, so that a
+    /// topic's placement can be independent of the others in the request.
+    pub fn decide_per_topic(
+        &self,
+        view: &View<'_>,
+        quota: &mut MutationQuota,
+        mut ids: impl FnMut() -> Uuid,
+        mut random: impl FnMut(&str, usize) -> usize,
     ) -> Decision<CreateTopicsResponse> {
         let topics = &self.request.topics;
         let repeated = repeated(topics.iter().map(|topic| &*topic.name));
@@ -67,6 +79,7 @@ impl CreateTopics<'_> {
             if !answered.insert(&*topic.name) {
                 continue;
             }
+            let mut random = |len| random(&topic.name, len);
             let created = match repeated.contains(&*topic.name) {
                 true => Err(Refusal::new(
                     ErrorCode::INVALID_REQUEST,

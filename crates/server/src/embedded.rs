@@ -129,6 +129,8 @@ pub struct EmbeddedCluster {
     warnings: Warnings,
     has_kafka_failover: bool,
     has_startup_errors: bool,
+    /// The seed of replica placement.
+    seed: u64,
     fsync: Fsync,
     /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,

@@ -78,6 +78,11 @@ pub(crate) struct UpArgs {
     #[arg(long)]
     startup_errors: bool,
 
+    /// Seed of replica placement. The same seed gives a topic the same replicas in every run.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(value_parser = number::between::<u64>(0, u64::MAX))]
+    seed: u64,
+
     /// Rack of a broker. Repeat it once for each broker, in the order of their ids.
     #[arg(long = "rack", value_name = "NAME")]
     racks: Vec<String>,
@@ -189,6 +194,7 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     };
     let mut builder = EmbeddedCluster::builder()
         .brokers(args.brokers)
+        .seed(args.seed)
         .racks(&args.racks)
         .bind(args.bind)
         .first_port(args.port);
@@ -226,7 +232,8 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         return created.unwrap_or(Ok(())).and(stopped);
     }
     let ready = ready(&cluster, control.as_ref(), began.elapsed(), args.output);
-    tracing::info!(bootstrap_servers = %cluster.bootstrap_servers(), "cluster is ready");
+    let bootstrap_servers = cluster.bootstrap_servers();
+    tracing::info!(%bootstrap_servers, seed = args.seed, "cluster is ready");
     let hint = out
         .stderr_is_terminal
         .then(|| match cluster.is_temporary() {

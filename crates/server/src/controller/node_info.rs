@@ -10,6 +10,8 @@ use crate::settings::{ControllerSettings, Role};
 pub(crate) struct NodeInfo {
     pub(crate) authorizer: Option<Authorizer>,
     pub(crate) cluster_id: String,
+    /// Makes replica placement repeatable. Only embedded clusters set it.
+    pub(crate) placement_seed: Option<u64>,
     pub(crate) registration: klamm_metadata::Controller,
     pub(crate) settings: ControllerSettings,
     pub(crate) startup_users: StartupUsers,

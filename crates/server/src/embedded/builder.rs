@@ -49,6 +49,7 @@ pub struct EmbeddedClusterBuilder {
     fsync: Fsync,
     has_kafka_failover: bool,
     has_startup_errors: bool,
+    seed: u64,
     racks: Vec<String>,
     properties: Vec<(String, String)>,
 }
@@ -65,6 +66,7 @@ impl Default for EmbeddedClusterBuilder {
             fsync: Fsync::Enabled,
             has_kafka_failover: false,
             has_startup_errors: false,
+            seed: 0,
             racks: Vec::new(),
             properties: Vec::new(),
         }
@@ -153,6 +155,14 @@ impl EmbeddedClusterBuilder {
         self
     }
 
+    /// Sets the seed of replica placement (default 0). With the same seed and brokers, a topic gets
+    /// the same replicas in every run, in whichever order the topics are created.
+    #[must_use]
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = seed;
+        self
+    }
+
     /// Sets `broker.rack` of each broker, in the order of their IDs.
     #[must_use]
     pub fn racks(mut self, racks: impl IntoIterator<Item = impl Into<String>>) -> Self {
@@ -197,6 +207,7 @@ impl EmbeddedClusterBuilder {
             warnings: Warnings::default(),
             has_kafka_failover: self.has_kafka_failover,
             has_startup_errors: self.has_startup_errors,
+            seed: self.seed,
             controllers: BTreeMap::new(),
             brokers,
             hosts: self.hosts.clone(),

@@ -104,10 +104,10 @@ impl EmbeddedCluster {
         let (settings, warnings) = ControllerSettings::read_secured(&properties)
             .map_err(|source| EmbeddedError::Config { id, source })?;
         self.warnings.of_controllers.get_or_insert(warnings);
-        let fsync = self.fsync;
+        let (fsync, seed) = (self.fsync, Some(self.seed));
         let controller = self.controller(id)?;
         let _reservation = ports::take_for_start(&mut controller.reservation);
-        let started = ControllerNode::start_with_connector(settings, connector, fsync).await;
+        let started = ControllerNode::start_with_connector(settings, connector, fsync, seed).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
         Ok(())
     }

@@ -66,7 +66,8 @@ impl ControllerNode {
 
     /// Like [`ControllerNode::start`], with TLS and SASL.
     pub async fn start_secured(secured: Secured<ControllerSettings>) -> Result<Self, StartError> {
-        Self::start_with_connector(secured, Network::default().connector, Fsync::Enabled).await
+        Self::start_with_connector(secured, Network::default().connector, Fsync::Enabled, None)
+            .await
     }
 
     /// Starts a controller that opens its connections to other nodes with `connector`.
@@ -74,10 +75,11 @@ impl ControllerNode {
         secured: Secured<ControllerSettings>,
         connector: Arc<dyn Connector>,
         fsync: Fsync,
+        placement_seed: Option<u64>,
     ) -> Result<Self, StartError> {
         let node = &secured.settings.node;
         let locked = LockedDir::open(&node.metadata_log_dir, node.id, fsync)?;
-        Self::start_in(secured, Arc::new(locked), None, connector).await
+        Self::start_in(secured, Arc::new(locked), None, connector, placement_seed).await
     }
 
     /// Starts a controller in a locked directory, which it may share with a broker.
@@ -86,6 +88,7 @@ impl ControllerNode {
         locked: Arc<LockedDir>,
         broker: Option<LocalBroker>,
         connector: Arc<dyn Connector>,
+        placement_seed: Option<u64>,
     ) -> Result<Self, StartError> {
         let options = LogOptions {
             refuse_emptied: true,
@@ -153,6 +156,7 @@ impl ControllerNode {
         let node = Arc::new(NodeInfo {
             authorizer: settings.authorizer.clone().map(Authorizer::new),
             cluster_id: locked.meta.cluster_id.clone(),
+            placement_seed,
             registration: registration(&settings, &endpoints),
             settings,
             startup_users,
@@ -436,9 +440,15 @@ mod tests {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
         };
-        ControllerNode::start_in(settings, locked, Some(broker), Network::default().connector)
-            .await
-            .unwrap()
+        ControllerNode::start_in(
+            settings,
+            locked,
+            Some(broker),
+            Network::default().connector,
+            None,
+        )
+        .await
+        .unwrap()
     }
 
     /// Requests `path` until the response has this status and body.

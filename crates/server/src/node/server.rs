@@ -81,9 +81,14 @@ impl ServerNode {
             signals,
             listener_registry,
         } = own.clone();
-        let controller =
-            ControllerNode::start_in(controller, locked, Some(own), Network::default().connector)
-                .await?;
+        let controller = ControllerNode::start_in(
+            controller,
+            locked,
+            Some(own),
+            Network::default().connector,
+            None,
+        )
+        .await?;
         let mut node = Self {
             controller: Some(controller),
             broker: None,

@@ -72,6 +72,10 @@ impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and logs why it did.
     pub(super) async fn accept(&mut self, socket: TcpStream, permit: &ConnectionPermit) {
         tracing::debug!(address = %self.address, listener = %self.origin.listener, "connected");
+        if self.security.tls.is_some() {
+            // A paused node completes no handshake, and does not time out the waiting client.
+            self.wait_while_paused().await;
+        }
         let reason = match with_authentication_timeout(self.open_transport(socket)).await {
             Ok((read, write)) => self.serve(read, write).await,
             Err(reason) => reason,

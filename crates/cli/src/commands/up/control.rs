@@ -33,7 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 
 use crate::ui::errors::Problem;
-use crate::ui::http::LIMITS;
+use crate::ui::http::{LIMITS, Reply};
 use api::Api;
 use error::ApiError;
 use fault::Action;
@@ -111,7 +111,7 @@ enum ElectionKind {
 }
 
 /// A queued change, and the channel for its response.
-type Job = (Change, oneshot::Sender<Result<Value, ApiError>>);
+type Job = (Change, oneshot::Sender<Result<Reply, ApiError>>);
 
 impl Control {
     pub(super) async fn bind(address: SocketAddr) -> Result<Self, Problem> {
@@ -218,7 +218,7 @@ async fn apply(
     change: &mut Change,
     cluster: &mut EmbeddedCluster,
     monitor: &Monitor,
-) -> Result<Option<Value>, ApiError> {
+) -> Result<Option<Reply>, ApiError> {
     let response = match change {
         &mut Change::Node(id, action) => {
             let node = monitor.find_node(cluster, id)?;
@@ -276,7 +276,7 @@ async fn apply(
             json!({ "node": node, "topic": found.topic, "partition": found.partition.0 })
         }
     };
-    Ok(Some(response))
+    Ok(Some(api::ok(&response)))
 }
 
 async fn elect(

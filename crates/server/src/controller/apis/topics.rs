@@ -1,5 +1,8 @@
 //! Creating and deleting topics and partitions.
 
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
 use klamm_controller::{CreatePartitions, CreateTopics, Decision, DeleteTopics};
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ErrorCode;
@@ -28,7 +31,7 @@ impl Handler for CreateTopicsRequest {
             },
         };
         Ok(context.with_quota(|quota| {
-            create.decide_with_quota(&context.view, quota, random_id, random_index)
+            create.decide_per_topic(&context.view, quota, random_id, random_indexes(context))
         }))
     }
 }
@@ -65,10 +68,26 @@ impl Handler for CreatePartitionsRequest {
             may_alter: &|name| access.allows(Operation::Alter, ResourceType::Topic, name),
         };
         let view = &context.view;
-        Ok(context.with_quota(|quota| create.decide_with_quota(view, quota, random_index)))
+        Ok(context
+            .with_quota(|quota| create.decide_per_topic(view, quota, random_indexes(context))))
     }
 }
 
-fn random_index(len: usize) -> usize {
-    fastrand::usize(..len)
+/// Returns the source of random indexes for replica placement. With a placement seed, they depend
+/// only on that seed, the topic's name and its current number of partitions.
+fn random_indexes(context: &Context<'_>) -> impl FnMut(&str, usize) -> usize {
+    let mut generators = BTreeMap::new();
+    move |name, len| {
+        let Some(seed) = context.node.placement_seed else {
+            return fastrand::usize(..len);
+        };
+        let generator = generators.entry(name.to_owned()).or_insert_with(|| {
+            let topic = context.view.image().topics().by_name(name);
+            let partitions = topic.map_or(0, |it| it.partition_count() as u64);
+            let inputs = name.bytes().map(u64::from).chain([partitions]);
+            let mix = |mut rng: Rng, input| Rng::with_seed(rng.u64(..) ^ input);
+            inputs.fold(Rng::with_seed(seed), mix)
+        });
+        generator.usize(..len)
+    }
 }

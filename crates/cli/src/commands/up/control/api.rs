@@ -190,7 +190,7 @@ impl Api {
         let queued = self.jobs.try_send((change, respond));
         queued.map_err(|_| ApiError::unavailable("too many changes are queued; retry later"))?;
         let stopping = |_| ApiError::unavailable("the cluster is shutting down");
-        Ok(ok(&response.await.map_err(stopping)??))
+        response.await.map_err(stopping)?
     }
 
     fn new_topic(&self, body: &[u8]) -> Result<NewTopic, ApiError> {
@@ -266,7 +266,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     parsed.map_err(|error| ApiError::bad_request(format!("invalid JSON body: {error}")))
 }
 
-fn ok<T: Serialize>(document: &T) -> Reply {
+pub(super) fn ok<T: Serialize>(document: &T) -> Reply {
     json(StatusCode::OK, document)
 }
 

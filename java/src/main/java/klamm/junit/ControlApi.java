@@ -12,6 +12,8 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
 
 /**
  * A client of the control API. It avoids {@code HttpClient}, which initializes TLS first, and whose
@@ -19,36 +21,60 @@ import java.util.Map;
  */
 record ControlApi(String url, String token, Duration waitTimeout) {
     JsonObject get(String path) {
-        return send(path, null);
+        return send(path, null, false);
     }
 
     JsonObject post(String path, Map<String, ?> parameters) {
-        return send(path, JsonWriter.string(parameters).getBytes(StandardCharsets.UTF_8));
+        return send(path, encode(parameters), false);
     }
 
     /** Sends a request to which the cluster responds once a condition holds. */
     JsonObject await(String path, Map<String, ?> parameters) {
         var body = new HashMap<String, Object>(parameters);
         body.put("timeout", seconds(waitTimeout));
-        return post(path, body);
+        return send(path, encode(body), true);
     }
 
     static double seconds(Duration duration) {
         return duration.getSeconds() + duration.getNano() / 1e9;
     }
 
-    private JsonObject send(String path, byte[] body) {
+    private static byte[] encode(Map<String, ?> parameters) {
+        return JsonWriter.string(parameters).getBytes(StandardCharsets.UTF_8);
+    }
+
+    /** An interrupt ends only waits, so that a test that timed out can still undo its faults. */
+    private JsonObject send(String path, byte[] body, boolean isWait) {
         try {
             var address = URI.create(url + "/api/" + path).toURL();
             var connection = (HttpURLConnection) address.openConnection(Proxy.NO_PROXY);
             try {
-                return exchange(connection, body);
+                return isWait ? awaitExchange(connection, body) : exchange(connection, body);
             } finally {
                 connection.disconnect();
             }
-        } catch (IOException | JsonParserException error) {
-            throw new KlammException("the request for /api/" + path + " failed", error);
+        } catch (InterruptedException error) {
+            Thread.currentThread().interrupt();
+            throw new KlammException("the request for /api/" + path + " was interrupted", error);
+        } catch (IOException | JsonParserException | ExecutionException error) {
+            var cause = error instanceof ExecutionException ? error.getCause() : error;
+            if (cause instanceof KlammException rejection) {
+                // The stack trace must lead to the test.
+                rejection.fillInStackTrace();
+                throw rejection;
+            }
+            throw new KlammException("the request for /api/" + path + " failed", cause);
         }
+    }
+
+    /** Uses another thread, because a connection ignores the interrupt of {@code @Timeout}. */
+    private JsonObject awaitExchange(HttpURLConnection connection, byte[] body)
+            throws InterruptedException, ExecutionException {
+        var task = new FutureTask<>(() -> exchange(connection, body));
+        var thread = new Thread(task, "klamm-control");
+        thread.setDaemon(true);
+        thread.start();
+        return task.get();
     }
 
     private JsonObject exchange(HttpURLConnection connection, byte[] body)

@@ -28,8 +28,8 @@ import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
  *
  * <p>Broker ids start at 1, and controller ids at 100. A fault is in effect when its method
  * returns; one that is impossible in the node's state throws {@link RequestException}. A wait
- * throws {@link KlammException} after its {@linkplain #withTimeout timeout}. This class is
- * thread-safe.
+ * throws {@link KlammException} after its {@linkplain #withTimeout timeout}, or if its thread is
+ * interrupted. This class is thread-safe.
  */
 public final class KlammCluster
         implements AutoCloseable, BeforeAllCallback, BeforeEachCallback, AfterEachCallback {
@@ -410,6 +410,11 @@ public final class KlammCluster
         /** Enables TLS, SASL and ACLs. See {@link KlammCluster#clientConfig}. */
         public Builder secure() {
             return set("secure", "--secure");
+        }
+
+        /** Sets the seed of replica placement, which must not be negative. The default is 0. */
+        public Builder seed(long seed) {
+            return set("seed", "--seed=" + seed);
         }
 
         /** Sets the rack of each broker, in the order of their ids. */

@@ -17,7 +17,9 @@ final class Lifecycle {
     }
 
     private final List<String> flags;
+    /** The latest process, which is kept for its log after it has stopped. */
     private ClusterProcess process;
+    private boolean isRunning;
     private boolean isClosed;
     private int leases;
 
@@ -29,8 +31,9 @@ final class Lifecycle {
         if (isClosed) {
             throw new KlammException("the cluster is closed");
         }
-        if (process == null) {
+        if (!isRunning) {
             process = new ClusterProcess(flags);
+            isRunning = true;
         }
         return process;
     }
@@ -41,9 +44,8 @@ final class Lifecycle {
 
     /** Starts a new cluster if an earlier test class has closed the one of a shared field. */
     synchronized Lease acquire() {
-        if (isClosed && leases == 0) {
+        if (leases == 0) {
             isClosed = false;
-            process = null;
         }
         running();
         leases++;
@@ -51,9 +53,14 @@ final class Lifecycle {
     }
 
     synchronized void close() {
-        boolean isRunning = process != null && !isClosed;
         isClosed = true;
-        int status = isRunning ? process.stop() : 0;
+        stop();
+    }
+
+    private void stop() {
+        boolean wasRunning = isRunning;
+        isRunning = false;
+        int status = wasRunning ? process.stop() : 0;
         if (status != 0) {
             throw new KlammException("klamm up exited with status " + status + ":\n" + log());
         }
@@ -62,7 +69,8 @@ final class Lifecycle {
     private synchronized void release() {
         leases--;
         if (leases == 0) {
-            close();
+            // The next test class may use a shared field before it acquires a lease.
+            stop();
         }
     }
 }

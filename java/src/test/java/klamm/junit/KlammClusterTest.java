@@ -6,11 +6,14 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeout;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -34,6 +37,21 @@ class KlammClusterTest {
         assertEquals(0, klamm.electUnclean());
         assertEquals(1, klamm.electPreferred("orders"));
         assertEquals(leader, klamm.leader("orders"));
+    }
+
+    @Test
+    void interruptEndsWaits() {
+        var fault = klamm.dropResponses(1, Requests.of("Produce"));
+        klamm.kill(2);
+        var soon = CompletableFuture.delayedExecutor(200, TimeUnit.MILLISECONDS);
+        List<Executable> waits =
+                List.of(() -> klamm.leader("missing"), klamm::waitUntilInSync, fault::await);
+        for (var wait : waits) {
+            soon.execute(Thread.currentThread()::interrupt);
+            assertTimeout(Duration.ofSeconds(30), () -> assertFails("was interrupted", wait));
+            assertEquals(4, klamm.nodes().size());
+            assertTrue(Thread.interrupted());
+        }
     }
 
     @Test

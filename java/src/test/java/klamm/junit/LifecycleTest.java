@@ -42,6 +42,15 @@ class LifecycleTest {
     }
 
     @Test
+    void staticFieldIsUsableBeforeEachClassStarts() {
+        for (int run = 0; run < 2; run++) {
+            var early = PerClass.KLAMM.pageUrl();
+            assertEquals(3, countPassed(PerClass.class));
+            assertEquals(Set.of(early), CLUSTERS);
+        }
+    }
+
+    @Test
     void failedTestPrintsTheLog() {
         var original = System.err;
         var printed = new ByteArrayOutputStream();
@@ -52,6 +61,7 @@ class LifecycleTest {
             System.setErr(original);
         }
         assertTrue(printed.toString().contains("kill broker 2"), printed::toString);
+        assertTrue(printed.toString().contains("seed=7"), printed::toString);
     }
 
     @Test
@@ -119,7 +129,7 @@ class LifecycleTest {
 
     static class Failing {
         @RegisterExtension
-        final KlammCluster klamm = KlammCluster.builder().build();
+        final KlammCluster klamm = KlammCluster.builder().seed(7).build();
 
         @Test
         void killAndFail() {
