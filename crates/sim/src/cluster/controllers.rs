@@ -200,6 +200,10 @@ impl Cluster {
         }
     }
 
+    pub(super) fn slow_decision_ends(&self) -> impl Iterator<Item = Duration> {
+        (self.controllers.values()).filter_map(|it| Some(it.decision.as_ref()?.ends))
+    }
+
     /// Only even seeds have slow decisions.
     fn is_next_decision_slow(&mut self) -> bool {
         let is_enabled = self.plan.slow > 0 && self.plan.seed.is_multiple_of(2);

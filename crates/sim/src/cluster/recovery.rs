@@ -39,8 +39,10 @@ impl Cluster {
     /// Waits for all brokers to return and for partitions to elect their preferred leaders where
     /// possible.
     pub(super) fn recover_cluster(&mut self) {
+        // The nodes that restart now can begin a slow log recovery.
+        self.run_until(self.now, |_| false);
         // A restarted broker may be unable to register until its previous session expires.
-        let end = self.now + self.broker_plan().session + RECOVERY;
+        let end = self.end_of_faults() + self.broker_plan().session + RECOVERY;
         self.wait(end, |cluster| cluster.unsettled());
         if self.failed.is_none() {
             self.log(None, "--- settled");
@@ -56,6 +58,15 @@ impl Cluster {
             let held = self.hold();
             self.fail_with(held);
         }
+    }
+
+    /// The time at which the last injected fault ends. Pauses, slow log recoveries and slow
+    /// decisions outlast the fault injection phase, by up to three sessions.
+    fn end_of_faults(&self) -> Duration {
+        let stalls = self.nodes.values().map(|it| it.stalled_until);
+        let recoveries = self.brokers.values().map(|it| it.run.recovering_until);
+        let ends = stalls.chain(recoveries).chain(self.slow_decision_ends());
+        ends.fold(self.now, Duration::max)
     }
 
     /// Runs the simulation until the `left` callback returns `None`. The callback describes a

@@ -434,6 +434,15 @@ fn restarted_broker_rejected_as_a_duplicate_registers_after_its_old_session_expi
     assert_reaches(plan, Milestone::DuplicateRegistration);
 }
 
+/// In these seeds an injected fault outlasts the fault injection phase by minutes.
+#[test]
+fn cluster_recovers_with_a_long_session() {
+    for seed in [6, 9, 10, 13] {
+        let plan = plan(seed, |brokers| brokers.session = Duration::from_secs(90));
+        run(plan).unwrap();
+    }
+}
+
 /// In the first seed, brokers repeat their registrations while an election waits for them. In the
 /// second, an unclean election chooses a replica that a rejected ISR proposal had named.
 #[test]
