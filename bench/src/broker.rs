@@ -1,100 +1,73 @@
-//! Runs three of klamm's brokers and then three of Apache Kafka's, under the load of Apache's own
-//! tools. On a small machine, Kafka's `ProducerPerformance` bounds the throughput.
+//! Checks the memory of `klamm up`: when idle, and with many partitions after a load.
 
-mod alone;
-mod figures;
-mod load;
-mod machine;
-mod rejoin;
-
+use std::process::Stdio;
 use std::time::Duration;
 
-use crate::cluster::Cluster;
-use crate::{Comparison, Report, Result};
-use alone::SingleCluster;
-use figures::Figures;
-use load::Load;
-use machine::Machine;
+use klamm_harness::Up;
+use klamm_harness::java::Java;
+use tokio::time::sleep;
 
-/// Partitions that are written to.
-const PARTITIONS: usize = 6;
-/// The number of partitions with which an idle cluster is measured.
-const SOME: usize = 1_000;
+use crate::{Report, Result, Samples, Target, Unit, connect, topics, usage};
 
-/// The size of the workload.
-#[derive(Clone, Copy, Debug)]
-struct Size {
-    samples: usize,
-    small: Load,
-    large: Load,
-    /// How long new replicas may keep a cluster busy. It is then measured for `idle`.
-    settle: Duration,
-    idle: Duration,
-    /// The number of idle partitions that exist during a produce load.
-    many: usize,
+/// 25 MB.
+const MAX_IDLE_MIB: f64 = 23.8;
+/// 60 MB.
+const MAX_LOADED_MIB: f64 = 57.2;
+/// The number of records and their size in bytes.
+const LOADS: [(usize, usize); 2] = [(300_000, 100), (60_000, 1_000)];
+const TOPIC: &str = "load";
+const LOADED_PARTITIONS: usize = 6;
+const IDLE_PARTITIONS: usize = 1_000;
+/// The time for the brokers to open the new replicas and start fetching.
+const SETTLE: Duration = Duration::from_secs(8);
+
+pub(crate) fn run(report: &mut Report) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let data = dir.path().join("data");
+    let mut up = Up::start(klamm_harness::binary(), &["--dir", &data.to_string_lossy()]);
+    let result = crate::runtime()?.block_on(measure(&up, report));
+    // A graceful shutdown would flush thousands of logs that are about to be deleted.
+    up.kill();
+    result
 }
 
-impl Size {
-    const FULL: Self = Self {
-        samples: 3,
-        small: Load {
-            records: 3_000_000,
-            record_bytes: 100,
-        },
-        large: Load {
-            records: 600_000,
-            record_bytes: 1_000,
-        },
-        settle: Duration::from_secs(60),
-        idle: Duration::from_secs(10),
-        many: 4_000,
-    };
-    const QUICK: Self = Self {
-        samples: 1,
-        small: Load {
-            records: 300_000,
-            ..Self::FULL.small
-        },
-        large: Load {
-            records: 60_000,
-            ..Self::FULL.large
-        },
-        settle: Duration::from_secs(5),
-        idle: Duration::from_secs(3),
-        many: 500,
-    };
-}
+async fn measure(up: &Up, report: &mut Report) -> Result<()> {
+    let memory = || usage::resident_mib(up.process_id()).map(Samples::of_klamm);
+    report.add(memory()?.row("memory, idle", Unit::MiB, Target::most(MAX_IDLE_MIB)));
 
-/// Any one partition is assumed to hold at least `1 / SURE_SHARE` of all records.
-const SURE_SHARE: usize = 10;
-
-pub(crate) fn run(comparison: Comparison, report: &mut Report) -> Result<()> {
-    let runtime = crate::runtime()?;
-    let size = if comparison.quick {
-        Size::QUICK
-    } else {
-        Size::FULL
-    };
-    report.checks_only_memory = comparison.quick;
-    let programs = &comparison.programs();
-    let machine = Machine::new()?;
-    let mut figures = Figures::default();
-    for program in programs {
-        let (cluster, took) = Cluster::start(program)?;
-        figures.ready.add_time(cluster.is_klamm(), took);
-        let single = SingleCluster {
-            cluster,
-            machine: &machine,
-            runtime: &runtime,
-            size,
-        };
-        single.measure(&mut figures)?;
-    }
-    for program in programs {
-        for took in rejoin::measure(&runtime, program, SOME, size.samples)? {
-            figures.rejoin.add_time(program.is_klamm(), took);
+    let client = connect(up.bootstrap.split(',').next().unwrap_or_default()).await?;
+    for (records, bytes) in LOADS {
+        topics::create(&client, TOPIC, LOADED_PARTITIONS).await?;
+        let size = format!("--num-records {records} --record-size {bytes} --throughput -1");
+        let output = run_tool(up, "ProducerPerformance", &size)?;
+        if !output.contains(&format!("{records} records sent")) {
+            return Err(format!("failed to produce {records} records: {output}").into());
         }
+        let count = format!(
+            "--partition 0 --offset earliest --max-messages {}",
+            records / 10
+        );
+        run_tool(up, "consumer.ConsoleConsumer", &count)?;
+        topics::delete(&client, TOPIC).await?;
     }
-    report.extend(figures.rows(size));
+    topics::create(&client, "idle", IDLE_PARTITIONS).await?;
+    sleep(SETTLE).await;
+    let name = format!("memory with {IDLE_PARTITIONS} partitions, after the load");
+    report.add(memory()?.row(name, Unit::MiB, Target::most(MAX_LOADED_MIB)));
     Ok(())
+}
+
+/// Runs one of Apache Kafka's tools on the topic, and returns its standard output.
+fn run_tool(up: &Up, tool: &str, arguments: &str) -> Result<String> {
+    let class = format!("org.apache.kafka.tools.{tool}");
+    let output = Java::prepared()
+        .command_with_script_options(&class, &["-Xmx512M"])
+        .args(["--bootstrap-server", &up.bootstrap, "--topic", TOPIC])
+        .args(arguments.split(' '))
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!("{tool} failed with {}", output.status).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
 }

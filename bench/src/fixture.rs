@@ -10,7 +10,6 @@ use klamm_harness::{Nodes, Spec, prepared, python};
 use klamm_protocol::messages::metadata::MetadataRequest;
 use serde::Deserialize;
 
-use crate::cluster::apache_with_defaults;
 use crate::{Report, Result, Samples, Target, Unit, connect};
 
 /// The samples of klamm and kfake in each round. They take little time, and vary more.
@@ -153,4 +152,12 @@ async fn are_ready(nodes: &Nodes) -> Result<bool> {
         }
     }
     Ok(true)
+}
+
+/// Three combined nodes with the heap size and JVM options of Apache Kafka's start script.
+fn apache_with_defaults() -> Spec {
+    let spec = Spec::combined(3).heap_mib(1024).script_options();
+    // Restores Apache Kafka's defaults, which `Spec` lowers.
+    let spec = spec.property("num.io.threads", "8");
+    spec.property("num.network.threads", "3")
 }

@@ -15,7 +15,9 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::{Comparison, Report, Result, Samples, Target, Unit, selected};
+use klamm_harness::Program;
+
+use crate::{Report, Result, Samples, Target, Unit, selected};
 use clients::Load;
 use scenario::Scenario;
 use testbed::{Settings, Testbed};
@@ -39,8 +41,9 @@ pub(crate) struct Options {
     /// The file that receives every figure of every sample, as tab-separated values
     #[arg(long, value_name = "FILE", default_value = "target/outage.tsv")]
     raw: PathBuf,
-    #[command(flatten)]
-    comparison: Comparison,
+    /// Measure klamm alone
+    #[arg(long)]
+    quick: bool,
 }
 
 /// One quantity of one sample. An outage that did not end is infinite.
@@ -77,7 +80,8 @@ impl Figure {
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
-    let (start, programs) = (Instant::now(), options.comparison.programs());
+    let (start, mut programs) = (Instant::now(), vec![crate::klamm()]);
+    programs.extend((!options.quick).then_some(Program::Apache));
     let mut raw = create_raw_file(&options.raw)
         .map_err(|error| format!("failed to write {}: {error}", options.raw.display()))?;
     for settings in selected(&options.settings) {

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use serde::Serialize;
 
@@ -46,16 +45,9 @@ pub(crate) struct Samples {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Unit {
-    Nanoseconds,
     Milliseconds,
     /// Resident memory.
     MiB,
-    /// Heap memory, in 10^6 bytes.
-    Megabytes,
-    /// CPU time per 10^9 bytes of records.
-    CpuSecondsPerGb,
-    /// 10^6 bytes of records per second.
-    MbPerSecond,
     /// The share of one core, unless the row names the machine.
     Percent,
     Count,
@@ -121,7 +113,7 @@ impl Row {
     /// Replaces the ratio with that of the two medians, for samples that do not form pairs.
     pub(crate) fn with_ratio_of_medians(mut self) -> Self {
         let medians = self.klamm.zip(self.peer);
-        self.ratio = medians.map(|(klamm, peer)| self.unit.ratio(klamm, peer));
+        self.ratio = medians.map(|(klamm, peer)| peer / klamm);
         self
     }
 
@@ -133,7 +125,7 @@ impl Row {
         }
         let min_ratio =
             ratio.filter(|&min_ratio| !self.ratio.is_none_or(|ratio| ratio >= min_ratio))?;
-        Some(format!("{name}: missed at least {min_ratio}x"))
+        Some(format!("{name}: missed at least {min_ratio:.2}x"))
     }
 }
 
@@ -168,23 +160,17 @@ impl Samples {
         }
     }
 
-    /// Adds a sample in milliseconds.
-    pub(crate) fn add_time(&mut self, is_klamm: bool, time: Duration) {
-        self.add(is_klamm, time.as_secs_f64() * 1e3);
-    }
-
     /// Summarizes the samples. The ratio is the median over pairs of neighbouring samples, which
     /// ran under similar machine load.
     pub(crate) fn row(self, name: impl Into<String>, unit: Unit, target: Target) -> Row {
         let pairs = self.klamm.iter().zip(&self.peer);
-        let ratios = pairs.map(|(&klamm, &peer)| unit.ratio(klamm, peer));
-        let better = |a, b| if unit.ratio(a, b) >= 1.0 { a } else { b };
+        let ratios = pairs.map(|(&klamm, &peer)| peer / klamm);
         Row {
             name: name.into(),
             unit,
             ratio: median(ratios.collect()),
             samples: self.klamm.len(),
-            klamm_best: self.klamm.iter().copied().reduce(better),
+            klamm_best: self.klamm.iter().copied().reduce(f64::min),
             klamm: median(self.klamm),
             peer: median(self.peer),
             target,
@@ -194,24 +180,13 @@ impl Samples {
 }
 
 impl Unit {
-    fn ratio(self, klamm: f64, peer: f64) -> f64 {
-        match self {
-            Self::MbPerSecond => klamm / peer,
-            _ => peer / klamm,
-        }
-    }
-
     pub(crate) fn format(self, value: f64) -> String {
         match self {
             Self::Milliseconds if value.is_infinite() => "no recovery".into(),
-            Self::Nanoseconds => format!("{value:.1} ns"),
             Self::Milliseconds if value >= 1_000.0 => format!("{:.2} s", value / 1e3),
             Self::Milliseconds if value >= 100.0 => format!("{value:.0} ms"),
             Self::Milliseconds => format!("{value:.1} ms"),
             Self::MiB => format!("{value:.1} MiB"),
-            Self::Megabytes => format!("{value:.0} MB"),
-            Self::CpuSecondsPerGb => format!("{value:.1} s/GB"),
-            Self::MbPerSecond => format!("{value:.1} MB/s"),
             Self::Percent => format!("{value:.1} %"),
             Self::Count => format!("{value:.0}"),
         }
@@ -261,7 +236,6 @@ mod tests {
         assert!(!passes(Unit::Milliseconds, Target::most(19.0), false));
         assert!(passes(Unit::Milliseconds, Target::ratio(2.0), false));
         assert!(!passes(Unit::Milliseconds, Target::ratio(2.1), false));
-        assert!(!passes(Unit::MbPerSecond, Target::ratio(0.6), false));
         assert!(passes(Unit::Milliseconds, Target::most(19.0), true));
         assert!(!passes(Unit::MiB, Target::most(19.0), true));
     }

@@ -9,21 +9,10 @@ const TICKS: u32 = 100;
 
 /// The resident memory, in MiB.
 pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
-    status_mib(pid, "VmRSS")
-}
-
-/// The highest resident memory since the process started, in MiB.
-pub(crate) fn peak_resident_mib(pid: u32) -> Result<f64> {
-    status_mib(pid, "VmHWM")
-}
-
-fn status_mib(pid: u32, field: &str) -> Result<f64> {
     let status = read(pid, "status")?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    Ok(kib.ok_or(format!("the status of process {pid} has no {field}"))? / 1024.0)
+    Ok(kib.ok_or(format!("the status of process {pid} has no VmRSS"))? / 1024.0)
 }
 
 /// The user and system CPU time of all threads of a process.

@@ -113,11 +113,10 @@ pub(super) fn check(metadata: &Value, sources: &[Source], findings: &mut Vec<Fin
         .filter(|source| source.name() == "Cargo.toml")
     {
         let is_package = source.text.contains("[package]");
-        // A C library and a global allocator need `unsafe`, which the workspaces forbid.
-        let needs_unsafe = [&*manifest("klamm-gssapi"), "bench/alloc/Cargo.toml"];
+        // Calling a C library needs `unsafe`, which the workspaces forbid.
         let has_lints = source.text.contains("[lints]\nworkspace = true")
             || source.text.contains("unsafe_code = \"forbid\"")
-            || needs_unsafe.contains(&&*source.path);
+            || source.path == manifest("klamm-gssapi");
         if is_package && !has_lints {
             findings.push(Finding {
                 path: source.path.clone(),

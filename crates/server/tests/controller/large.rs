@@ -8,7 +8,7 @@ use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 use crate::fixture::requests::{ControllerClient, topic};
 use crate::fixture::{CONTROLLER, Cluster};
 
-/// Twice as many as Apache Kafka elects for a request. `bench/run controller` elects 100,000.
+/// Twice as many as Apache Kafka elects for a request.
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 const TOPIC_PARTITIONS: i32 = 5_000;
 
