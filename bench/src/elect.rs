@@ -1,58 +1,61 @@
-//! Measures what default clients see while leadership moves between three Apache Kafka brokers.
+//! Measures what default clients see while leaders return to one of three Apache Kafka brokers,
+//! under continuous traffic.
 //!
-//! A third of the leaders, and both coordinators, leave one broker in one sample and return in the
-//! next. The methods take turns on one cluster, after a warm-up in each direction.
+//! Each size and backoff has its own cluster, on which the methods take turns. Only the return is
+//! measured: on the way out, two brokers share the work, and neither has other traffic.
 
 mod clients;
 mod cluster;
 mod cpu;
 mod figures;
+mod kill;
 mod ledger;
+mod logs;
 mod method;
 mod namespace;
+mod roll;
 mod secured;
+mod setup;
 mod testbed;
 
-use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroUsize};
+use std::path::PathBuf;
 use std::time::Instant;
 
-use klamm_harness::Program;
-
-use crate::{Report, Result};
-use cluster::Direction;
-use figures::Figures;
+use crate::{Report, Result, selected};
 use method::Method;
+use setup::{Backoff, Setup, Size};
 use testbed::Testbed;
-
-/// The default setup, which is the only one with targets.
-const PARTITIONS: u16 = 600;
-const FSYNC_MS: u64 = 2;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// What to measure
     #[arg(default_value = "tools")]
     scenario: Scenario,
-    /// The methods to compare [default: all of the scenario]
+    /// The methods to compare [default: those that the scenario names]
     #[arg(long, value_delimiter = ',')]
     methods: Vec<Method>,
-    /// Samples of each method. Elections come in pairs: away from a broker, and back
-    #[arg(long, default_value = "6")]
+    /// The loads [default: both]
+    #[arg(long, value_delimiter = ',')]
+    size: Vec<Size>,
+    /// The brokers' replica.fetch.backoff.ms [default: both]
+    #[arg(long, value_delimiter = ',')]
+    backoff: Vec<Backoff>,
+    /// Samples of each method
+    #[arg(long, default_value = "5")]
     samples: NonZeroUsize,
-    /// Partitions of the topic; a third of their leaders move
-    #[arg(long, default_value_t = PARTITIONS)]
-    #[arg(value_parser = clap::value_parser!(u16).range(30..=9_000))]
-    partitions: u16,
-    /// Seconds between two records of the Java producer on each partition
-    #[arg(long, value_name = "SECONDS", default_value = "1")]
-    record_interval: NonZeroU16,
-    /// The emulated time of an fsync, with the logs in memory
-    #[arg(long, default_value_t = FSYNC_MS)]
-    fsync_ms: u64,
-    /// Keep the logs in the temporary directory, without an emulated delay
-    #[arg(long, conflicts_with = "fsync_ms")]
+    /// Keep the logs in the temporary directory, without an emulated fsync delay
+    #[arg(long)]
     real_disk: bool,
+    /// Leave out the measured librdkafka, transactional and acks=1 producers
+    #[arg(long)]
+    java_only: bool,
+    /// After the samples, kill a broker, and measure the CPU use and log volume of the others
+    #[arg(long)]
+    kill: bool,
+    /// Save each sample's delayed sends and broker logs under this directory
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
     /// The numbers of leaders that the `cpu` scenario moves, once each
     #[arg(long, value_delimiter = ',', default_value = "500,5000")]
     moves: Vec<NonZeroU16>,
@@ -60,76 +63,87 @@ pub(crate) struct Options {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Scenario {
-    /// `klamm elect` with and without pacing, and no election; the peer is Apache Kafka's tool
+    /// `klamm elect --pace`; the peer is `klamm elect`
     Tools,
-    /// A whole `klamm roll`; the peer is `klamm roll --no-pace`
+    /// A whole `klamm roll`, with and without `--drain`; the peer is `klamm roll --no-pace`
     Roll,
-    /// The automatic rebalancer of klamm's controller; the peer is no election
+    /// The automatic rebalancer of klamm's controller; the peer is `klamm elect`
     Rebalancer,
     /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
     Cpu,
-    /// The time and memory of both tools over SASL_SSL, without clients
+    /// The time and memory of `klamm elect` and Apache Kafka's tool over SASL_SSL, without clients
     Secured,
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
-    use Method::{Apache, Idle, Paced, PacedRoll, Rebalancer, Unpaced, UnpacedRoll};
+    use Method::{Apache, DrainedRoll, Idle, Paced, PacedRoll, Rebalancer, Unpaced, UnpacedRoll};
 
-    // The slowest method is first, because it sets the window. The peer is second.
-    let all: &[Method] = match options.scenario {
-        Scenario::Tools => &[Paced, Apache, Unpaced, Idle],
-        Scenario::Roll => &[PacedRoll, UnpacedRoll],
-        Scenario::Rebalancer => &[Rebalancer, Idle],
-        Scenario::Cpu | Scenario::Secured => &[],
+    // The first default method is the peer.
+    let (defaults, others): (&[Method], &[Method]) = match options.scenario {
+        Scenario::Tools => (&[Unpaced, Paced], &[Apache, Idle]),
+        Scenario::Roll => (&[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
+        Scenario::Rebalancer => (&[Unpaced, Rebalancer], &[]),
+        Scenario::Cpu | Scenario::Secured => (&[], &[]),
     };
-    if let Some(method) = options.methods.iter().find(|it| !all.contains(it)) {
+    let methods = match &options.methods[..] {
+        [] => defaults,
+        chosen => chosen,
+    };
+    let all = [defaults, others].concat();
+    if let Some(method) = methods.iter().find(|it| !all.contains(it)) {
         return Err(format!("--methods: {method} is not part of this scenario").into());
     }
     namespace::enter(options.real_disk)?;
-    let (controller, directions): (_, &[Direction]) = match options.scenario {
-        Scenario::Tools => (Program::Apache, &Direction::BOTH),
-        Scenario::Roll => (Program::Apache, &[Direction::Back]),
-        Scenario::Rebalancer => (crate::klamm(), &Direction::BOTH),
+    match options.scenario {
         Scenario::Cpu => return cpu::run(&options.moves, report),
         Scenario::Secured => return secured::run(options.samples.get(), report),
-    };
-    if !options.samples.get().is_multiple_of(directions.len()) {
-        return Err("--samples must be even, to cover both directions".into());
+        Scenario::Tools | Scenario::Roll | Scenario::Rebalancer => {}
     }
-    let mut methods = all.to_vec();
-    methods.retain(|it| options.methods.is_empty() || options.methods.contains(it));
-    let samples = measure(options, controller, &methods, directions)?;
-    let setup = (
-        options.partitions,
-        options.fsync_ms,
-        options.record_interval.get(),
-    );
-    let has_targets = setup == (PARTITIONS, FSYNC_MS, 1) && !options.real_disk;
-    figures::add_rows(&samples, all[1], has_targets, report);
+    for size in selected(&options.size) {
+        for backoff in selected(&options.backoff) {
+            let setup = Setup {
+                size,
+                backoff,
+                real_disk: options.real_disk,
+                klamm_controller: options.scenario == Scenario::Rebalancer,
+            };
+            compare(options, setup, methods, defaults[0], report)?;
+        }
+    }
     Ok(())
 }
 
-fn measure(
+/// Measures the methods on one cluster.
+fn compare(
     options: &Options,
-    controller: Program,
+    setup: Setup,
     methods: &[Method],
-    directions: &[Direction],
-) -> Result<BTreeMap<Method, Vec<Figures>>> {
+    peer: Method,
+    report: &mut Report,
+) -> Result<()> {
     let start = Instant::now();
     let log = |text: &str| eprintln!("[{:4} s] {text}", start.elapsed().as_secs());
-    let mut testbed = Testbed::start(options, controller)?;
-    log("the clients are running; warming up");
+    log(&format!("{setup}: starting"));
+    let mut testbed = Testbed::start(setup, options.java_only)?;
+    log("warming up");
     testbed.warm_up()?;
-    let mut samples = BTreeMap::<_, Vec<_>>::new();
-    for _ in 0..options.samples.get() / directions.len() {
-        let mut windows = vec![None; directions.len()];
+    let mut samples = Vec::new();
+    for turn in 1..=options.samples.get() {
         for &method in methods {
-            for (&direction, window) in directions.iter().zip(&mut windows) {
-                let figures = testbed.measure(method, direction, window)?;
-                log(&format!("{method} ({direction:?}): {figures}"));
-                samples.entry(method).or_default().push(figures);
-            }
+            let name = format!("{:?}-{}-{method:?}-{turn}", setup.size, setup.backoff.ms());
+            let keep = options.keep.as_ref().map(|it| it.join(name.to_lowercase()));
+            let sample = testbed.measure(method, keep.as_deref())?;
+            log(&format!("{method} #{turn}: {sample}"));
+            samples.push(sample);
         }
     }
-    Ok(samples)
+    if options.kill {
+        kill::measure(&mut testbed, report)?;
+    }
+    let records = testbed.audit(&mut samples)?;
+    log(&format!(
+        "read back {records} records; no acks=all record failed or was lost"
+    ));
+    figures::add_rows(setup, &samples, peer, report);
+    Ok(())
 }

@@ -59,6 +59,13 @@ pub(crate) fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().map_or(0, |it| it.as_millis() as i64)
 }
 
+impl Event {
+    /// Returns the milliseconds since the record was sent.
+    pub(crate) fn latency(&self) -> i64 {
+        self.time - self.sent
+    }
+}
+
 impl FromStr for Event {
     type Err = Box<dyn std::error::Error + Send + Sync>;
 

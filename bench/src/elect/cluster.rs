@@ -1,6 +1,5 @@
 //! Three brokers, and the replica orders that decide which partitions need an election.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{Admin, Bootstrap, ClientConfig, ServerAddress, TopicPartition};
@@ -11,29 +10,21 @@ use klamm_protocol::messages::metadata::{
 use klamm_testkit::{Poll, TIMEOUT};
 use tokio::runtime::Runtime;
 
-use crate::Result;
-use crate::client::wait_for_metadata;
+use crate::client::{metadata, wait_for_metadata};
+use crate::{Result, connect};
 
 pub(super) const BROKERS: [u32; 3] = [1, 2, 3];
 /// The broker that leaders leave and return to.
-const DRAINED: u32 = 3;
-/// Replica orders that spread leaders and second replicas evenly.
-pub(super) const BALANCED: [[u32; 3]; 6] = [
-    [3, 1, 2],
-    [1, 2, 3],
-    [2, 3, 1],
-    [3, 2, 1],
-    [1, 3, 2],
-    [2, 1, 3],
-];
-/// The replica orders whose leaders move.
-pub(super) const MOVING: [[u32; 3]; 2] = [[DRAINED, 1, 2], [DRAINED, 2, 1]];
-const POLL: Poll = Poll::within(Duration::from_secs(600)).every(Duration::from_millis(250));
+pub(super) const PREFERRED: u32 = 3;
+/// The topic whose leaders move.
+pub(super) const TOPIC: &str = "load";
+const CONTROLLER: u32 = 101;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL: Poll = Poll::within(Duration::from_secs(600)).every(POLL_INTERVAL);
+/// A partition was skipped if its new leader is not in the metadata this long after the command.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The initial replicas of each topic's partitions.
-type Assignment = BTreeMap<&'static str, Vec<[u32; 3]>>;
-
-/// Whether leaders leave the drained broker or return to it.
+/// Whether leaders leave the preferred broker or return to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     Away,
@@ -42,47 +33,43 @@ pub(super) enum Direction {
 
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
-    assignment: Assignment,
+    partitions: u16,
     runtime: Runtime,
 }
 
 impl Direction {
-    pub(super) const BOTH: [Self; 2] = [Self::Away, Self::Back];
-
-    fn order(self, initial: [u32; 3]) -> [u32; 3] {
-        match (self, initial) {
-            (Self::Away, [DRAINED, second, third]) => [second, third, DRAINED],
-            _ => initial,
+    fn order(self, partition: i32) -> [u32; 3] {
+        let [first, second] = if partition % 2 == 0 { [1, 2] } else { [2, 1] };
+        match self {
+            Self::Away => [first, second, PREFERRED],
+            Self::Back => [PREFERRED, first, second],
         }
     }
 }
 
 impl Cluster {
-    /// Creates topics of the given sizes, whose partitions cycle through `orders`.
-    pub(super) fn start(
-        spec: Spec,
-        topics: &[(&'static str, u16)],
-        orders: &[[u32; 3]],
-    ) -> Result<Self> {
-        let replicas = |count: u16| orders.iter().copied().cycle().take(count.into()).collect();
+    /// Creates [`TOPIC`], and one partition of each fixed topic. [`PREFERRED`] leads all of them.
+    pub(super) fn start(spec: Spec, partitions: u16, fixed_topics: &[&str]) -> Result<Self> {
         let cluster = Self {
             nodes: spec.start_nodes(|_| true),
-            assignment: topics
-                .iter()
-                .map(|&(name, count)| (name, replicas(count)))
-                .collect(),
+            partitions,
             runtime: crate::runtime()?,
         };
         cluster.wait_for("all brokers", |it| it.brokers.len() == BROKERS.len())?;
-        let topics = cluster.assignment.iter();
-        let topics = Vec::from_iter(topics.map(|(name, replicas)| new_topic(name, replicas, &[])));
+        let replicas = Vec::from_iter((0..partitions).map(|it| Direction::Back.order(it.into())));
+        let mut topics = vec![new_topic(TOPIC, &replicas, &[])];
+        topics.extend(
+            fixed_topics
+                .iter()
+                .map(|it| new_topic(it, &replicas[..1], &[])),
+        );
         let (runtime, admin) = (&cluster.runtime, cluster.admin()?);
         runtime.block_on(create_topics(&admin, &topics))?;
         cluster.wait_for_preferred_leaders()?;
         // A broker reports a topic before it creates the logs, but a later topic only afterwards.
         runtime.block_on(create_topics(
             &admin,
-            &[new_topic("marker", &[BROKERS], &[])],
+            &[new_topic("marker", &replicas[..1], &[])],
         ))?;
         cluster.wait_for("the logs", |it| it.topics.len() > topics.len())?;
         Ok(cluster)
@@ -90,23 +77,50 @@ impl Cluster {
 
     /// Changes the preferred leaders, which copies no data and elects no leader.
     pub(super) fn reorder(&self, direction: Direction) -> Result<()> {
-        let mut targets = Vec::new();
-        for (&topic, partitions) in &self.assignment {
-            for (index, &initial) in (0..).zip(partitions).filter(|(_, it)| it[0] == DRAINED) {
-                targets.push((TopicPartition::new(topic, index), direction.order(initial)));
-            }
-        }
+        let target = |index| (TopicPartition::new(TOPIC, index), direction.order(index));
+        let targets = Vec::from_iter((0..self.partitions.into()).map(target));
         self.runtime.block_on(reassign(&self.admin()?, &targets))?;
-        self.wait_for_partitions("the new replica order", |topic, it| {
-            let initial = self.assignment[topic][it.partition_index as usize];
-            it.replica_nodes[..] == direction.order(initial).map(|id| id as i32)
+        self.wait_for_partitions("the new replica order", |it| {
+            it.replica_nodes[..] == direction.order(it.partition_index).map(|id| id as i32)
         })
     }
 
     pub(super) fn wait_for_preferred_leaders(&self) -> Result<()> {
-        self.wait_for_partitions("preferred leaders and full ISRs", |_, it| {
+        self.wait_for_partitions("preferred leaders and full ISRs", |it| {
             it.isr_nodes.len() == BROKERS.len() && it.leader_id == it.replica_nodes[0]
         })
+    }
+
+    /// Counts the partitions that [`PREFERRED`] leads, in the metadata of one broker.
+    pub(super) fn leader_count(&self, observer: u32) -> Result<usize> {
+        let read = async { metadata(&connect(&self.nodes.broker(observer)).await?).await };
+        let metadata = self.runtime.block_on(read)?;
+        Ok(count(&metadata, |it| it.leader_id == PREFERRED as i32))
+    }
+
+    pub(super) fn wait_for_leader_count(&self, holds: impl Fn(usize) -> bool) -> Result<()> {
+        let check = || self.leader_count(BROKERS[0]).is_ok_and(&holds);
+        Ok(POLL.until_blocking("leaders to move", check)?)
+    }
+
+    /// Waits for the leaders to return, and counts those that do not.
+    pub(super) fn count_skipped(&self) -> Result<usize> {
+        let skipped = || Ok(usize::from(self.partitions) - self.leader_count(PREFERRED)?);
+        let poll = Poll::within(SKIP_TIMEOUT).every(POLL_INTERVAL);
+        match poll.until_blocking("leaders to return", || matches!(skipped(), Ok(0))) {
+            Ok(()) => Ok(0),
+            Err(_) => skipped(),
+        }
+    }
+
+    /// Restarts the controller with or without its automatic rebalancer, which would race with the
+    /// other methods. The interval lets the brokers reconnect before the first election.
+    pub(super) fn set_rebalancing(&self, enabled: bool) {
+        let set = |key, value: &str| self.nodes.set_property(CONTROLLER, key, value);
+        set("auto.leader.rebalance.enable", &enabled.to_string());
+        set("leader.imbalance.check.interval.seconds", "4");
+        self.nodes.stop(CONTROLLER);
+        self.nodes.restart(CONTROLLER);
     }
 
     fn admin(&self) -> Result<Admin> {
@@ -117,19 +131,8 @@ impl Cluster {
         Ok(self.runtime.block_on(Admin::connect(config))?)
     }
 
-    fn wait_for_partitions(
-        &self,
-        what: &str,
-        holds: impl Fn(&str, &Partition) -> bool,
-    ) -> Result<()> {
-        self.wait_for(what, |metadata| {
-            self.assignment.iter().all(|(&name, expected)| {
-                let topics = metadata.topics.iter();
-                let topic = topics.filter(|it| it.name.as_deref() == Some(name));
-                let partitions = topic.flat_map(|it| &it.partitions);
-                partitions.filter(|it| holds(name, it)).count() == expected.len()
-            })
-        })
+    fn wait_for_partitions(&self, what: &str, holds: impl Fn(&Partition) -> bool) -> Result<()> {
+        self.wait_for(what, |it| count(it, &holds) == usize::from(self.partitions))
     }
 
     /// Waits until the metadata of every broker satisfies a condition.
@@ -138,4 +141,12 @@ impl Cluster {
             .block_on(wait_for_metadata(&self.nodes, POLL, what, holds))
             .map_err(|error| format!("{error}\n{}", self.nodes.tails()).into())
     }
+}
+
+/// Counts the partitions of [`TOPIC`] that satisfy a condition.
+fn count(metadata: &MetadataResponse, holds: impl Fn(&Partition) -> bool) -> usize {
+    let topics = metadata.topics.iter();
+    let topic = topics.filter(|it| it.name.as_deref() == Some(TOPIC));
+    let partitions = topic.flat_map(|it| &it.partitions);
+    partitions.filter(|it| holds(it)).count()
 }

@@ -1,4 +1,4 @@
-//! The clients' sends, transactions and offset commits. Times are milliseconds since the epoch.
+//! The clients' sends and transactions. Times are milliseconds since the epoch.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
@@ -9,8 +9,11 @@ use crate::events::{Event, Kind};
 pub(super) const JAVA: usize = 0;
 pub(super) const LIBRDKAFKA: usize = 1;
 pub(super) const TRANSACTIONS: usize = 2;
-pub(super) const COMMITS: usize = 3;
-const ACKS_ONE: usize = 4;
+pub(super) const ACKS_ONE: usize = 3;
+pub(super) const CLIENT_NAMES: [&str; 4] = ["java", "librdkafka", "transactional", "acks=1"];
+
+/// A send that takes longer than this is slow.
+pub(super) const SLOW_MS: i64 = 500;
 
 /// The send time, client and partition, which identify an operation.
 type Key = (i64, usize, usize);
@@ -18,10 +21,11 @@ type Key = (i64, usize, usize);
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pending: BTreeSet<Key>,
-    completed: Vec<Event>,
+    /// Each client's operations, in the order of their completion.
+    completed: [Vec<Event>; CLIENT_NAMES.len()],
     read: HashSet<Key>,
-    /// The send time of each client's newest operation.
-    newest_sent: [i64; ACKS_ONE + 1],
+    /// The send time of the default Java producer's newest record.
+    newest_sent: i64,
     /// The send time of the newest record that was read from each partition.
     newest_read: Vec<i64>,
 }
@@ -38,11 +42,13 @@ impl Ledger {
         match event.kind {
             Kind::Sent => {
                 self.pending.insert(key(&event));
-                self.newest_sent[event.client] = event.sent;
+                if event.client == JAVA {
+                    self.newest_sent = event.sent;
+                }
             }
             Kind::Acknowledged | Kind::Failed => {
                 self.pending.remove(&key(&event));
-                self.completed.push(event);
+                self.completed[event.client].push(event);
             }
             Kind::Read => {
                 self.read.insert(key(&event));
@@ -52,14 +58,23 @@ impl Ledger {
         }
     }
 
-    /// Whether an operation from before `mark` awaits its response.
-    pub(super) fn is_pending(&self, mark: i64) -> bool {
-        self.pending.first().is_some_and(|it| it.0 < mark)
+    /// Whether a client has completed any operation.
+    pub(super) fn has_client(&self, client: usize) -> bool {
+        !self.completed[client].is_empty()
     }
 
-    /// Whether every client has reported and completed all of its operations from before `mark`.
+    pub(super) fn read_count(&self) -> usize {
+        self.read.len()
+    }
+
+    /// Whether all operations from before `mark` have been reported and completed.
     pub(super) fn is_complete(&self, mark: i64) -> bool {
-        !self.is_pending(mark) && self.newest_sent.iter().all(|&it| it >= mark)
+        self.newest_sent >= mark && self.pending.first().is_none_or(|it| it.0 >= mark)
+    }
+
+    /// Whether a window is complete, and the default Java producer had no slow send in it.
+    pub(super) fn is_calm(&self, window: Range<i64>) -> bool {
+        self.is_complete(window.end) && self.sends(JAVA, window).all(|it| it.latency() <= SLOW_MS)
     }
 
     /// Whether each acknowledged record from before `mark` was read, or is lost for certain: the
@@ -71,29 +86,21 @@ impl Ledger {
                 .all(|it| self.newest_read[it.partition] > it.time)
     }
 
-    /// Returns the latencies of the operations that a client started in a window.
-    pub(super) fn latencies(&self, client: usize, window: Range<i64>) -> impl Iterator<Item = i64> {
-        let is_included = move |it: &&Event| it.client == client && window.contains(&it.sent);
-        self.completed
+    /// Returns the completed operations that a client started in a window.
+    pub(super) fn sends(&self, client: usize, window: Range<i64>) -> impl Iterator<Item = Event> {
+        let all = &self.completed[client];
+        let recent = &all[all.partition_point(|it| it.time < window.start)..];
+        recent
             .iter()
-            .filter(is_included)
-            .map(|it| it.time - it.sent)
+            .copied()
+            .filter(move |it| window.contains(&it.sent))
     }
 
-    /// Returns the longest latency of a client's operations that overlap a window.
-    pub(super) fn longest(&self, client: usize, window: Range<i64>) -> i64 {
-        let own = self.completed.iter().filter(|it| it.client == client);
-        let overlapping = own.filter(|it| it.time >= window.start && it.sent < window.end);
-        overlapping.map(|it| it.time - it.sent).fold(0, i64::max)
-    }
-
-    /// Removes the operations from before `mark`, and returns the number of lost `acks=1` records,
-    /// acknowledged or not. Any other lost or failed record is an error.
-    pub(super) fn audit(&mut self, mark: i64) -> Result<usize, String> {
-        let failed = self
-            .completed
-            .iter()
-            .filter(|it| it.sent < mark && it.kind == Kind::Failed);
+    /// Returns the send times of the lost `acks=1` records from before `mark`, acknowledged or not.
+    /// Any other lost or failed record is an error.
+    pub(super) fn audit(&self, mark: i64) -> Result<Vec<i64>, String> {
+        let completed = self.completed.iter().flatten();
+        let failed = completed.filter(|it| it.sent < mark && it.kind == Kind::Failed);
         let (acks_one, acks_all): (Vec<&Event>, _) = self
             .unread(mark)
             .chain(failed)
@@ -104,17 +111,13 @@ impl Ledger {
                 "{count} acks=all records were lost or failed, such as {first:?}"
             ));
         }
-        let lost = acks_one.len();
-        self.completed.retain(|it| it.sent >= mark);
-        self.read.retain(|it| it.0 >= mark);
-        Ok(lost)
+        Ok(acks_one.iter().map(|it| it.sent).collect())
     }
 
-    /// Returns the acknowledged records from before `mark` that were not read, newest first.
+    /// Returns the acknowledged records from before `mark` that were not read.
     fn unread(&self, mark: i64) -> impl Iterator<Item = &Event> {
-        self.completed.iter().rev().filter(move |it| {
-            let is_record = it.kind == Kind::Acknowledged && it.client != COMMITS;
-            is_record && it.sent < mark && !self.read.contains(&key(it))
+        self.completed.iter().flatten().rev().filter(move |it| {
+            it.kind == Kind::Acknowledged && it.sent < mark && !self.read.contains(&key(it))
         })
     }
 }
@@ -160,17 +163,21 @@ mod tests {
     fn only_acks_one_records_may_be_lost() {
         for kind in [Kind::Acknowledged, Kind::Failed] {
             let audit = |client| ledger(client, &[(kind, 100, 200)]).audit(MARK).ok();
-            assert_eq!(audit(ACKS_ONE), Some(1));
-            assert_eq!([JAVA, LIBRDKAFKA, TRANSACTIONS].map(audit), [None; 3]);
+            assert_eq!(audit(ACKS_ONE), Some(vec![100]));
+            assert_eq!(
+                [JAVA, LIBRDKAFKA, TRANSACTIONS].map(audit),
+                [None, None, None]
+            );
         }
         let events = [(Kind::Read, 100, 150), (Kind::Acknowledged, 100, 200)];
-        assert_eq!(ledger(JAVA, &events).audit(MARK), Ok(0));
+        assert_eq!(ledger(JAVA, &events).audit(MARK), Ok(vec![]));
     }
 
     #[test]
-    fn earlier_send_counts_only_for_the_maximum() {
-        let events = [99, 100, 200].map(|sent| (Kind::Acknowledged, sent, 900));
-        assert!(ledger(JAVA, &events).latencies(JAVA, 100..200).eq([800]));
-        assert_eq!(ledger(JAVA, &events).longest(JAVA, 100..200), 801);
+    fn slow_or_pending_send_is_not_calm() {
+        let is_calm = |event| ledger(JAVA, &[event]).is_calm(100..MARK);
+        assert!(is_calm((Kind::Acknowledged, 100, 600)));
+        assert!(!is_calm((Kind::Acknowledged, 100, 601)));
+        assert!(!is_calm((Kind::Sent, 50, 50)));
     }
 }

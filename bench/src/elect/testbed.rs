@@ -1,185 +1,178 @@
 //! Takes samples on three Apache Kafka brokers under load.
 
-use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
-use std::io::{self, Seek, SeekFrom};
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use klamm_harness::{Program, Spec};
-
-use super::Options;
-use super::clients::{Clients, PERIOD_MS, TOPIC};
-use super::cluster::{BALANCED, BROKERS, Cluster, Direction};
-use super::figures::{Figure, Figures, TOLERATED_MS};
-use super::ledger::{COMMITS, JAVA, LIBRDKAFKA, TRANSACTIONS};
-use super::method::Method;
+use super::clients::{BACKGROUND_TOPIC, Clients};
+use super::cluster::{BROKERS, Cluster, Direction};
+use super::figures::{Figure, Sample, TOLERATED_MS};
+use super::ledger::{ACKS_ONE, CLIENT_NAMES};
+use super::logs::{Logs, count_backoffs};
+use super::method::{Method, elect};
+use super::roll::{self, Phase};
+use super::setup::Setup;
 use crate::Result;
 use crate::events::now_ms;
+use crate::process::{apache_tool, klamm_tool};
 use crate::usage::MachineTicks;
 
-/// Apache Kafka's defaults where [`Spec`] lowers them, and the usual min ISR. One partition for
-/// each internal topic puts both coordinators on the broker whose leaders move.
-const PROPERTIES: [(&str, &str); 6] = [
-    ("num.io.threads", "8"),
-    ("num.network.threads", "3"),
-    ("background.threads", "10"),
-    ("min.insync.replicas", "2"),
-    ("offsets.topic.num.partitions", "1"),
-    ("transaction.state.log.num.partitions", "1"),
-];
-/// The sizes avoid full collections, whose pauses would count as stalls.
-const JVM_OPTIONS: [&str; 4] = [
-    "-Xms512m",
-    "-Xmn64m",
-    "-XX:MetaspaceSize=128m",
-    "-Dklamm.fetcher.log.level=DEBUG",
-];
-/// What a follower logs before a partition's name on UNKNOWN_LEADER_EPOCH and on
-/// NOT_LEADER_OR_FOLLOWER.
-const BACKOFF_MESSAGES: [&str; 2] = [
-    "has a smaller leader epoch for partition ",
-    "is not the leader for partition ",
-];
-/// Clients have recovered if no operation has been pending for this long.
-const STALL_MS: i64 = 750;
-/// The minimum observation after the last election, since brokers report it before they apply it.
-const TAIL_MS: i64 = 3_000;
-/// Long enough for Apache Kafka's tool to start, and for the stall that it causes.
-const MIN_WINDOW_MS: i64 = 8_000;
+const WARM_UP_ROUNDS: usize = 2;
+/// A sample includes the sends that may be in flight when its command starts.
+const LEAD_IN_MS: i64 = 200;
+const IDLE: Duration = Duration::from_secs(5);
 
 pub(super) struct Testbed {
-    clients: Clients,
-    cluster: Cluster,
+    pub(super) clients: Clients,
+    pub(super) cluster: Cluster,
+    pub(super) setup: Setup,
 }
 
 impl Testbed {
-    /// Starts the nodes and the clients. Only klamm's controller rebalances automatically.
-    pub(super) fn start(options: &Options, controller: Program) -> Result<Self> {
-        let mut spec = Spec::separate(1, 3).heap_mib(768).jvm_options(&JVM_OPTIONS);
-        for (key, value) in PROPERTIES {
-            spec = spec.property(key, value);
-        }
-        if controller.is_klamm() {
-            spec = spec.property("auto.leader.rebalance.enable", "true");
-            spec = spec.property("leader.imbalance.check.interval.seconds", "3");
-        }
-        if !options.real_disk {
-            spec = spec.stallable_fsyncs();
-        }
-        let topics = [
-            (TOPIC, options.partitions),
-            ("__consumer_offsets", 1),
-            ("__transaction_state", 1),
-        ];
-        let cluster = Cluster::start(spec.controllers(controller), &topics, &BALANCED)?;
-        let interval = options.record_interval.get().into();
-        let mut clients = Clients::start(&cluster.nodes, options.partitions.into(), interval)?;
-        clients.wait_for("the clients to start", |it| {
-            it.is_complete(now_ms() - STALL_MS)
-        })?;
-        if !options.real_disk {
-            for id in BROKERS {
-                cluster
-                    .nodes
-                    .slow_disk(id, Duration::from_millis(options.fsync_ms));
-            }
-        }
-        Ok(Self { clients, cluster })
+    pub(super) fn start(setup: Setup, java_only: bool) -> Result<Self> {
+        let fixed_topics = [BACKGROUND_TOPIC, "__transaction_state"];
+        let cluster = Cluster::start(setup.spec(), setup.size.leaders(), &fixed_topics)?;
+        let mut clients = Clients::start(&cluster.nodes, setup.size, java_only)?;
+        clients.recover()?;
+        Ok(Self {
+            clients,
+            cluster,
+            setup,
+        })
     }
 
     /// Lets the JVMs compile their code for leader changes.
     pub(super) fn warm_up(&mut self) -> Result<()> {
-        for direction in Direction::BOTH {
-            self.measure(Method::Unpaced, direction, &mut Some(TAIL_MS))?;
+        for _ in 0..WARM_UP_ROUNDS {
+            self.move_leaders_away()?;
+            self.elect_preferred_leaders()?;
+            self.clients.recover()?;
         }
         Ok(())
     }
 
-    /// Runs a method, and observes the clients until they have recovered and the window has ended.
-    ///
-    /// Delays are summed over exactly `window_ms`, so that background delays weigh the same for
-    /// each method. If there is no window yet, this sample sets one that covers its whole stall.
-    pub(super) fn measure(
-        &mut self,
-        method: Method,
-        direction: Direction,
-        window_ms: &mut Option<i64>,
-    ) -> Result<Figures> {
-        method.prepare(&self.cluster, direction)?;
-        // Lets the brokers apply the replica order, and varies the start relative to the bursts.
-        self.recover(now_ms() + fastrand::usize(PERIOD_MS..2 * PERIOD_MS) as i64)?;
-        let logs = self.open_logs()?;
+    /// Runs a method, and observes the clients until they have recovered.
+    pub(super) fn measure(&mut self, method: Method, keep: Option<&Path>) -> Result<Sample> {
+        if method.is_election() {
+            self.move_leaders_away()?;
+        }
+        self.delay_fsyncs(self.setup.size.fsync_delay());
+        let (logs, mut phases) = (Logs::from_now(&self.cluster.nodes)?, Vec::new());
         let (start, ticks) = (now_ms(), MachineTicks::read()?);
-        let command = method.run(&self.cluster, direction)?;
-        self.cluster.wait_for_preferred_leaders()?;
-        let elected = now_ms();
-        self.recover((elected + TAIL_MS).max(start + window_ms.unwrap_or(MIN_WINDOW_MS)))?;
-        let (end, cpu) = (now_ms(), MachineTicks::read()?.percent_busy_since(ticks));
-        let window = *window_ms.get_or_insert(end - start);
-        self.clients
-            .wait_for("the records to be read", |it| it.is_auditable(end))?;
-
-        let ledger = &self.clients.ledger;
-        let sends = [JAVA, LIBRDKAFKA].map(|it| ledger.latencies(it, start..start + window));
-        let delays = sends
-            .into_iter()
-            .flatten()
-            .map(|it| (it - TOLERATED_MS).max(0));
-        let mut figures = BTreeMap::from([
-            (Figure::Delay, delays.sum::<i64>() as f64),
-            (Figure::Window, window as f64),
-            (Figure::Backoffs, count_backoffs(logs)? as f64),
+        let costs = self.run(method, &mut phases);
+        let skipped = self.cluster.count_skipped()?;
+        let costs = match costs {
+            // A paced election fails if it skips a partition, which is a result.
+            Err(_) if method == Method::Paced && skipped > 0 => Vec::new(),
+            costs => costs?,
+        };
+        let window = start - LEAD_IN_MS..self.clients.recover()?;
+        let (cpu, logs) = (
+            MachineTicks::read()?.percent_busy_since(ticks),
+            logs.read()?,
+        );
+        if method == Method::Rebalancer {
+            self.cluster.set_rebalancing(false);
+        }
+        if let Some(dir) = keep {
+            self.save(dir, start, window.clone(), &logs)?;
+        }
+        let mut sample = Sample::new(method, &self.clients.ledger(), start, window, &phases);
+        sample.figures.extend(costs);
+        sample.figures.extend([
+            (Figure::Backoffs, count_backoffs(&logs.concat()) as f64),
+            (Figure::Skipped, skipped as f64),
             (Figure::MachineCpu, cpu),
         ]);
-        for (figure, client) in [
-            (Figure::JavaSend, JAVA),
-            (Figure::LibrdkafkaSend, LIBRDKAFKA),
-            (Figure::Transaction, TRANSACTIONS),
-            (Figure::Commit, COMMITS),
-        ] {
-            figures.insert(figure, ledger.longest(client, start..end) as f64);
-        }
-        if let Some(command) = command {
-            figures.insert(Figure::Time, command.milliseconds);
-            figures.insert(Figure::Memory, command.mebibytes);
-        } else if method == Method::Rebalancer {
-            figures.insert(Figure::Time, (elected - start) as f64);
-        }
-        let lost = self.clients.ledger.audit(end);
-        let lost = lost.map_err(|error| self.clients.with_logs(&format!("{method}: {error}")))?;
-        figures.insert(Figure::Lost, lost as f64);
-        Ok(Figures(figures))
+        Ok(sample)
     }
 
-    /// Waits until `earliest`, and then until no client is stalled.
-    fn recover(&mut self, earliest: i64) -> Result<()> {
-        sleep(Duration::from_millis((earliest - now_ms()).max(0) as u64));
-        let what = "the clients to keep up; on a saturated machine, raise --record-interval";
-        self.clients
-            .wait_for(what, |it| !it.is_pending(now_ms() - STALL_MS))
+    /// Adds the lost `acks=1` records to each sample, and returns the number of records read.
+    pub(super) fn audit(&mut self, samples: &mut [Sample]) -> Result<usize> {
+        let lost = self.clients.audit()?;
+        let ledger = self.clients.ledger();
+        if ledger.has_client(ACKS_ONE) {
+            for sample in samples {
+                let own = lost.iter().filter(|it| sample.window.contains(it));
+                sample.figures.insert(Figure::Lost, own.count() as f64);
+            }
+        }
+        Ok(ledger.read_count())
     }
 
-    /// Opens each broker's log at its end.
-    fn open_logs(&self) -> io::Result<Vec<File>> {
-        let open = |id| {
-            let mut log = File::open(self.cluster.nodes.config_file(id).with_extension("log"))?;
-            log.seek(SeekFrom::End(0))?;
-            Ok(log)
+    /// Moves the leaders, and returns the costs of the command.
+    fn run(
+        &mut self,
+        method: Method,
+        phases: &mut Vec<(Phase, i64)>,
+    ) -> Result<Vec<(Figure, f64)>> {
+        let (cluster, nodes) = (&self.cluster, &self.cluster.nodes);
+        let mut roll = |flags| roll::run(cluster, &mut self.clients, flags, phases);
+        let command = match method {
+            Method::Paced => elect(nodes, &klamm_tool("elect"), &["--pace"])?,
+            Method::Unpaced => elect(nodes, &klamm_tool("elect"), &[])?,
+            Method::Apache => elect(nodes, &apache_tool(), &[])?,
+            Method::DrainedRoll => roll(&["--drain"])?,
+            Method::PacedRoll => roll(&[])?,
+            Method::UnpacedRoll => roll(&["--no-pace"])?,
+            Method::Rebalancer => {
+                cluster.set_rebalancing(true);
+                cluster.wait_for_leader_count(|it| it > 0)?;
+                let first_election = now_ms();
+                cluster.wait_for_preferred_leaders()?;
+                return Ok(vec![(Figure::Time, (now_ms() - first_election) as f64)]);
+            }
+            Method::Idle => {
+                sleep(IDLE);
+                return Ok(Vec::new());
+            }
         };
-        BROKERS.into_iter().map(open).collect()
+        Ok(vec![
+            (Figure::Time, command.milliseconds),
+            (Figure::Memory, command.mebibytes),
+        ])
     }
-}
 
-/// Counts the partitions for which any follower has logged a backoff.
-fn count_backoffs(logs: Vec<File>) -> io::Result<usize> {
-    let text: String = logs
-        .into_iter()
-        .map(io::read_to_string)
-        .collect::<io::Result<_>>()?;
-    let tails = BACKOFF_MESSAGES
-        .iter()
-        .flat_map(|it| text.split(it).skip(1));
-    let partitions = tails.filter_map(|it| it.split([' ', ',']).next());
-    Ok(partitions.collect::<HashSet<_>>().len())
+    /// Leaves every partition in need of an election. To save time, fsyncs are not delayed.
+    fn move_leaders_away(&mut self) -> Result<()> {
+        self.delay_fsyncs(Duration::ZERO);
+        self.cluster.reorder(Direction::Away)?;
+        self.elect_preferred_leaders()?;
+        self.cluster.reorder(Direction::Back)?;
+        self.clients.recover().map(drop)
+    }
+
+    fn elect_preferred_leaders(&self) -> Result<()> {
+        elect(&self.cluster.nodes, &klamm_tool("elect"), &[])?;
+        self.cluster.wait_for_preferred_leaders()
+    }
+
+    fn delay_fsyncs(&self, delay: Duration) {
+        if !self.setup.real_disk {
+            for id in BROKERS {
+                self.cluster.nodes.slow_disk(id, delay);
+            }
+        }
+    }
+
+    /// Writes the brokers' logs, and the delayed sends with their offsets from `start`.
+    fn save(&self, dir: &Path, start: i64, window: Range<i64>, logs: &[String]) -> Result<()> {
+        fs::create_dir_all(dir)?;
+        for (id, text) in BROKERS.iter().zip(logs) {
+            fs::write(dir.join(format!("broker-{id}.log")), text)?;
+        }
+        let ledger = self.clients.ledger();
+        let sends = (0..CLIENT_NAMES.len()).flat_map(|it| ledger.sends(it, window.clone()));
+        let mut delayed = Vec::from_iter(sends.filter(|it| it.latency() > TOLERATED_MS));
+        delayed.sort_by_key(|it| it.sent);
+        let mut text = "unix_ms\toffset_ms\tlatency_ms\tclient\tpartition\n".to_owned();
+        for send in delayed {
+            let (sent, offset, latency) = (send.sent, send.sent - start, send.latency());
+            let (client, partition) = (CLIENT_NAMES[send.client], send.partition);
+            text += &format!("{sent}\t{offset}\t{latency}\t{client}\t{partition}\n");
+        }
+        Ok(fs::write(dir.join("sends.tsv"), text)?)
+    }
 }

@@ -8,12 +8,10 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.Consumer;
-import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
-import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -28,11 +26,12 @@ import org.apache.kafka.common.serialization.StringSerializer;
 public final class ElectionClients {
     private static final int PRODUCER = 0;
     private static final int TRANSACTIONS = 2;
-    private static final int COMMITS = 3;
-    private static final int ACKS_ONE = 4;
-    private static final int ACKS_ONE_BURST = 15;
-    private static final int BROKERS = 3;
-    /** The pause between two transactions, and between two offset commits. */
+    private static final int ACKS_ONE = 3;
+    private static final int ACKS_ONE_RATE = 50;
+    private static final int RECORDS_PER_TRANSACTION = 3;
+    private static final int RECORD_BYTES = 100;
+    private static final long PERIOD_MS = 100;
+    /** The pause between two transactions. */
     private static final long PAUSE_MS = 1000;
     private static final long FLUSH_MS = 100;
 
@@ -40,7 +39,6 @@ public final class ElectionClients {
     private final String bootstrap;
     private final String topic;
     private final int partitions;
-    private final long periodMs;
 
     private interface Loop {
         void run() throws InterruptedException;
@@ -50,17 +48,24 @@ public final class ElectionClients {
         bootstrap = args[0];
         topic = args[1];
         partitions = Integer.parseInt(args[2]);
-        periodMs = Long.parseLong(args[3]);
     }
 
     public static void main(String[] args) throws IOException {
         ElectionClients clients = new ElectionClients(args);
-        start(() -> clients.produce(PRODUCER, Integer.parseInt(args[4]), Map.of()));
-        start(() -> clients.produce(ACKS_ONE, ACKS_ONE_BURST, Map.of("acks", "1")));
-        start(clients::runTransactions);
-        start(clients::commitOffsets);
-        start(clients::consume);
+        int rate = Integer.parseInt(args[3]);
+        for (String id : List.of(args).subList(4, args.length)) {
+            start(switch (Integer.parseInt(id)) {
+                case PRODUCER -> () -> clients.produce(PRODUCER, rate, Map.of());
+                case ACKS_ONE ->
+                    () -> clients.produce(ACKS_ONE, ACKS_ONE_RATE, Map.of("acks", "1"));
+                case TRANSACTIONS -> clients::runTransactions;
+                default -> throw new IllegalArgumentException("unknown client id " + id);
+            });
+        }
         start(clients::flushReports);
+        if (System.in.read() >= 0) {
+            start(clients::consume);
+        }
         // The input closes when the parent process exits.
         System.in.transferTo(OutputStream.nullOutputStream());
         System.exit(0);
@@ -77,14 +82,15 @@ public final class ElectionClients {
         }).start();
     }
 
-    private void produce(int id, int burst, Map<String, Object> settings)
+    private void produce(int id, int rate, Map<String, Object> settings)
         throws InterruptedException {
         Producer<String, String> producer = newProducer(settings);
+        producer.partitionsFor(topic);
         long count = 0;
-        for (long period = System.currentTimeMillis() / periodMs + 1; ; period++) {
-            long scheduled = period * periodMs;
+        for (long period = System.currentTimeMillis() / PERIOD_MS + 1; ; period++) {
+            long scheduled = period * PERIOD_MS;
             Thread.sleep(Math.max(0, scheduled - System.currentTimeMillis()));
-            for (int index = 0; index < burst; index++) {
+            for (int index = 0; index < rate * PERIOD_MS / 1000; index++) {
                 int partition = (int) (count++ % partitions);
                 report("sent", id, partition, scheduled);
                 producer.send(newRecord(id, partition, scheduled), (metadata, error) -> {
@@ -100,50 +106,36 @@ public final class ElectionClients {
     private void runTransactions() throws InterruptedException {
         Producer<String, String> producer = newProducer(Map.of("transactional.id", "bench"));
         producer.initTransactions();
-        while (true) {
+        for (int first = 0; ; first += RECORDS_PER_TRANSACTION) {
+            int[] written = IntStream.range(first, first + RECORDS_PER_TRANSACTION)
+                .map(index -> index % partitions)
+                .toArray();
             long start = System.currentTimeMillis();
             producer.beginTransaction();
-            for (int partition = 0; partition < BROKERS; partition++) {
+            for (int partition : written) {
                 report("sent", TRANSACTIONS, partition, start);
                 producer.send(newRecord(TRANSACTIONS, partition, start));
             }
             producer.commitTransaction();
-            for (int partition = 0; partition < BROKERS; partition++) {
+            for (int partition : written) {
                 report("acknowledged", TRANSACTIONS, partition, start);
             }
             Thread.sleep(PAUSE_MS);
         }
     }
 
-    private void commitOffsets() throws InterruptedException {
-        Consumer<String, String> consumer = newConsumer(Map.of("group.id", "commits"));
-        TopicPartition partition = new TopicPartition(topic, 0);
-        consumer.assign(List.of(partition));
-        for (long offset = 0; ; offset++) {
-            long start = System.currentTimeMillis();
-            report("sent", COMMITS, 0, start);
-            consumer.commitSync(Map.of(partition, new OffsetAndMetadata(offset)));
-            report("acknowledged", COMMITS, 0, start);
-            Thread.sleep(PAUSE_MS);
-        }
-    }
-
-    private void consume() throws InterruptedException {
+    private void consume() {
         Consumer<String, String> consumer = newConsumer(Map.of(
-            "group.id", "audit",
             "auto.offset.reset", "earliest",
             "isolation.level", "read_committed"));
-        consumer.subscribe(List.of(topic));
+        consumer.assign(IntStream.range(0, partitions)
+            .mapToObj(partition -> new TopicPartition(topic, partition))
+            .toList());
         while (true) {
-            ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(periodMs));
-            for (ConsumerRecord<String, String> record : records) {
-                String[] words = record.value().split(" ");
+            for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofSeconds(1))) {
+                String[] words = record.value().split(" ", 3);
                 int id = Integer.parseInt(words[0]);
                 report("read", id, record.partition(), Long.parseLong(words[1]));
-            }
-            // Each fetch costs the broker a pass over all of its partitions.
-            if (records.count() < ConsumerConfig.DEFAULT_MAX_POLL_RECORDS) {
-                Thread.sleep(periodMs / 2);
             }
         }
     }
@@ -161,7 +153,9 @@ public final class ElectionClients {
     }
 
     private ProducerRecord<String, String> newRecord(int id, int partition, long sent) {
-        return new ProducerRecord<>(topic, partition, null, id + " " + sent);
+        String value = id + " " + sent;
+        String padding = " ".repeat(RECORD_BYTES - value.length());
+        return new ProducerRecord<>(topic, partition, null, value + padding);
     }
 
     private Producer<String, String> newProducer(Map<String, Object> settings) {

@@ -1,0 +1,107 @@
+//! The loads, and the configuration of the nodes.
+
+use std::fmt;
+use std::time::Duration;
+
+use klamm_harness::Spec;
+
+/// Apache Kafka's defaults where [`Spec`] lowers them, the usual min ISR, and a single transaction
+/// coordinator.
+const PROPERTIES: [(&str, &str); 5] = [
+    ("num.io.threads", "8"),
+    ("num.network.threads", "3"),
+    ("background.threads", "10"),
+    ("min.insync.replicas", "2"),
+    ("transaction.state.log.num.partitions", "1"),
+];
+/// The sizes avoid full collections, whose pauses would count as stalls.
+const JVM_OPTIONS: [&str; 4] = [
+    "-Xms512m",
+    "-Xmn64m",
+    "-XX:MetaspaceSize=128m",
+    "-Dklamm.fetcher.log.level=DEBUG",
+];
+
+/// The parameters of one cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) size: Size,
+    pub(super) backoff: Backoff,
+    pub(super) real_disk: bool,
+    pub(super) klamm_controller: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Size {
+    /// 100 leaders, 500 records/s, 2 ms per fsync
+    Small,
+    /// 400 leaders, 800 records/s, 5 ms per fsync
+    Large,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Backoff {
+    #[value(name = "1000")]
+    Default,
+    #[value(name = "50")]
+    Short,
+}
+
+impl Setup {
+    pub(super) fn spec(self) -> Spec {
+        let mut spec = Spec::separate(1, 3).heap_mib(768).jvm_options(&JVM_OPTIONS);
+        for (key, value) in PROPERTIES {
+            spec = spec.property(key, value);
+        }
+        if self.backoff != Backoff::Default {
+            spec = spec.property("replica.fetch.backoff.ms", &self.backoff.ms().to_string());
+        }
+        if self.klamm_controller {
+            spec = spec.controllers(crate::klamm());
+        }
+        if !self.real_disk {
+            spec = spec.stallable_fsyncs();
+        }
+        spec
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (leaders, backoff) = (self.size.leaders(), self.backoff.ms());
+        let disk = if self.real_disk { ", real disk" } else { "" };
+        write!(f, "{leaders} leaders, {backoff} ms backoff{disk}")
+    }
+}
+
+impl Size {
+    pub(super) fn leaders(self) -> u16 {
+        match self {
+            Self::Small => 100,
+            Self::Large => 400,
+        }
+    }
+
+    pub(super) fn records_per_second(self) -> u16 {
+        match self {
+            Self::Small => 500,
+            Self::Large => 800,
+        }
+    }
+
+    pub(super) fn fsync_delay(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Small => 2,
+            Self::Large => 5,
+        })
+    }
+}
+
+impl Backoff {
+    pub(super) fn ms(self) -> u16 {
+        match self {
+            Self::Default => 1_000,
+            Self::Short => 50,
+        }
+    }
+}
