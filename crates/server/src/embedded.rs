@@ -129,6 +129,8 @@ pub struct EmbeddedCluster {
     warnings: Warnings,
     has_kafka_failover: bool,
     has_startup_errors: bool,
+    /// The seed of replica placement.
+    seed: u64,
     fsync: Fsync,
     /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,
@@ -311,7 +313,7 @@ impl EmbeddedCluster {
     /// If another process has taken the port, the broker's next start reports it.
     fn reserve_broker_port(&mut self, id: BrokerId) {
         if let Some(broker) = self.brokers.get_mut(&id) {
-            broker.reservation = ports::reserve(self.hosts.bind_address(broker.port)).ok();
+            broker.reservation = ports::reserve_while_stopped(self.hosts.bind_address(broker.port));
         }
     }
 
