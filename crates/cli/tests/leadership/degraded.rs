@@ -96,6 +96,15 @@ async fn leadership_commands_do_not_elect_a_dead_broker_that_is_not_yet_fenced()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn strict_election_reports_a_faulty_preferred_leader() {
+    let mut f = Fixture::with(SKEWED, NO_FENCING).await;
+    let elect = "elect --election-type preferred --all-topic-partitions --strict";
+    f.run(elect).await;
+    f.cluster.kill_broker(BrokerId(1)).await.unwrap();
+    f.expect(elect, 1, "broker 1 is not fenced").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leadership_drain_completes_if_the_drained_broker_hangs_midway() {
     let mut f = Fixture::with(SKEWED, NO_FENCING).await;
     let child = f

@@ -257,6 +257,15 @@ async fn execute(
     if request.uses_null_list() {
         return election.run_all(planned).await;
     }
+    if request.strict && planned.is_empty() {
+        // An earlier run may have failed just after it elected these leaders.
+        let view = election.read_view().await?;
+        let mut leaders = view.cluster.leader_counts().into_iter();
+        if let Some(finding) = leaders.find_map(|(id, count)| view.fault(id).filter(|_| count > 0))
+        {
+            return Err(LeadershipError::Degraded(finding));
+        }
+    }
     let mut waves = WaveOptions::default();
     waves.batch_size = request.batch_size.unwrap_or(waves.batch_size);
     waves.pause = request.pause;

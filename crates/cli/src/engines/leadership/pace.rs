@@ -18,9 +18,11 @@ pub(crate) struct PaceArgs {
     /// Move leaders gradually, so that applications stall less.
     ///
     /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one leadership at a
-    /// time, at about 10 per second. Otherwise leaders move in a few large rounds. A broker that lags
-    /// or refuses connections is not elected. Partitions without a working leader do not wait. The
-    /// command stops if a new leader fails. --wait and --timeout do not limit the total time.
+    /// time, at about 10 per second. Otherwise leaders move in a few large rounds. Partitions
+    /// without a working leader do not wait. --wait and --timeout do not limit the total time.
+    ///
+    /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
+    /// finds that all followers do. The command stops if a new leader fails.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
 }
@@ -62,9 +64,9 @@ pub(crate) fn note_backoff(pacing: Pacing, out: &Output) {
         format!("at least one broker has replica.fetch.backoff.ms={millis}")
     };
     out.note(&format!(
-        "{finding}. Leaders therefore move in large rounds, each of which can stall writes for more \
-         than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move one at a time, \
-         and applications barely notice. See docs/guides/moving-leadership.md."
+        "{finding}. Leaders therefore move in large rounds, each of which can stall writes for \
+         more than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move one at \
+         a time, and applications barely notice. See docs/guides/moving-leadership.md."
     ));
 }
 

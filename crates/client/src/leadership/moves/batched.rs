@@ -26,9 +26,9 @@ pub struct WaveOptions {
     /// An election then has the health check even without a baseline.
     pub strict: bool,
     /// Whether to pace preferred elections, as with
-    /// [`ExecuteOptions::pace`](crate::leadership::ExecuteOptions::pace). This reads the brokers' metadata, and
-    /// never elects a faulty broker. Leaderless partitions do not wait, so neither an unclean
-    /// election nor a recovery has anything to pace.
+    /// [`ExecuteOptions::pace`](crate::leadership::ExecuteOptions::pace). This reads the brokers'
+    /// metadata, and never elects a faulty broker. Leaderless partitions do not wait, so neither an
+    /// unclean election nor a recovery has anything to pace.
     pub pace: bool,
     /// As [`ExecuteOptions::leader_wait`](crate::leadership::ExecuteOptions::leader_wait).
     pub leader_wait: Option<Duration>,

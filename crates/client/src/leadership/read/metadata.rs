@@ -13,9 +13,9 @@ use crate::{
 
 /// Reads the live brokers and `topics` with one Metadata request, which needs no permission.
 ///
-/// Unlike [`read_view`](crate::leadership::read_view), this trusts one broker, does not read reassignments, and
-/// tolerates an incomplete response: see [`Cluster::topic_errors`]. The cluster id is empty if the
-/// broker reports none.
+/// Unlike [`read_view`](super::view::read_view), this trusts one broker, does not read
+/// reassignments, and tolerates an incomplete response: see [`Cluster::topic_errors`]. The cluster
+/// id is empty if the broker reports none.
 pub async fn observe(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
     let options = DescribeTopicsOptions {
         include_internal: true,
