@@ -213,13 +213,15 @@ impl<N: FnMut(Event)> Pacer<N> {
             // If a leader needed longer, its followers probably do too.
             (false, true) => sleep(time.min(MAX_EXTRA_GAP)).await,
             (false, false) => sleep(time.clamp(UNVERIFIED_GAP, MAX_EXTRA_GAP)).await,
-            (true, false) => sleep(ROUND_TIME + 2 * backoff).await,
+            (true, false) => sleep(ROUND_TIME + 3 * backoff).await,
             // An old leader that must truncate its log backs off a second time. Clients catch up
             // only afterwards, and a retry that met the next round would wait for both.
             (true, true) => {
                 sleep(backoff).await;
                 wait_for_followers(admin, view, round).await;
-                sleep(backoff).await;
+                if self.done + round.len() < self.total {
+                    sleep(2 * backoff).await;
+                }
             }
         }
         Ok(needs_view)

@@ -39,9 +39,9 @@ impl Fixture {
 async fn largest_backoff_decides() {
     for (backoffs, first, rest) in [
         (["100"; 3], 1, 0),
-        (["50", "50", "101"], 50, 202),
-        (["50", "50", "unreadable"], 50, 2_000),
-        (["50", "3000", "unreadable"], 50, 6_000),
+        (["50", "50", "101"], 50, 303),
+        (["50", "50", "unreadable"], 50, 3_000),
+        (["50", "3000", "unreadable"], 50, 9_000),
     ] {
         for api in APIS {
             let f = Fixture::with(200, backoffs);
@@ -100,7 +100,7 @@ async fn second_backoff_extends_the_rest() {
             }
         });
         f.run(api).await.assert_complete();
-        assert_eq!(f.rounds().1.as_secs(), 4);
+        assert_eq!(f.rounds().1.as_secs(), 5);
     }
 }
 
