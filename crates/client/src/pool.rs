@@ -188,6 +188,12 @@ impl Pool {
         }
     }
 
+    /// Like [`Self::retire`], for the current connection to `server`.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn disconnect(&self, server: &ServerAddress) {
+        lock(&self.peers).remove(server);
+    }
+
     /// Records that a server responded to a request other than ApiVersions. A server that requires
     /// SASL would not do so without authentication, so later disconnects are not attributed to
     /// missing SASL settings.
@@ -195,7 +201,8 @@ impl Pool {
         self.may_need_sasl.store(false, Ordering::Relaxed);
     }
 
-    fn working(&self, server: &ServerAddress) -> Option<Arc<Peer>> {
+    /// Returns the open connection to a server, if there is one.
+    pub(crate) fn working(&self, server: &ServerAddress) -> Option<Arc<Peer>> {
         lock(&self.peers)
             .get(server)
             .filter(|peer| !peer.connection.is_closed())

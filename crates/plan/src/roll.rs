@@ -1,7 +1,9 @@
 //! The plan of a rolling restart: its nodes, how far each has got, and which ones go next.
 
+mod drain;
 mod listeners;
 mod node;
+mod repair;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::listeners::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use self::node::{RollNode, RollState};
-use crate::{BrokerStatus, Cause, Controllers, FormatError, PlanError, View};
+use crate::{BrokerStatus, Cause, Controllers, FormatError, Plan, PlanError, View};
 
 const VERSION: u32 = 1;
 
@@ -28,6 +30,9 @@ pub struct RollPlan {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
     pub listeners: ListenerBaseline,
+    /// The replica orders that the roll may have changed, and must restore.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "drain")]
+    drain: Option<Plan>,
 }
 
 impl RollPlan {
@@ -72,6 +77,8 @@ impl RollPlan {
             repeated_after_ms: 0,
             finished_at_ms: None,
             failure: None,
+            old_session: None,
+            old_addresses: BTreeSet::new(),
         }));
         nodes.sort_by_key(|node| node.id);
         Ok(Self {
@@ -79,6 +86,7 @@ impl RollPlan {
             cluster_id: view.cluster.id.clone(),
             nodes,
             listeners: stored.map(|it| it.listeners.clone()).unwrap_or_default(),
+            drain: stored.and_then(|it| it.drain.clone()),
         })
     }
 
@@ -105,7 +113,7 @@ impl RollPlan {
         times
             .map(Option::unwrap_or_default)
             .max()
-            .filter(|_| is_finished)
+            .filter(|_| is_finished && self.drain.is_none())
     }
 
     /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
@@ -134,6 +142,9 @@ impl RollPlan {
         {
             let mut problems = view.check_stop(&[node.id].into()).problems.into_iter();
             let permanent = problems.find(|(cause, _)| match cause {
+                Cause::NoQuorum if matches!(view.controllers, Controllers::Denied(_)) => {
+                    view.is_usable(node.id)
+                }
                 Cause::NoQuorum => node.is_controller && is_quorum_small,
                 cause => matches!(cause, Cause::TooFewReplicas | Cause::Unreadable),
             });
@@ -208,7 +219,7 @@ impl RollPlan {
         initial: &View,
     ) -> Option<(BrokerId, String)> {
         for node in self.nodes.iter().filter(|node| step.contains(&node.id)) {
-            if node.state == RollState::Pending && node.is_touched() {
+            if node.is_repeat_pending() {
                 continue;
             }
             let absence = node.absence(view);

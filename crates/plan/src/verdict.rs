@@ -163,7 +163,7 @@ impl View {
                 let brokers = nodes.iter().filter(|&&id| !quorum.contains(id));
                 self.cluster.require_brokers(brokers)
             }
-            Controllers::Unavailable(_) => Ok(()),
+            Controllers::Unavailable(_) | Controllers::Denied(_) => Ok(()),
         }
     }
 
@@ -281,6 +281,11 @@ impl View {
         let finding = match &self.controllers {
             Controllers::Unknown => return None,
             Controllers::Quorum(quorum) => check_majority(quorum, stopped)?,
+            Controllers::Denied(brokers) => {
+                let id = stopped.difference(brokers).next()?;
+                let detail = format!("DescribeQuorum is denied, and node {id} may be a controller");
+                Finding::general(FindingKind::NoQuorum, detail)
+            }
             Controllers::Unavailable(error) => Finding::general(
                 FindingKind::NoQuorum,
                 format!("no active controller responded: {error}"),

@@ -140,6 +140,9 @@ pub enum Controllers {
     Quorum(Quorum),
     /// No active controller responded. Holds the error.
     Unavailable(String),
+    /// The cluster denies DescribeQuorum. Holds the brokers whose `process.roles` shows that they
+    /// are not controllers, which are the only nodes that may stop.
+    Denied(BTreeSet<BrokerId>),
 }
 
 /// Evidence that a permission, a firewall or a broker's version ruled out.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use klamm_client::leadership::{LeadershipError, Roll, RollFile};
+use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, StopCause};
 use klamm_plan::{Controllers, PlanError, RollNode, RollState};
 
 use advice::{Advisor, extent};
@@ -20,7 +20,7 @@ use shell::Shell;
 
 use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
 use crate::engines::leadership::{
-    conclude, execution_problem, open_problem, save_problem, warn_if_unmatched,
+    conclude, execution_problem, note_backoff, open_problem, save_problem, warn_if_unmatched,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -64,6 +64,13 @@ async fn roll(
         show(&report.render(args.output, out.look()), out)?;
         return already_finished(path, at_ms, args.dry_run, out);
     }
+    let has_broker = roll
+        .nodes()
+        .iter()
+        .any(|it| it.is_broker && it.state != RollState::Finished);
+    if has_broker && args.options().pace {
+        note_backoff(Pacing::of(roll.view()), out);
+    }
     let steps = roll.forecast();
     let forecast = Report::new(roll.nodes(), &steps, true);
     let (false, Some(command), Some(path), Some(mut file)) =
@@ -90,26 +97,46 @@ async fn roll(
     let shell = Shell::new(args.parallel.get() == 1);
     let restart = |node: &_| shell.restart(command, node);
     let verify = |node: &_| shell.verify(args.verify.as_deref(), node);
-    let result = roll.run_verified(&mut file, restart, verify, |event| progress.update(event));
+    let result = async {
+        loop {
+            let notify = |event| progress.update(event);
+            let result = roll.run_verified(&mut file, restart, verify, notify).await;
+            let Some(StopCause::ListenerRemoved(name)) = roll.stop_cause().cloned() else {
+                break result;
+            };
+            out.warn(&format!(
+                "the restart has removed listener {name}, so its clients cannot connect"
+            ));
+            if !out.confirm("Continue without this listener?").await {
+                break result;
+            }
+            roll.allow_removal(name);
+        }
+    };
     let result = interrupt.race(result).await;
     drop(shell);
     let mut report = Report::new(roll.nodes(), &progress.steps, false);
     report.interrupted = result.is_err();
     let shown = show(&report.render(args.output, out.look()), out);
+    for name in roll.removed_listeners() {
+        out.warn(&format!("this roll has removed listener {name}"));
+    }
     let (what, repeat) = ("the roll is incomplete", "repeat this command to continue");
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
-            let problem = interrupt
-                .race(advisor.stopped(roll.nodes(), node, &cause))
-                .await;
+            let problem = interrupt.race(advisor.stopped(&roll, node, &cause)).await;
             Err(problem.unwrap_or_else(|by| Problem::interrupted(by, what).because(cause)))
         }
         Ok(Err(LeadershipError::Journal(error))) => Err(save_problem(path, &error)),
-        Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
+        Ok(Err(error)) => Err(execution_problem(
+            &format!("{what}; {}", extent(&roll)),
+            repeat,
+            error,
+        )),
         Err(by) => {
-            let problem = Problem::interrupted(by, format!("{what}; {}", extent(roll.nodes())));
-            Err(advisor.interrupted(problem, roll.nodes()))
+            let problem = Problem::interrupted(by, format!("{what}; {}", extent(&roll)));
+            Err(advisor.interrupted(problem, &roll))
         }
     };
     conclude(result, shown, out)
@@ -136,12 +163,9 @@ async fn plan<'a>(
     out: &Output,
 ) -> Result<Roll<'a>, Problem> {
     let (args, stored) = (advisor.args, file.and_then(RollFile::plan));
-    let roll = Roll::plan(
-        advisor.admin,
-        args.options(),
-        |it| args.is_checked(it),
-        stored,
-    );
+    let mut options = args.options();
+    options.keep_listeners = !options.strict && !args.yes && out.can_ask();
+    let roll = Roll::plan(advisor.admin, options, |it| args.is_checked(it), stored);
     let roll = match roll.await {
         Ok(roll) => roll,
         Err(LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. })) => {

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "tls")]
 mod changes;
+mod drains;
 mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,35 @@ impl Request {
 fn write_script(path: impl AsRef<Path>, text: &str) {
     fs::write(&path, text).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Writes to every partition of `t` until `work` has finished. Returns the failed writes too.
+async fn under_load<T>(
+    config: ClientConfig,
+    partitions: i32,
+    work: impl Future<Output = T>,
+) -> (T, Vec<String>) {
+    let producer = Producer::connect(config, Default::default()).await.unwrap();
+    let mut deliveries = Vec::new();
+    let load = async {
+        loop {
+            for index in 0..partitions {
+                let record = ProducerRecord::new("t").partition(index).value("x");
+                deliveries.push(producer.send(record).await.unwrap());
+            }
+            sleep(5 * TICK).await;
+        }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        never = load => never,
+    };
+    assert!(!deliveries.is_empty());
+    let mut failures = Vec::new();
+    for delivery in deliveries {
+        failures.extend(delivery.await.err().map(|error| error.to_string()));
+    }
+    (result, failures)
 }
 
 fn is_full() -> bool {

@@ -15,6 +15,8 @@ const MAX_BYTES: u64 = 512 << 20;
 pub struct PlanFile {
     file: LockedFile,
     plan: Option<Plan>,
+    /// The roll whose file this is. `plan` is then its drain.
+    roll: Option<RollPlan>,
 }
 
 /// The journal of a [`Recovery`](super::Recovery), locked like a [`PlanFile`]. The file exists only
@@ -49,9 +51,19 @@ pub enum PlanFileError {
 
 impl PlanFile {
     /// Locks and reads the file. If it does not exist, [`PlanFile::save`] will create it.
+    /// The file of a roll that has left a broker drained yields that drain.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
-        let (file, plan) = LockedFile::open(path.as_ref(), Plan::from_json)?;
-        Ok(Self { file, plan })
+        let (file, content) = LockedFile::open(path.as_ref(), |text| {
+            let Ok(roll) = RollPlan::from_json(text) else {
+                return Ok((Plan::from_json(text)?, None));
+            };
+            let no_drain =
+                || FormatError::Invalid("it records a roll with no drained broker".into());
+            Ok((roll.drain().ok_or_else(no_drain)?.clone(), Some(roll)))
+        })?;
+        let (plan, roll) = content.unzip();
+        let roll = roll.flatten();
+        Ok(Self { file, plan, roll })
     }
 
     /// Returns the stored plan, or `None` if the file does not exist.
@@ -64,7 +76,14 @@ impl PlanFile {
     /// If `plan` is new and replaces a stored plan, the caller must call [`Plan::supersede`] first.
     /// Otherwise the original replica orders that the stored plan recorded are lost.
     pub fn save(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
-        self.file.replace(&plan.to_json())?;
+        let text = match &mut self.roll {
+            Some(roll) => {
+                roll.set_drain(plan.clone());
+                roll.to_json()
+            }
+            None => plan.to_json(),
+        };
+        self.file.replace(&text)?;
         self.plan = Some(plan.clone());
         Ok(self.file.sync_directory()?)
     }

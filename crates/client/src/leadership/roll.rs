@@ -1,20 +1,24 @@
 //! Restarts the nodes of a cluster in steps, with a function that the caller supplies.
 //!
-//! Each step waits until its nodes can stop, saves the plan, restarts them, and awaits proof that
-//! their old processes have ended (`restart`). It then checks the new processes and returns their
-//! leadership (`finish`). A restarted node that fails later still ends the run (`monitor`).
+//! Each step waits until its nodes can stop, saves the plan, restarts them (`restart`), and awaits
+//! proof that their old processes have ended (`exit_proof`). It then checks the new processes
+//! (`finish`), tests each broker as the leader of one partition (`trial`), and returns the rest of
+//! its leadership (`leaders`). A restarted node that fails later still ends the run (`monitor`).
 
 mod event;
 mod exit_proof;
 mod finish;
+mod leaders;
 mod listeners;
 mod monitor;
 mod restart;
 mod rivals;
 mod run;
+mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
@@ -24,11 +28,11 @@ use klamm_plan::{
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
-pub use self::event::{RollEvent, RollWait, WaitReason};
+pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 use self::run::Run;
 use super::read::view::forwarder;
-use super::{Election, LeadershipError, RollFile, ViewOptions, read_view};
-use crate::{Admin, ClientError, ElectionType, ServerAddress};
+use super::{Election, LeadershipError, RollFile, ViewOptions, observe_with_elr, read_view};
+use crate::{Admin, ClientError, ElectionType, ServerAddress, TopicSelection};
 
 /// Options of [`Roll::plan`].
 #[derive(Clone, Debug)]
@@ -44,7 +48,8 @@ pub struct RollOptions {
     /// for its verification. Elections do not count towards it. The default is 30 minutes.
     pub wait: Duration,
     /// How long the cluster must be stable after a restart, after leadership has returned, and
-    /// after a failed check. The default is 10 seconds.
+    /// after a failed check. The default is 10 seconds. A shorter time also replaces the wait for
+    /// clients to forget a broker's old address, and for an idle partition's ISR to hold.
     pub settle: Duration,
     /// Whether missing evidence keeps a node from being stopped, or from finishing.
     pub strict: bool,
@@ -54,6 +59,10 @@ pub struct RollOptions {
     pub again: BTreeSet<BrokerId>,
     /// The names of the listeners whose faults and changes are accepted.
     pub excluded_listeners: BTreeSet<String>,
+    /// Whether to drain each broker before its restart, and restore it afterwards.
+    pub drain: bool,
+    /// Whether a removed listener stops the roll, until [`Roll::allow_removal`] accepts it.
+    pub keep_listeners: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
@@ -71,7 +80,20 @@ impl Default for RollOptions {
             pace: true,
             again: BTreeSet::new(),
             excluded_listeners: BTreeSet::new(),
+            drain: false,
+            keep_listeners: false,
             clock: SystemTime::now,
+        }
+    }
+}
+
+impl RollOptions {
+    /// Returns `wait`, unless the caller has chosen a settling time below the default.
+    fn shorten(&self, wait: Duration) -> Duration {
+        if self.settle < Self::default().settle {
+            self.settle
+        } else {
+            wait
         }
     }
 }
@@ -114,6 +136,9 @@ pub struct Roll<'a> {
     active_controller: Option<BrokerId>,
     /// The last known address of each node.
     addresses: BTreeMap<BrokerId, ServerAddress>,
+    /// The listeners whose removal the caller has accepted.
+    removable: BTreeSet<String>,
+    stop_cause: Option<StopCause>,
 }
 
 /// The topics that a phase of a step considers.
@@ -138,6 +163,10 @@ impl<'a> Roll<'a> {
         if let Controllers::Unavailable(error) = &view.controllers {
             return Err(LeadershipError::unreadable("the controller quorum", error));
         }
+        if options.controllers && matches!(view.controllers, Controllers::Denied(_)) {
+            let cause = "DescribeQuorum is denied, so only brokers can be restarted";
+            return Err(LeadershipError::unreadable("the controller quorum", cause));
+        }
         let mut stored = stored.cloned();
         for &id in &options.again {
             stored
@@ -157,6 +186,8 @@ impl<'a> Roll<'a> {
             view,
             active_controller: None,
             addresses: BTreeMap::new(),
+            removable: BTreeSet::new(),
+            stop_cause: None,
         };
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
@@ -180,6 +211,26 @@ impl<'a> Roll<'a> {
             .iter()
             .filter_map(|it| self.plan.listeners.of(it.id));
         recorded.flatten().map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// The names of the listeners that a broker lacks since its restart.
+    pub fn removed_listeners(&self) -> BTreeSet<&str> {
+        self.plan.listeners.removed()
+    }
+
+    /// Lets the next run continue after [`StopCause::ListenerRemoved`].
+    pub fn allow_removal(&mut self, listener: impl Into<String>) {
+        self.removable.insert(listener.into());
+    }
+
+    /// The brokers that the roll has drained. A later run restores them.
+    pub fn drained(&self) -> BTreeSet<BrokerId> {
+        self.plan.drained()
+    }
+
+    /// The cause of the [`LeadershipError::Roll`] that the latest run has returned.
+    pub fn stop_cause(&self) -> Option<&StopCause> {
+        self.stop_cause.as_ref()
     }
 
     /// The view that the plan was made with, including the topics that are not checked.
@@ -232,6 +283,7 @@ impl<'a> Roll<'a> {
         F: Future<Output = Result<(), RestartError>> + Send + 'static,
         V: Future<Output = Result<(), String>>,
     {
+        self.stop_cause = None;
         let is_open = |node: &RollNode| node.state != RollState::Finished;
         if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
             // A user that may not return leadership must not find that out after a restart.
@@ -241,7 +293,7 @@ impl<'a> Roll<'a> {
         let mut run = Run::new(self, file, notify);
         run.save()?;
         let mut failures = run.monitor.failures();
-        loop {
+        let mut result = loop {
             let next_step = async {
                 if let Some(watch) = run.find_repair().await? {
                     return Ok(vec![watch]);
@@ -249,7 +301,7 @@ impl<'a> Roll<'a> {
                 run.finish_restarted(&mut verify).await?;
                 match run.roll.nodes().iter().any(is_open) {
                     true => run.wait_for_safe_stop().await,
-                    false => Ok(Vec::new()),
+                    false => run.restore_remaining().await.map(|()| Vec::new()),
                 }
             };
             // A failure interrupts every phase except a restart, whose outcome must be recorded.
@@ -258,15 +310,21 @@ impl<'a> Roll<'a> {
                 _ = failures.changed() => Ok(Vec::new()),
                 watches = next_step => watches,
             };
-            run.require_no_failure()?;
-            match watches? {
-                watches if watches.is_empty() => return Ok(()),
-                watches => {
-                    let result = run.restart(watches, &mut restart).await;
-                    result.and(run.require_no_failure())?;
-                }
+            let result = match watches.and_then(|it| run.require_no_failure().map(|()| it)) {
+                Ok(watches) if !watches.is_empty() => run.restart(watches, &mut restart).await,
+                result => break result.map(drop),
+            };
+            if let Err(error) = result.and(run.require_no_failure()) {
+                break Err(error);
             }
+        };
+        if let Err(LeadershipError::Roll { node, cause }) = &mut result
+            && run.roll.stop_cause == Some(StopCause::NotReplicating)
+        {
+            *cause = format!("{cause}; {}", run.evacuate(*node).await);
         }
+        run.monitor.close().await;
+        result
     }
 
     /// Records the listeners of the selected brokers that are untouched and have no baseline yet.
@@ -314,7 +372,36 @@ impl<'a> Roll<'a> {
         view.retain_topics(|name| {
             (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)
         });
+        if let Some(node) = self.next_repeat(&view) {
+            let names = BTreeSet::from_iter(node.unwritable(&view).into_iter().map(|it| it.0));
+            if !names.is_empty() {
+                let with_elr = observe_with_elr(self.admin, &TopicSelection::named(names)).await?;
+                node.exempt_unwritable(&mut view, &with_elr);
+            }
+        }
         Ok(view)
+    }
+
+    /// Returns the node of the next step, if that step restarts it again.
+    fn next_repeat(&self, view: &View) -> Option<&RollNode> {
+        let next = || {
+            self.plan
+                .next_step(view, self.active_controller, NonZeroUsize::MIN)
+        };
+        self.nodes()
+            .iter()
+            .find(|it| it.is_repeat_pending() && next().contains(&it.id))
+    }
+
+    /// Resolves a broker's host. Clients do not cache an advertised IP address, so that has none.
+    async fn lookup(&self, id: BrokerId) -> BTreeSet<IpAddr> {
+        let address = self.addresses.get(&id);
+        match address.filter(|it| it.host().parse::<IpAddr>().is_err()) {
+            Some(address) => {
+                BTreeSet::from_iter(self.admin.client.pool().unsecured().lookup(address).await)
+            }
+            None => BTreeSet::new(),
+        }
     }
 
     /// Updates the active controller, and the address and rack of each node that reports them.
@@ -324,7 +411,7 @@ impl<'a> Roll<'a> {
             // In ZooKeeper mode, one of the brokers is the controller.
             let cluster = admin.describe_cluster(Default::default()).await?;
             self.active_controller = cluster.controller;
-        } else {
+        } else if !matches!(view.controllers, Controllers::Denied(_)) {
             self.locate_voters().await?;
         }
         self.locate_brokers(view);

@@ -18,7 +18,10 @@ pub(super) async fn single_broker() -> (FakeServer, Admin) {
 pub(super) async fn single_broker_in(network: &FakeNetwork) -> (FakeServer, Admin) {
     let apis = [ApiKey::METADATA, ApiKey::LIST_GROUPS, ApiKey::OFFSET_FETCH];
     let server = FakeServer::offering(&apis.map(|api| (api, api.stable_versions())));
-    let mut metadata = MetadataResponse::default();
+    let mut metadata = MetadataResponse {
+        cluster_id: Some("test".into()),
+        ..Default::default()
+    };
     metadata.brokers.push(MetadataResponseBroker {
         node_id: 1,
         host: "broker-1".into(),

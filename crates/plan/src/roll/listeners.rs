@@ -4,7 +4,7 @@
 //! fault therefore counts only if it is new, compared with the broker's own baseline or with those
 //! of all other brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct Listener {
     pub address: String,
     /// In a baseline, the other address that the broker advertises since its restart.
     moved_to: Option<String>,
+    /// In a baseline, whether the broker lacks the listener since its restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_removed: bool,
     /// The security protocol.
     pub protocol: String,
     /// Whether the client uses this listener. The view verifies it, so it was not probed.
@@ -64,8 +67,15 @@ impl ListenerBaseline {
     pub fn record(&mut self, broker: BrokerId, listeners: Listeners) {
         for (name, old) in self.0.entry(broker.0).or_insert_with(|| listeners.clone()) {
             let address = listeners.get(name).map(|it| it.address.clone());
+            old.is_removed = address.is_none();
             old.moved_to = address.filter(|it| *it != old.address);
         }
+    }
+
+    /// Returns the names of the listeners that a broker lacks since its restart.
+    pub fn removed(&self) -> BTreeSet<&str> {
+        let removed = self.0.values().flatten().filter(|(_, it)| it.is_removed);
+        removed.map(|(name, _)| name.as_str()).collect()
     }
 
     /// Fails with a new fault in the `current` listeners of a restarted broker. Otherwise returns

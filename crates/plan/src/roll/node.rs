@@ -1,5 +1,8 @@
 //! A node of a rolling restart: its progress, and what a view shows about it.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +40,16 @@ pub struct RollNode {
     /// The fault of this node that stopped the roll, until the node finishes or restarts again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// The id of a fetch session in the old process, which the new process must lack. This field
+    /// is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_session: Option<i32>,
+    /// The host's addresses before the restart, while clients may still have them cached. This
+    /// field is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub old_addresses: BTreeSet<IpAddr>,
 }
 
 /// The progress of a [`RollNode`].
@@ -71,6 +84,11 @@ impl RollNode {
     /// Whether the roll has ever requested a restart of this node, so that it may have the change.
     pub fn is_touched(&self) -> bool {
         self.state != RollState::Pending || self.requested_at_ms.is_some()
+    }
+
+    /// Whether the node is waiting to be [restarted again](crate::RollPlan::repeat).
+    pub fn is_repeat_pending(&self) -> bool {
+        self.state == RollState::Pending && self.is_touched()
     }
 
     /// Records a fault. A finished node must then pass the checks after its restart again.

@@ -160,3 +160,45 @@ fn removed_broker_leaves_the_plan() {
     view.cluster.partition_mut("t", 2).unwrap().replicas = ids(&[7, 9]);
     assert_eq!(plan(&view, &[], false, Some(&stored)).nodes.len(), 8);
 }
+
+#[test]
+fn overlapping_drains_restore_in_any_order() {
+    let view = view();
+    for order in [[1, 2], [2, 1]] {
+        let (mut roll, mut cluster) = (plan(&view, &[], false, None), view.cluster.clone());
+        for brokers in [&[1][..], &[1, 2], &[2]] {
+            let drain = roll.begin_drain(&cluster, &ids(brokers), |_, _| true);
+            cluster = drain.unwrap().forecast(&cluster);
+        }
+        for id in order {
+            roll = RollPlan::from_json(&roll.to_json()).unwrap();
+            assert_eq!(cluster.leader_counts()[&BrokerId(id)], 0);
+            if let Some(restore) = roll.plan_restore(&ids(&[id]), |_, _| true) {
+                cluster = restore.forecast(&cluster);
+            }
+            roll.finish_restore(&ids(&[id]));
+        }
+        assert_eq!(cluster.topics, view.cluster.topics);
+        assert_eq!(roll.drained(), [].into());
+    }
+}
+
+#[test]
+fn unwritable_leader_stops_only_with_a_successor() {
+    for (elr, status, can_stop) in [
+        (Some(&[2][..]), BrokerStatus::Responding, true),
+        (Some(&[2]), BrokerStatus::Unreachable, false),
+        (Some(&[]), BrokerStatus::Responding, false),
+        (None, BrokerStatus::Responding, false),
+    ] {
+        let mut view = view();
+        view.brokers.get_mut(&BrokerId(2)).unwrap().status = status;
+        let partition = view.cluster.partition_mut("t", 0).unwrap();
+        (partition.isr, partition.elr) = (ids(&[1]), elr.map(ids));
+        let with_elr = view.cluster.clone();
+        plan(&view, &[1], false, None).nodes[0].exempt_unwritable(&mut view, &with_elr);
+        let assessment = view.check_stop(&ids(&[1]));
+        assert_eq!(assessment.problems.is_empty(), can_stop, "{elr:?}");
+        assert_eq!(assessment.unverified.len(), usize::from(can_stop));
+    }
+}

@@ -1,6 +1,8 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{BrokerId, BrokerStatus, Cause, Finding, FindingKind, Partition, Topic, View};
+use klamm_plan::{
+    BrokerId, BrokerStatus, Cause, Controllers, Finding, FindingKind, Partition, Topic, View,
+};
 use serde::Serialize;
 
 use super::steps::Steps;
@@ -57,6 +59,11 @@ impl Diagnosis {
 fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, String, String) {
     let general = |name, summary: &str, next: &str| (name, None, summary.into(), next.into());
     match *cause {
+        Cause::NoQuorum if matches!(view.controllers, Controllers::Denied(_)) => general(
+            "no_quorum",
+            "the controller quorum is unknown",
+            "allow DescribeQuorum, or stop only nodes that report process.roles=broker",
+        ),
         Cause::NoQuorum => general(
             "no_quorum",
             "too few controllers",

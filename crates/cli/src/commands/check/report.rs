@@ -88,7 +88,8 @@ impl Report {
             Diagnosis::new(view, cause, kinds, stop, flags)
         });
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
-        let quorum_checked = view.controllers != Controllers::Unknown;
+        let is_unsupported = view.controllers == Controllers::Unknown;
+        let quorum_checked = !is_unsupported && !matches!(view.controllers, Controllers::Denied(_));
         let warning =
             "the brokers do not support DescribeQuorum, so the controllers were not checked";
         Self {
@@ -106,7 +107,7 @@ impl Report {
                 [] => Risks::new(view, verdict, flags),
                 _ => Risks::default(),
             },
-            warnings: Vec::from_iter((!quorum_checked).then(|| warning.to_owned())),
+            warnings: Vec::from_iter(is_unsupported.then(|| warning.to_owned())),
         }
     }
 

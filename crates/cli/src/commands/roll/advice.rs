@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::leadership::{ViewOptions, read_view};
+use klamm_client::leadership::{Roll, StopCause, ViewOptions, WaitReason, read_view};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cause, RollNode, RollState, View};
 
@@ -56,7 +56,8 @@ impl Advisor<'_> {
     }
 
     /// Explains a roll that has stopped at `node`.
-    pub(super) async fn stopped(&self, nodes: &[RollNode], node: BrokerId, cause: &str) -> Problem {
+    pub(super) async fn stopped(&self, roll: &Roll<'_>, node: BrokerId, cause: &str) -> Problem {
+        let nodes = roll.nodes();
         let failed = select(nodes, |it| {
             it.failure.is_some() && it.state != RollState::Pending
         });
@@ -64,7 +65,8 @@ impl Advisor<'_> {
         let next = if failed.contains(&node) {
             let is_restarted_broker =
                 |it: &RollNode| it.is_broker && it.state == RollState::Restarted;
-            if select(nodes, is_restarted_broker).contains(&node) {
+            if select(nodes, is_restarted_broker).contains(&node) && !roll.drained().contains(&node)
+            {
                 commands.extend([
                     format!(
                         "# if broker {node} runs but fails clients, drain it; restore it later"
@@ -77,39 +79,44 @@ impl Advisor<'_> {
             commands.extend(self.replacements(nodes).await);
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
-        commands.extend(self.choices(nodes));
-        let listener = cause
-            .strip_prefix("listener ")
-            .and_then(|it| it.split(' ').next());
-        let waiver = match listener {
-            Some(name) => format!(
+        commands.extend(self.choices(roll));
+        let waiver = match roll.stop_cause() {
+            Some(StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name)) => format!(
                 "\n'klamm check' does not test it; --exclude-listener {name} accepts the fault"
             ),
-            None if cause.contains("not verified: ") => "\nto accept this, omit --strict".into(),
-            None => String::new(),
+            Some(StopCause::Unverified | StopCause::Expired(WaitReason::Unverified)) => {
+                "\nto accept this, omit --strict".into()
+            }
+            Some(StopCause::Expired(WaitReason::NoSuccessor)) => {
+                "\nto accept this risk, pass the topic to --exclude-topic".into()
+            }
+            Some(StopCause::NotReplicating) => {
+                "\nmake sure that the other brokers can connect to its inter-broker listener".into()
+            }
+            _ => String::new(),
         };
         Problem::failure(format!("the roll stopped at node {node}"))
-            .because(format!("{cause}{waiver}\n{}", extent(nodes)))
+            .because(format!("{cause}{waiver}\n{}", extent(roll)))
             .next(next)
             .commands(commands)
     }
 
     /// Adds the progress and the next steps to the `problem` of an interrupted roll.
-    pub(super) fn interrupted(&self, problem: Problem, nodes: &[RollNode]) -> Problem {
-        let restarting = select(nodes, |it| it.state == RollState::Restarting).into_iter();
+    pub(super) fn interrupted(&self, problem: Problem, roll: &Roll<'_>) -> Problem {
+        let restarting = select(roll.nodes(), |it| it.state == RollState::Restarting).into_iter();
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
             .next(String::from_iter(checks) + "choose one command:")
-            .commands(self.choices(nodes))
+            .commands(self.choices(roll))
     }
 
     /// A correction restarts every changed node, because none may keep the faulty version.
-    fn choices(&self, nodes: &[RollNode]) -> Vec<String> {
+    fn choices(&self, roll: &Roll<'_>) -> Vec<String> {
         let mut commands = vec![
             "# if the change is good and the nodes are running, continue".to_owned(),
             self.args.continuation(&BTreeSet::new(), &self.flags),
         ];
-        let changed = select(nodes, RollNode::is_touched);
+        let changed = select(roll.nodes(), RollNode::is_touched);
         if !changed.is_empty() {
             let names = named(&changed);
             commands.push(format!(
@@ -120,6 +127,21 @@ impl Advisor<'_> {
                 "# after reverting the change, restart only {names}"
             ));
             commands.push(self.args.reversal(&changed, &self.flags));
+        }
+        // A node that has failed must pass the roll's checks before it leads again.
+        let (drained, failed) = (
+            roll.drained(),
+            select(roll.nodes(), |it| it.failure.is_some()),
+        );
+        if let Some(plan) = &self.args.plan
+            && !drained.is_empty()
+            && drained.is_disjoint(&failed)
+        {
+            let path = std::path::Path::new(".").join(plan).display().to_string();
+            commands.extend([
+                "# or only restore the drained nodes, once they work".to_owned(),
+                format!("klamm restore {} --pace {}", quoted(&path), self.flags),
+            ]);
         }
         commands
     }
@@ -147,15 +169,14 @@ impl Advisor<'_> {
     }
 }
 
-/// Says which nodes have the change.
-pub(super) fn extent(nodes: &[RollNode]) -> String {
+/// Says which nodes have the change, and which are drained.
+pub(super) fn extent(roll: &Roll<'_>) -> String {
+    let nodes = roll.nodes();
     let restarted = select(nodes, |it| {
         matches!(it.state, RollState::Restarted | RollState::Finished)
     });
-    let is_repeating = nodes
-        .iter()
-        .any(|it| it.state == RollState::Pending && it.is_touched());
-    let label = if is_repeating {
+    let repeating = select(nodes, RollNode::is_repeat_pending);
+    let label = if !repeating.is_empty() {
         "restarted"
     } else {
         "restarted with the change"
@@ -166,13 +187,9 @@ pub(super) fn extent(nodes: &[RollNode]) -> String {
             "restart not confirmed",
             select(nodes, |it| it.state == RollState::Restarting),
         ),
-        (
-            "still with the earlier change",
-            select(nodes, |it| {
-                it.state == RollState::Pending && it.is_touched()
-            }),
-        ),
+        ("still with the earlier change", repeating),
         ("not restarted", select(nodes, |it| !it.is_touched())),
+        ("still drained, until the roll continues", roll.drained()),
     ];
     let groups = groups.iter().filter(|(_, ids)| !ids.is_empty());
     Vec::from_iter(groups.map(|(label, ids)| format!("{label}: {}", named(ids)))).join("; ")

@@ -94,7 +94,18 @@ pub(crate) struct RollArgs {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     settle: Duration,
 
-    /// Return a broker's leadership all at once. This is faster, but stalls applications longer.
+    /// Drain each broker before its restart, and restore it afterwards.
+    ///
+    /// Under heavy traffic, this delays applications less than a graceful shutdown alone. It
+    /// reorders replica lists until the broker has passed its checks.
+    #[arg(long)]
+    drain: bool,
+
+    /// Pace the elections, so that applications stall less. This is the default.
+    #[arg(long, conflicts_with = "no_pace")]
+    pace: bool,
+
+    /// Move a broker's leadership all at once. This is faster, but stalls applications longer.
     #[arg(long)]
     no_pace: bool,
 
@@ -127,7 +138,8 @@ impl RollArgs {
             .extend(self.exclude_listener.clone());
         (options.controllers, options.parallel) = (self.controllers, self.parallel);
         (options.wait, options.settle) = (self.wait, self.settle);
-        (options.strict, options.pace) = (self.evidence.strict, !self.no_pace);
+        (options.strict, options.pace) = (self.evidence.strict, self.pace || !self.no_pace);
+        options.drain = self.drain;
         options
     }
 
@@ -190,6 +202,7 @@ impl RollArgs {
         );
         flags.extend(self.evidence.strict.then(|| "--strict".to_owned()));
         flags.extend(self.no_pace.then(|| "--no-pace".to_owned()));
+        flags.extend(self.drain.then(|| "--drain".to_owned()));
         flags
     }
 }
@@ -223,7 +236,7 @@ mod tests {
     fn printed_command_keeps_every_option() {
         let words = "roll|3|1|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
             --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
-            --exclude-listener=A|--no-pace";
+            --exclude-listener=A|--no-pace|--drain";
         let line = Line::parse_from(words.split('|'));
         let printed = line.args.continuation(&[BrokerId(1)].into(), "");
         let script = printed.replacen("klamm", "printf '%s|'", 1);

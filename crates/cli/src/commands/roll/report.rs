@@ -52,6 +52,10 @@ impl<'a> Progress<'a> {
                 let number = self.steps.len();
                 (format!("step {number}: restarting {nodes}"), FIRST_REPORT)
             }
+            RollEvent::Draining(brokers) => {
+                let names = Vec::from_iter(brokers.iter().map(|id| format!("broker {id}")));
+                (format!("draining {}", names.join(", ")), FIRST_REPORT)
+            }
             RollEvent::Restarted(id) => (format!("  node {id} has stopped"), FIRST_REPORT),
             RollEvent::Finished(id) => (format!("  node {id} is back in sync"), FIRST_REPORT),
             RollEvent::Electing { done: 0, total } => (
@@ -76,6 +80,7 @@ impl<'a> Progress<'a> {
                         WaitReason::NotInSync if is_overdue => {
                             "; read its log, and press Ctrl-C to correct or revert the change"
                         }
+                        WaitReason::NoSuccessor => "; --exclude-topic accepts this risk",
                         _ => "",
                     };
                     self.out
@@ -92,6 +97,11 @@ impl<'a> Progress<'a> {
             }
             RollEvent::Unverified(item) if self.warned.insert(item.subject.clone()) => {
                 return unverified::warn(&[item], self.out);
+            }
+            RollEvent::Inconclusive(item) if self.warned.insert(item.subject.clone()) => {
+                return self
+                    .out
+                    .talk(&printable(&format!("  note: not verified: {item}")));
             }
             _ => return,
         };

@@ -24,6 +24,7 @@ enum Change {
     CrashLoop,
     ExpiredCertificate,
     ClosedPort,
+    RemovedListener,
 }
 
 impl Change {
@@ -51,6 +52,8 @@ struct Campaign {
     /// When a node first crashed, or started with a broken listener.
     broken_at: Option<Instant>,
     label: String,
+    /// Further settings of every node.
+    properties: &'static str,
 }
 
 /// Returns a port below the ephemeral range, which no connection takes while its node restarts.
@@ -65,26 +68,8 @@ fn free_port() -> u16 {
 
 impl Campaign {
     async fn run(seed: u64, change: Change) {
-        let mut this = Self::start(seed, change).await;
-        let servers = [1, 2, 3].map(|id| format!("127.0.0.1:{}", this.nodes[&id].ports[0]));
-        let servers = servers.join(",");
-        let admin = eventually("the topic", async || {
-            let admin = Admin::connect(config(&servers)).await.ok()?;
-            let live = observe(&admin, &TopicSelection::All)
-                .await
-                .ok()?
-                .brokers
-                .len();
-            (live == 3).then_some(())?;
-            let topics = [NewTopic::new("t", 3, 3)];
-            admin
-                .create_topics(&topics, Default::default())
-                .await
-                .ok()?;
-            let view = read_view(&admin, ViewOptions::METADATA).await.ok()?;
-            view.cluster.topics.contains_key("t").then_some(admin)
-        })
-        .await;
+        let mut this = Self::start(seed, change, "").await;
+        let admin = this.create_topic().await;
         let line = format!(
             "klamm roll --restart ./hook --plan roll.json --settle 500ms --wait 2m \
              --bootstrap-server 127.0.0.1:{}",
@@ -128,7 +113,33 @@ impl Campaign {
         }
     }
 
-    async fn start(seed: u64, change: Change) -> Self {
+    fn servers(&self) -> String {
+        [1, 2, 3]
+            .map(|id| format!("127.0.0.1:{}", self.nodes[&id].ports[0]))
+            .join(",")
+    }
+
+    async fn create_topic(&self) -> Admin {
+        eventually("the topic", async || {
+            let admin = Admin::connect(config(&self.servers())).await.ok()?;
+            let live = observe(&admin, &TopicSelection::All)
+                .await
+                .ok()?
+                .brokers
+                .len();
+            (live == 3).then_some(())?;
+            let topics = [NewTopic::new("t", 3, 3)];
+            admin
+                .create_topics(&topics, Default::default())
+                .await
+                .ok()?;
+            let view = read_view(&admin, ViewOptions::METADATA).await.ok()?;
+            view.cluster.topics.contains_key("t").then_some(admin)
+        })
+        .await
+    }
+
+    async fn start(seed: u64, change: Change, properties: &'static str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         write_script(dir.path().join("hook"), HOOK);
         for (name, days) in [("old", 1), ("new", 1), ("expired", -1)] {
@@ -148,6 +159,7 @@ impl Campaign {
             dir,
             rng: Rng::with_seed(seed),
             broken_at: None,
+            properties,
             label: format!("seed {seed}, {change:?}"),
         };
         for id in [CONTROLLER, 1, 2, 3] {
@@ -180,6 +192,11 @@ impl Campaign {
                  ssl.keystore.location={dir}/{store}"
             ),
         };
+        let role = match change {
+            Change::RemovedListener => role.replace(&format!(",APP://{plain}"), ""),
+            _ => role,
+        };
+        let properties = self.properties;
         let voter = self.nodes[&CONTROLLER].ports[0];
         let text = format!(
             "node.id={id}
@@ -189,6 +206,7 @@ impl Campaign {
              listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
              APP:PLAINTEXT
              auto.leader.rebalance.enable=false
+             {properties}
              {role}"
         );
         let file = format!("{dir}/{id}.properties");
@@ -301,4 +319,76 @@ async fn bad_change_stops_the_roll() {
 #[tokio::test(flavor = "multi_thread")]
 async fn good_change_reaches_every_broker() {
     campaign(&Change::GOOD, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn isolated_leader_is_drained_and_reverted() {
+    let properties = "inter.broker.listener.name=APP
+                      min.insync.replicas=2
+                      replica.lag.time.max.ms=12000";
+    let mut c = Campaign::start(0, Change::ClosedPort, properties).await;
+    let (admin, servers, one) = (c.create_topic().await, c.servers(), BrokerId(1));
+    let partitions = async || usable_cluster(&admin).await.topics["t"].partitions.clone();
+    let before = partitions().await;
+    let line = format!(
+        "klamm roll --restart ./hook --plan roll.json --settle 2s --wait 1m \
+         --exclude-listener APP --bootstrap-server {servers}"
+    );
+    let roll = c.roll(&admin, &line, Change::ClosedPort, 1);
+    let ((code, text, restarted), failed_writes) = under_load(config(&servers), 3, roll).await;
+    assert_eq!(
+        (code, restarted, failed_writes),
+        (Some(1), vec![1], vec![]),
+        "{text}"
+    );
+    assert!(
+        text.contains("still drained, until the roll continues: node 1"),
+        "{text}"
+    );
+    assert!(partitions().await.iter().all(|it| it.leader != Some(one)));
+
+    // A premature restore leaves the broker alone in an ISR, which must not prevent the revert.
+    let dir = c.dir.path().display();
+    klamm(&format!(
+        "restore {dir}/roll.json --bootstrap-server {servers}"
+    ))
+    .await;
+    eventually("an ISR of one", async || {
+        partitions().await.into_iter().find(|it| it.isr == [one])
+    })
+    .await;
+    c.broken_at = None;
+    let revert = text
+        .lines()
+        .skip_while(|it| !it.contains("# after reverting"))
+        .nth(1);
+    let (code, text, restarted) = c.roll(&admin, revert.unwrap(), Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![1]), "{text}");
+    assert!(text.contains("acks=1 records"), "{text}");
+    assert_eq!(partitions().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_listener_is_confirmed_once() {
+    let mut c = Campaign::start(0, Change::RemovedListener, "").await;
+    let admin = c.create_topic().await;
+    let (dir, servers) = (c.dir.path().display(), c.servers());
+    let line = format!(
+        "roll 1 2 --restart {dir}/hook --plan {dir}/roll.json --settle 0s \
+         --bootstrap-server {servers}"
+    );
+    let mut terminal = Terminal::start(&line, (200, 50));
+    for (id, question) in [(1, "Continue?"), (2, "Continue without this listener?")] {
+        terminal.expect(question).await;
+        let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+        assert_eq!(led, usize::from(id == 1));
+        terminal.press(&format!("y{ENTER}")).await;
+        let request = eventually("a restart", async || Request::next(c.dir.path())).await;
+        c.stop_node(id, Signal::TERM).await;
+        c.nodes.get_mut(&id).unwrap().change = Change::RemovedListener;
+        c.start_node(id);
+        request.exit(0);
+    }
+    terminal.expect("2 of 2 nodes restarted").await;
+    terminal.expect("this roll has removed listener APP").await;
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::support::CTRL_C;
 
 impl Fixture {
-    async fn restart_node(&mut self, node: BrokerId) {
+    pub(super) async fn restart_node(&mut self, node: BrokerId) {
         self.stop_node(node).await;
         sleep(10 * TICK).await;
         self.start_node(node).await;
@@ -14,7 +14,13 @@ impl Fixture {
 
     /// Performs the restarts of a roll, whose commands exit with `status`. Asserts the roll's exit
     /// code and the restarted nodes, and returns its standard error.
-    async fn serve(&mut self, flags: &str, status: u8, code: i32, nodes: &[i32]) -> String {
+    pub(super) async fn serve(
+        &mut self,
+        flags: &str,
+        status: u8,
+        code: i32,
+        nodes: &[i32],
+    ) -> String {
         let mut roll = start(&self.line(&format!("{ROLL} --settle 0s {flags}")));
         let mut restarted = Vec::new();
         while let Some(request) = self.request_of(&mut roll).await {
@@ -180,4 +186,31 @@ async fn blocked_roll_prints_the_reassignment_command() {
     f.kill(3).await;
     let roll = "roll 2 --restart false --plan @roll.json --wait 1s --exclude-topic b";
     f.expect(roll, 1, "--generate --remove-broker 3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pause_is_not_a_restart() {
+    let mut f = Fixture::rollable().await;
+    let mut roll = start(&f.line(&format!("{ROLL} 1 --settle 0s --timeout 6s")));
+    let request = f.request_of(&mut roll).await.unwrap();
+    f.cluster.pause_broker(request.node).unwrap();
+    request.exit(0);
+    eventually("the apparent stop", async || {
+        let plan = fs::read_to_string(f.expand("@roll.json")).unwrap();
+        plan.contains(r#""restarted""#).then_some(())
+    })
+    .await;
+    f.cluster.resume_broker(request.node).unwrap();
+    let finished = finish(roll).await;
+    let is_disproved = finished
+        .stderr
+        .contains("has returned with its old process");
+    assert!(finished.code == Some(1) && is_disproved, "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_session_cache_passes_a_strict_roll() {
+    let mut f = Fixture::rollable_with(&[("max.incremental.fetch.session.cache.slots", "0")]).await;
+    let text = f.serve("1 --strict", 0, 0, &[1]).await;
+    assert!(text.contains("it kept no fetch session"), "{text}");
 }

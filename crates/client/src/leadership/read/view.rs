@@ -19,6 +19,7 @@ mod starting;
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder};
+pub(crate) use identity::{Identity, identify, read_setting};
 pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
@@ -192,7 +193,11 @@ async fn read_controllers(
     view: &mut View,
 ) -> Result<(), ClientError> {
     let admin = brokers.forwarder();
-    if let Some(earlier) = reader.quorum.transpose()? {
+    if let Some(Err(error @ ClientError::NotAuthorized { .. })) = &reader.quorum {
+        view.unverified
+            .push(Unverified::new(None, "the controller quorum", error));
+        view.controllers = Controllers::Denied(identity::dedicated_brokers(brokers).await);
+    } else if let Some(earlier) = reader.quorum.transpose()? {
         let is_usable = |replica: &QuorumReplica| view.is_usable(replica.id);
         let latest = quorum::confirm(&admin, earlier, brokers.timeout, is_usable).await?;
         for (&id, broker) in &mut view.brokers {

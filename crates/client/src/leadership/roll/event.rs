@@ -1,4 +1,4 @@
-//! The progress notifications of a roll.
+//! The progress notifications of a roll, and the causes of its failure.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +30,33 @@ pub enum RollEvent {
     },
     /// A node that this roll did not restart has returned, so another roll may be running.
     ForeignRestart(BrokerId),
+    /// Like [`Self::Unverified`], for evidence that even a strict roll does not require.
+    Inconclusive(Unverified),
+    /// Leadership begins to move away from these brokers.
+    Draining(BTreeSet<BrokerId>),
+}
+
+/// Why a roll has [stopped](crate::leadership::LeadershipError::Roll).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopCause {
+    /// A wait for this reason has expired.
+    Expired(WaitReason),
+    /// The restart command failed, or did not end the node's process.
+    Restart,
+    /// A restarted node has crashed, or has become faulty.
+    NodeFailed,
+    /// A restarted broker runs, but does not replicate. The roll has tried to drain it.
+    NotReplicating,
+    /// The listener with this name is broken.
+    ListenerBroken(String),
+    /// A restarted broker lacks the listener with this name; see
+    /// [`RollOptions::keep_listeners`](super::RollOptions::keep_listeners).
+    ListenerRemoved(String),
+    /// A strict roll lacks evidence about a listener.
+    Unverified,
+    /// The caller's verification of a node has failed.
+    Verification,
 }
 
 /// Why a roll cannot continue yet.
@@ -70,6 +97,14 @@ pub enum WaitReason {
     OtherRoll,
     /// The caller's verification of a node has not returned.
     Verification,
+    /// A node that is to be restarted again leads a partition that no other replica can take over.
+    NoSuccessor,
+    /// Clients may still have the old address of a restarted broker.
+    AddressCache,
+    /// A restarted broker leads its first partition, and its followers have yet to fetch from it.
+    Trial,
+    /// Leadership could not be moved away before a restart.
+    Drain,
 }
 
 impl WaitReason {

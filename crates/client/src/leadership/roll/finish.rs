@@ -1,20 +1,26 @@
 //! The second half of a step: checks the new processes, and returns their leadership.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_plan::{ListenerFault, Obstacle, Plan, RollNode, RollState, View};
+use klamm_plan::{ListenerFault, Listeners, RollNode, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::exit_proof::connect;
+use super::exit_proof::{Mark, Probe, connect};
 use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
-use super::{RollEvent, Topics, WaitReason, listeners};
-use crate::leadership::{Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller};
+use super::{Roll, RollEvent, StopCause, WaitReason, listeners};
+use crate::leadership::{LeadershipError, Poller};
+use crate::retry::Deadline;
 
 /// How long a listener may stay unreachable. A load balancer needs several health checks before it
 /// forwards connections to a restarted broker.
 const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long clients may use a host's old addresses. Java caches them for 30 s, and so may the name
+/// server in front of it.
+const ADDRESS_CACHE_TIME: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Takes the restarted nodes to [`RollState::Finished`], once no repeated restart is pending.
@@ -30,22 +36,25 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         };
         let mut view = self.wait_for_start(&nodes).await?;
-        if nodes.iter().any(|node| node.is_broker) {
-            self.return_leadership(view, &nodes).await?;
+        let brokers = BTreeSet::from_iter(nodes.iter().filter(|it| it.is_broker).map(|it| it.id));
+        if !brokers.is_empty() {
+            self.roll.locate_brokers(&view);
+            for node in &nodes {
+                self.require_new_process(node).await?;
+            }
+            if self.wait_for_address_caches(&nodes).await {
+                view = self.settle(first, Duration::ZERO).await?;
+            }
+            self.return_leadership(view, &brokers).await?;
             // Some faults appear only once the broker serves clients.
             view = self.settle(first, self.roll.options.settle).await?;
         }
         // A test of the whole cluster fails until the last node has its correction or revert.
-        if self
-            .roll
-            .plan
-            .in_state(RollState::Pending)
-            .any(RollNode::is_touched)
-        {
+        if self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
             return Ok(());
         }
         let settled_at = Instant::now();
-        self.check_listeners(&view, &nodes).await?;
+        self.check_listeners(&view, &brokers).await?;
         self.roll.locate_brokers(&view);
         for node in &nodes {
             let verification = verify(self.node_mut(node.id));
@@ -72,7 +81,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .iter()
             .filter(|it| it.is_broker && it.repeated_after_ms == 0)
         {
-            self.monitor.connect(self.roll.admin, node, None);
+            self.monitor.connect(self.roll, node);
         }
         let mut poller = Poller::new(self.roll.options.wait);
         // A controller that is shutting down closes its listener before it leaves the quorum.
@@ -93,136 +102,97 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let view = self.settle(nodes[0].id, settle).await?;
         for node in nodes {
             self.node_mut(node.id).repeated_after_ms = 0;
-            self.monitor
-                .connect(self.roll.admin, node, self.roll.addresses.get(&node.id));
+            self.monitor.connect(self.roll, node);
         }
         Ok(view)
     }
 
-    async fn settle(&mut self, node: BrokerId, time: Duration) -> Result<View, LeadershipError> {
-        let mut poller = Poller::new(self.roll.options.wait);
-        self.wait_until(&mut poller, node, Topics::Awaited, time, |_, _| Ok(()))
-            .await
+    /// Fails if the fetch session of the old process has survived, as after a mere pause.
+    async fn require_new_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let (id, mut poller) = (node.id, Poller::new(self.roll.options.wait));
+        while node.old_session.is_some()
+            && let address = self.roll.addresses.get(&id).filter(|_| node.is_reachable)
+            && let Some(mut probe) =
+                Probe::new(self.roll.admin, id, address, node.old_session).await
+        {
+            match probe.poll().await {
+                Mark::Lost => break,
+                Mark::Found => {
+                    self.node_mut(id).state = RollState::Restarting;
+                    let detail = format!("broker {id} has returned with its old process");
+                    return Err(self.fail(id, StopCause::Restart, detail));
+                }
+                Mark::Unreachable | Mark::Unknown => {
+                    let detail = format!("broker {id} does not serve Fetch requests");
+                    self.retry(&mut poller, WaitReason::NotInSync.at(id, detail))
+                        .await?;
+                }
+            }
+        }
+        self.node_mut(id).old_session = None;
+        Ok(())
     }
 
-    async fn check_listeners(
+    /// Gives clients time to find the brokers whose addresses have changed. Returns whether any has.
+    async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
+        let mut moved = None;
+        for node in nodes.iter().filter(|it| !it.old_addresses.is_empty()) {
+            if !self
+                .roll
+                .lookup(node.id)
+                .await
+                .is_subset(&node.old_addresses)
+            {
+                moved = Some(node.id);
+            }
+        }
+        let deadline = Deadline::after(self.roll.options.shorten(ADDRESS_CACHE_TIME));
+        while let Some(id) = moved.filter(|_| !deadline.is_over()) {
+            let left = klamm_net::seconds(deadline.left());
+            let detail =
+                format!("clients may use the old address of broker {id} for another {left}");
+            self.report(WaitReason::AddressCache.at(id, detail));
+            sleep(deadline.left().min(SETTLE_INTERVAL)).await;
+        }
+        for node in nodes {
+            self.node_mut(node.id).old_addresses.clear();
+        }
+        moved.is_some()
+    }
+
+    pub(super) async fn check_listeners(
         &mut self,
         view: &View,
-        nodes: &[RollNode],
+        brokers: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
         let deadline = Instant::now() + self.roll.options.wait.min(LISTENER_TIMEOUT);
-        for id in nodes.iter().filter(|it| it.is_broker).map(|it| it.id) {
+        for &id in brokers {
             let unverified = loop {
-                let excluded = &self.roll.options.excluded_listeners;
-                let is_checked =
-                    |name: &str| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name));
                 let compared = match listeners::probe(self.roll.admin, view, id).await {
-                    Ok(current) => {
-                        let baseline = &mut self.roll.plan.listeners;
-                        let compared = baseline.compare(id, &current, is_checked);
-                        if compared.is_ok() && baseline.of(id).is_some() {
-                            baseline.record(id, current);
-                        }
-                        compared
-                    }
+                    Ok(current) => self.roll.accept_listeners(id, current),
                     Err(unlisted) if !unlisted.is_transient => Ok(vec![unlisted.item]),
-                    Err(unlisted) => Err((
-                        ListenerFault::Unreachable,
-                        format!("failed to list {}", unlisted.item),
-                    )),
+                    Err(unlisted) => Err(Rejection {
+                        cause: StopCause::Expired(WaitReason::Listener),
+                        detail: format!("failed to list {}", unlisted.item),
+                        is_transient: true,
+                    }),
                 };
                 match compared {
                     Ok(unverified) => break unverified,
-                    Err((ListenerFault::Unreachable, detail)) if Instant::now() < deadline => {
-                        self.report(WaitReason::Listener.at(id, detail));
+                    Err(it) if it.is_transient && Instant::now() < deadline => {
+                        self.report(WaitReason::Listener.at(id, it.detail));
                         sleep(SETTLE_INTERVAL).await;
                     }
-                    Err((_, cause)) => return Err(self.fail(id, cause)),
+                    Err(it) => return Err(self.fail(id, it.cause, it.detail)),
                 }
             };
             if let Some(item) = unverified.first().filter(|_| self.roll.options.strict) {
-                return Err(self.fail(id, format!("not verified: {item}")));
+                return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
             }
             let warnings = unverified.into_iter().map(RollEvent::Unverified);
             warnings.for_each(&mut self.notify);
         }
         Ok(())
-    }
-
-    /// Elects `nodes` where they are the preferred leaders, if their listeners work.
-    async fn return_leadership(
-        &mut self,
-        mut view: View,
-        nodes: &[RollNode],
-    ) -> Result<(), LeadershipError> {
-        let (first, mut left) = (nodes[0].id, self.roll.options.wait);
-        loop {
-            let read_at = Instant::now().into_std();
-            self.check_listeners(&view, nodes).await?;
-            let detail = match self.elect(view, read_at, nodes).await {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(detail)) => detail,
-                Err(error @ LeadershipError::NotServing { broker, .. }) => {
-                    return Err(self.fail(broker, error.to_string()));
-                }
-                Err(error) => election_error(&error),
-            };
-            // Only the time between the attempts counts, because paced elections can take long.
-            let (started, mut poller) = (Instant::now(), Poller::new(left));
-            self.retry(&mut poller, WaitReason::Election.at(first, detail))
-                .await?;
-            let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
-            let settled =
-                self.wait_until(&mut poller, first, Topics::Awaited, settle, |_, _| Ok(()));
-            view = settled.await?;
-            left = left.saturating_sub(started.elapsed());
-        }
-    }
-
-    /// The inner error says why an election must be tried again.
-    async fn elect(
-        &mut self,
-        view: View,
-        read_at: std::time::Instant,
-        nodes: &[RollNode],
-    ) -> Result<Result<(), String>, LeadershipError> {
-        let mut plan = match plan_elections(&view, nodes) {
-            Ok(plan) if !plan.moves().is_empty() => plan,
-            result => return Ok(result.map(drop)),
-        };
-        let total = plan.moves().len();
-        plan.begin_apply(&view.cluster)?;
-        (self.notify)(RollEvent::Electing { done: 0, total });
-        let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
-        let options = ExecuteOptions {
-            pace: self.roll.options.pace,
-            ..Default::default()
-        };
-        let result = executor.run(options, |event| {
-            if let Event::Paced { done, total, .. } = event
-                && done > 0
-            {
-                (self.notify)(RollEvent::Electing { done, total });
-            }
-        });
-        result.await?;
-        let execution = executor.finish();
-        let warnings = execution
-            .view
-            .unverified
-            .into_iter()
-            .map(RollEvent::Unverified);
-        warnings.for_each(&mut self.notify);
-        let mut outcomes = execution.outcomes.into_iter();
-        Ok(outcomes.try_for_each(|outcome| match outcome {
-            Outcome::Changed | Outcome::NotNeeded => Ok(()),
-            Outcome::Skipped(Obstacle::TopicDeleted) => Ok(()),
-            Outcome::Skipped(obstacle) => Err(election_error(&obstacle)),
-            Outcome::Failed(error) => Err(election_error(&error)),
-            Outcome::Unknown | Outcome::Pending => {
-                Err(election_error(&"an election was not observed"))
-            }
-        }))
     }
 
     async fn verify(
@@ -241,65 +211,50 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 Err(_) => self.report(WaitReason::Verification.at(node, &running)),
             }
         };
-        Err(self.fail(node, cause))
+        Err(self.fail(node, StopCause::Verification, cause))
     }
 }
 
-/// Plans the preferred leader elections of the restarted `nodes`, or says why they must wait.
-fn plan_elections(view: &View, nodes: &[RollNode]) -> Result<Plan, String> {
-    let displaced = view.cluster.partitions().filter(|(_, _, partition)| {
-        let is_restarted = |id| nodes.iter().any(|node| node.id == id);
-        partition.preferred_leader().is_some_and(is_restarted)
-            && partition.leader.is_some()
-            && !partition.is_led_by_preferred()
-            && !partition.reassigning
-    });
-    let displaced = displaced.map(|(name, _, partition)| (name.as_str(), partition.index));
-    let plan = klamm_plan::elect(&view.cluster, displaced).map_err(|it| election_error(&it))?;
-    // An election would discard the `acks=1` records that the new leader lacks.
-    let is_lagging = |id: &BrokerId| view.brokers.get(id).is_some_and(|it| it.is_lagging);
-    let lagging = nodes.iter().map(|node| node.id).find(is_lagging);
-    match lagging.filter(|_| !plan.moves().is_empty()) {
-        Some(id) => Err(format!("broker {id} is over a second behind its leaders")),
-        None => Ok(plan),
-    }
+/// Why the listeners of a restarted broker keep it from finishing.
+struct Rejection {
+    cause: StopCause,
+    detail: String,
+    is_transient: bool,
 }
 
-fn election_error(cause: &dyn std::fmt::Display) -> String {
-    format!("failed to return leadership: {cause}")
-}
-
-#[cfg(test)]
-mod tests {
-    use klamm_plan::{Cluster, Partition, RollPlan, Topic};
-
-    use super::*;
-
-    #[test]
-    fn restarted_broker_is_not_elected_while_it_lags() {
-        let (one, two) = (BrokerId(1), BrokerId(2));
-        let elections = |leader, lagging| {
-            let mut cluster = Cluster::new("test");
-            cluster.brokers.extend([(one, None), (two, None)]);
-            let mut partition = Partition::new(0, vec![one, two]);
-            partition.leader = Some(leader);
-            (cluster.topics).insert("t".into(), Topic::new(None, vec![partition]));
-            let mut view = View::new(cluster);
-            view.brokers.get_mut(&lagging).unwrap().is_lagging = true;
-            let roll = RollPlan::new(&view, &[one].into(), false, None).unwrap();
-            plan_elections(&view, &roll.nodes).map(|plan| plan.moves().len())
-        };
-        let reason = "broker 1 is over a second behind its leaders";
-        assert_eq!(elections(two, one), Err(reason.to_owned()));
-        assert_eq!(
-            elections(two, two),
-            Ok(1),
-            "the restarted broker should be elected if only another broker lags"
-        );
-        assert_eq!(
-            elections(one, one),
-            Ok(0),
-            "a lagging broker that is already the leader should need no election"
-        );
+impl Roll<'_> {
+    /// Compares a broker's `current` listeners with the baseline, and records their changes.
+    fn accept_listeners(
+        &mut self,
+        id: BrokerId,
+        current: Listeners,
+    ) -> Result<Vec<Unverified>, Rejection> {
+        let (baseline, excluded) = (&self.plan.listeners, &self.options.excluded_listeners);
+        let mut names = BTreeSet::from_iter(current.keys());
+        names.extend(baseline.of(id).into_iter().flat_map(Listeners::keys));
+        names.retain(|name| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name)));
+        let mut unverified = Vec::new();
+        for name in names {
+            let is_removable = !self.options.keep_listeners
+                || self.removable.contains(name)
+                || baseline.removed().contains(name.as_str());
+            if !current.contains_key(name) && !is_removable {
+                return Err(Rejection {
+                    cause: StopCause::ListenerRemoved(name.clone()),
+                    detail: format!("broker {id} no longer has listener {name}"),
+                    is_transient: false,
+                });
+            }
+            let compared = baseline.compare(id, &current, |it| it == name);
+            unverified.extend(compared.map_err(|(fault, detail)| Rejection {
+                cause: StopCause::ListenerBroken(name.clone()),
+                detail,
+                is_transient: fault == ListenerFault::Unreachable,
+            })?);
+        }
+        if baseline.of(id).is_some() {
+            self.plan.listeners.record(id, current);
+        }
+        Ok(unverified)
     }
 }

@@ -2,24 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{RollNode, View};
+use klamm_plan::{BrokerStatus, RollNode, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
 
 use super::exit_proof::Watch;
-use crate::leadership::read::view::forwarder;
-use crate::{Admin, ServerAddress};
+use super::{Roll, StopCause};
 
 /// The nodes whose new processes have failed, each with the evidence.
-pub(super) type Failures = BTreeMap<BrokerId, String>;
+pub(super) type Failures = BTreeMap<BrokerId, (StopCause, String)>;
 
-/// Collects the failures of new processes. A connection shows a crash at once, even if a service
-/// manager restarts the node between two views. The views show the other failures.
+/// Collects the failures of new processes. A [`Watch`] shows a crash even if a service manager
+/// restarts the node between two views. The views show the other failures.
 #[derive(Default)]
 pub(super) struct Monitor {
     failures: Sender<Failures>,
     tasks: JoinSet<()>,
+    /// Ends the `tasks`.
+    closing: Sender<()>,
     /// The nodes that have one of the `tasks`.
     connected: BTreeSet<BrokerId>,
     /// The nodes whose new processes have been in sync, so that no view can show the old one.
@@ -31,23 +32,34 @@ impl Monitor {
         self.failures.subscribe()
     }
 
-    /// Watches the next process of `node` that responds. `address` is needed for a controller.
-    pub(super) fn connect(
-        &mut self,
-        admin: &Admin,
-        node: &RollNode,
-        address: Option<&ServerAddress>,
-    ) {
-        if !node.is_reachable || !self.connected.insert(node.id) {
+    /// Watches the next process of `node` that responds.
+    pub(super) fn connect(&mut self, roll: &Roll<'_>, node: &RollNode) {
+        let id = node.id;
+        if !node.is_reachable || !self.connected.insert(id) {
             return;
         }
-        let (admin, failures) = (forwarder(admin), self.failures.clone());
-        let (node, address) = (node.clone(), address.cloned());
+        let attach = Watch::attach(roll.admin, node, roll.addresses.get(&id), &roll.view);
+        let (failures, mut closing) = (self.failures.clone(), self.closing.subscribe());
         self.tasks.spawn(async move {
-            Watch::next_exit(&admin, &node, address).await;
-            let cause = format!("node {} crashed or was stopped after its restart", node.id);
-            record(&failures, node.id, cause);
+            let mut watch = tokio::select! {
+                biased;
+                _ = closing.changed() => return,
+                watch = attach => watch,
+            };
+            tokio::select! {
+                biased;
+                _ = closing.changed() => return watch.close().await,
+                () = watch.ended() => {}
+            }
+            let detail = format!("node {id} crashed or was stopped after its restart");
+            record(&failures, id, StopCause::NodeFailed, detail);
         });
+    }
+
+    /// Closes the fetch sessions.
+    pub(super) async fn close(self) {
+        self.closing.send_replace(());
+        self.tasks.join_all().await;
     }
 
     pub(super) fn mark_running(&mut self, node: BrokerId) {
@@ -56,18 +68,22 @@ impl Monitor {
 
     /// Records the failure of a restarted node, if `view` shows one.
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
-        if let Some(cause) = node.fault(view, self.running.contains(&node.id)) {
-            record(
-                &self.failures,
-                node.id,
-                format!("after its restart, {cause}"),
-            );
-        }
+        let Some(fault) = node.fault(view, self.running.contains(&node.id)) else {
+            return;
+        };
+        let cause = match view.brokers.get(&node.id) {
+            Some(it) if it.status == BrokerStatus::Hung && !it.is_unconfirmed => {
+                StopCause::NotReplicating
+            }
+            _ => StopCause::NodeFailed,
+        };
+        let detail = format!("after its restart, {fault}");
+        record(&self.failures, node.id, cause, detail);
     }
 }
 
-fn record(failures: &Sender<Failures>, node: BrokerId, cause: String) {
+fn record(failures: &Sender<Failures>, node: BrokerId, cause: StopCause, detail: String) {
     failures.send_modify(|failures| {
-        failures.entry(node).or_insert(cause);
+        failures.entry(node).or_insert((cause, detail));
     });
 }

@@ -8,24 +8,24 @@ use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::exit_proof::Watch;
+use super::exit_proof::{Stop, Watch};
+use super::leaders::Setback;
 use super::rivals::QUIET_PERIODS;
 use super::run::{REPORT_INTERVAL, Run};
-use super::{RestartError, Roll, RollEvent, RollWait, Topics, WaitReason};
+use super::{RestartError, Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
 use crate::ClientError;
 use crate::leadership::read::view::{confirm_voters, forwarder, read_broker_view};
 use crate::leadership::{LeadershipError, Poller};
+
+/// The nodes of a step, and the evidence that their stop lacks.
+type Step = (BTreeSet<BrokerId>, Vec<Unverified>);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Returns a node that is to be restarted again and is down. Other nodes may be unable to
     /// finish without it.
     pub(super) async fn find_repair(&mut self) -> Result<Option<Watch>, LeadershipError> {
         let roll = &*self.roll;
-        if !roll
-            .plan
-            .in_state(RollState::Pending)
-            .any(RollNode::is_touched)
-        {
+        if !roll.nodes().iter().any(RollNode::is_repeat_pending) {
             return Ok(None);
         }
         let view = roll.read(Topics::Checked).await?;
@@ -46,6 +46,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .first()
             .and_then(|it| it.first().copied());
         let first = first.expect("a node is pending or restarting");
+        let mut drained = BTreeSet::new();
         loop {
             let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
             let view = self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check);
@@ -63,25 +64,54 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     .wait_until(&mut poller, first, Topics::Checked, quiet, check)
                     .await?;
             }
-            match self.watch(first, &view).await {
-                Ok(watches) => return Ok(watches),
-                Err(wait) => self.retry(&mut poller, wait).await?,
-            }
+            let wait = match self.choose_step(first, &view).await {
+                Ok((step, _)) if self.roll.options.drain && step != drained => {
+                    match self.drain(&step).await {
+                        // The stop is checked again, and the drain does not count as waiting.
+                        Ok(()) => {
+                            (drained, poller) = (step, Poller::new(self.roll.options.wait));
+                            continue;
+                        }
+                        Err(Setback::Retry(cause)) => {
+                            WaitReason::Drain.at(first, format!("failed to drain: {cause}"))
+                        }
+                        Err(Setback::Stop(error)) => return Err(error),
+                    }
+                }
+                Ok(step) => match self.watch(first, step, &view).await {
+                    Ok(watches) => return Ok(watches),
+                    Err(wait) => wait,
+                },
+                Err(wait) => wait,
+            };
+            self.retry(&mut poller, wait).await?;
         }
     }
 
-    async fn watch(&mut self, first: BrokerId, view: &View) -> Result<Vec<Watch>, RollWait> {
-        let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
+    async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
         let located = self.roll.locate_nodes(view).await;
-        located.map_err(|error| unreadable(&error))?;
-        let (step, mut unverified) = self.roll.safe_step(view)?;
+        located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        self.roll.safe_step(view)
+    }
+
+    async fn watch(
+        &mut self,
+        first: BrokerId,
+        (step, mut unverified): Step,
+        view: &View,
+    ) -> Result<Vec<Watch>, RollWait> {
+        for &id in &step {
+            let (addresses, node) = (self.roll.lookup(id).await, self.node_mut(id));
+            if node.is_broker && node.old_addresses.is_empty() {
+                node.old_addresses = addresses;
+            }
+        }
         unverified.extend(
             self.roll
                 .record_listeners(view, |id| step.contains(&id))
                 .await,
         );
         let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
-        let has_voter = nodes.clone().any(|node| node.is_controller);
         let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
         let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
         let watches = JoinSet::from_iter(watches).join_all().await;
@@ -90,20 +120,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let reason = "klamm cannot connect to it, and only sees it leave the cluster";
             unverified.push(Unverified::new(Some(watch.node), subject, reason));
         }
-        self.roll.require_evidence(first, &unverified)?;
-        // The view and the connections took time, during which another node may have failed.
-        let latest = read_broker_view(self.roll.admin, false, Some(view)).await;
-        let latest = latest.map_err(|error| unreadable(&error))?;
-        if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
-            return Err(WaitReason::Degraded.at(first, finding));
-        }
-        if has_voter {
-            let quorum = confirm_voters(&forwarder(admin)).await;
-            let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
-            quorum.caught_up.retain(|id| !step.contains(id));
-            quorum
-                .require_majority()
-                .map_err(|it| cannot_stop(first, &it))?;
+        if let Err(wait) = self
+            .roll
+            .confirm_stop(first, &step, &unverified, view)
+            .await
+        {
+            JoinSet::from_iter(watches.into_iter().map(Watch::close))
+                .join_all()
+                .await;
+            return Err(wait);
         }
         let warnings = unverified.into_iter().map(RollEvent::Unverified);
         warnings.for_each(&mut self.notify);
@@ -131,36 +156,24 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let first = first.unwrap_or(now);
             (node.requested_at_ms, node.repeated_after_ms) = (Some(first), now.abs_diff(first));
             (node.state, node.failure) = (RollState::Restarting, None);
-            node.is_reachable |= watch.is_connected();
+            node.is_reachable |= watch.is_reachable;
         }
         self.save()?;
         let step = watches.iter().map(|watch| watch.node);
         (self.notify)(RollEvent::Restarting(step.collect()));
         let mut restarts = JoinSet::new();
-        for watch in watches {
-            let (id, admin) = (watch.node, forwarder(self.roll.admin));
-            let command = restart(self.node_mut(id));
-            restarts.spawn(async move { (id, watch.supervise(command, admin, wait).await) });
+        for mut watch in watches {
+            let command = restart(self.node_mut(watch.node));
+            restarts.spawn(async move { (watch.supervise(command, wait).await, watch) });
         }
         let mut result = Ok(());
         loop {
             match timeout(REPORT_INTERVAL, restarts.join_next()).await {
                 Ok(None) => return result,
-                Ok(Some(Ok((id, Ok(stop))))) => {
-                    let node = self.node_mut(id);
-                    node.state = RollState::Restarted;
-                    if !stop.is_after_command {
-                        node.repeated_after_ms = 0;
-                    }
-                    result = result.and(self.save());
-                    (self.notify)(RollEvent::Restarted(id));
-                    if let Some(cause) = stop.disconnect {
-                        let cause = format!("{cause}, but the node has stopped, as in a reboot");
-                        result = result.and(Err(self.fail(id, cause)));
-                    }
-                }
-                Ok(Some(Ok((node, Err(cause))))) => {
-                    result = result.and(Err(self.fail(node, cause)));
+                Ok(Some(Ok((Ok(stop), watch)))) => result = result.and(self.record(&watch, stop)),
+                Ok(Some(Ok((Err(detail), watch)))) => {
+                    result = result.and(Err(self.fail(watch.node, StopCause::Restart, detail)));
+                    watch.close().await;
                 }
                 Ok(Some(Err(_))) => return Err(ClientError::Stopped.into()),
                 Err(_) => {
@@ -172,11 +185,36 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
         }
     }
+
+    /// Records that a node's process has ended.
+    fn record(&mut self, watch: &Watch, stop: Stop) -> Result<(), LeadershipError> {
+        let (id, node) = (watch.node, self.node_mut(watch.node));
+        (node.state, node.old_session) = (RollState::Restarted, watch.session());
+        if !stop.is_after_command {
+            node.repeated_after_ms = 0;
+        }
+        let lacks_session = node.is_broker && watch.is_connected() && node.old_session.is_none();
+        self.save()?;
+        (self.notify)(RollEvent::Restarted(id));
+        if lacks_session {
+            let subject = format!("that broker {id} has a new process");
+            let reason = "it kept no fetch session, so klamm only saw it disconnect and leave";
+            (self.notify)(RollEvent::Inconclusive(Unverified::new(
+                Some(id),
+                subject,
+                reason,
+            )));
+        }
+        stop.disconnect.map_or(Ok(()), |error| {
+            let detail = format!("{error}, but the node has stopped, as in a reboot");
+            Err(self.fail(id, StopCause::Restart, detail))
+        })
+    }
 }
 
 impl Roll<'_> {
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
-    fn safe_step(&self, view: &View) -> Result<(BTreeSet<BrokerId>, Vec<Unverified>), RollWait> {
+    fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
         let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
         if let Some((node, detail)) = self.plan.obstacle(&step, view, &self.view) {
             return Err(WaitReason::UnsafeStop.at(node, detail));
@@ -184,19 +222,57 @@ impl Roll<'_> {
         let first = *step.first().expect("a node is pending or restarting");
         let assessment = view.check_stop(&step);
         if let Some((_, finding)) = assessment.problems.first() {
+            if let Some(partition) = &finding.partition
+                && self
+                    .next_repeat(view)
+                    .is_some_and(|it| it.unwritable(view).contains(partition))
+            {
+                let detail = format!(
+                    "node {first} cannot stop: {finding}; no other responding replica is known to \
+                     have its committed records, which are lost if the node does not return"
+                );
+                return Err(WaitReason::NoSuccessor.at(first, detail));
+            }
             return Err(cannot_stop(first, finding));
         }
         self.require_evidence(first, &assessment.unverified)?;
         Ok((step, assessment.unverified))
     }
 
+    /// The last check before a stop. Another node may have failed since `view` was read.
+    async fn confirm_stop(
+        &self,
+        first: BrokerId,
+        step: &BTreeSet<BrokerId>,
+        unverified: &[Unverified],
+        view: &View,
+    ) -> Result<(), RollWait> {
+        self.require_evidence(first, unverified)?;
+        let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
+        let latest = read_broker_view(self.admin, false, Some(view)).await;
+        let latest = latest.map_err(|error| unreadable(&error))?;
+        if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
+            return Err(WaitReason::Degraded.at(first, finding));
+        }
+        if !self
+            .nodes()
+            .iter()
+            .any(|it| it.is_controller && step.contains(&it.id))
+        {
+            return Ok(());
+        }
+        let quorum = confirm_voters(&forwarder(self.admin)).await;
+        let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
+        quorum.caught_up.retain(|id| !step.contains(id));
+        quorum
+            .require_majority()
+            .map_err(|it| cannot_stop(first, &it))
+    }
+
     /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
     /// exempt, because its fault may be the cause.
     fn require_evidence(&self, node: BrokerId, unverified: &[Unverified]) -> Result<(), RollWait> {
-        let repeated = self
-            .plan
-            .in_state(RollState::Pending)
-            .filter(|it| it.is_touched());
+        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
         let counts = |item: &&Unverified| repeated.clone().all(|it| item.broker != Some(it.id));
         match unverified
             .iter()

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::monitor::Monitor;
 use super::rivals::Rivals;
-use super::{Roll, RollEvent, RollWait, Topics, WaitReason};
+use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
 use crate::leadership::{LeadershipError, Poller, RollFile};
 
 /// The pause between the checks of a cluster that is settling.
@@ -48,8 +48,8 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     pub(super) fn require_no_failure(&mut self) -> Result<(), LeadershipError> {
         let failures = self.monitor.failures().borrow().clone();
         let mut result = Ok(());
-        for (node, cause) in failures {
-            result = result.and(Err(self.fail(node, cause)));
+        for (node, (cause, detail)) in failures {
+            result = result.and(Err(self.fail(node, cause, detail)));
         }
         result
     }
@@ -92,14 +92,20 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         }
     }
 
+    /// Returns the view once the restarted nodes are in sync, and the cluster is stable for `time`.
+    pub(super) async fn settle(
+        &mut self,
+        node: BrokerId,
+        time: Duration,
+    ) -> Result<View, LeadershipError> {
+        let mut poller = Poller::new(self.roll.options.wait);
+        self.wait_until(&mut poller, node, Topics::Awaited, time, |_, _| Ok(()))
+            .await
+    }
+
     /// Fails if a restarted node is not in sync, or if `view` is worse than the baseline.
     fn assess(&mut self, current: BrokerId, view: &View) -> Result<(), RollWait> {
-        let Roll {
-            admin,
-            plan,
-            addresses,
-            ..
-        } = &*self.roll;
+        let plan = &self.roll.plan;
         for id in self.rivals.observe(view, &self.baseline, &plan.nodes) {
             (self.notify)(RollEvent::ForeignRestart(id));
         }
@@ -113,7 +119,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             // An outstanding restart command may still stop the node once more.
             if node.state == RollState::Finished || lag.is_none() && node.repeated_after_ms == 0 {
                 self.monitor.mark_running(node.id);
-                self.monitor.connect(admin, node, addresses.get(&node.id));
+                self.monitor.connect(self.roll, node);
             }
             self.monitor.inspect(node, view);
             lagging = lagging.or(lag.map(|lag| WaitReason::NotInSync.at(node.id, lag)));
@@ -139,10 +145,13 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             return Ok(());
         }
         let (node, waited) = (wait.node, klamm_net::seconds(self.roll.options.wait));
-        let cause = format!("after {waited}, {}", wait.detail);
+        let (cause, detail) = (
+            StopCause::Expired(wait.reason),
+            format!("after {waited}, {}", wait.detail),
+        );
         Err(match wait.reason {
-            WaitReason::NotInSync => self.fail(node, cause),
-            _ => LeadershipError::Roll { node, cause },
+            WaitReason::NotInSync => self.fail(node, cause, detail),
+            _ => self.stop(node, cause, detail),
         })
     }
 
@@ -153,13 +162,27 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     }
 
     /// Records that a node is at fault, so that a later run checks it again.
-    pub(super) fn fail(&mut self, node: BrokerId, cause: String) -> LeadershipError {
-        self.node_mut(node).fail(cause.clone());
-        let cause = match self.save() {
-            Ok(()) => cause,
-            Err(error) => format!("{cause}; {error}"),
+    pub(super) fn fail(
+        &mut self,
+        node: BrokerId,
+        cause: StopCause,
+        detail: String,
+    ) -> LeadershipError {
+        self.node_mut(node).fail(detail.clone());
+        let detail = match self.save() {
+            Ok(()) => detail,
+            Err(error) => format!("{detail}; {error}"),
         };
-        LeadershipError::Roll { node, cause }
+        self.stop(node, cause, detail)
+    }
+
+    /// The first cause is kept, because the run returns its first error.
+    fn stop(&mut self, node: BrokerId, cause: StopCause, detail: String) -> LeadershipError {
+        self.roll.stop_cause.get_or_insert(cause);
+        LeadershipError::Roll {
+            node,
+            cause: detail,
+        }
     }
 
     pub(super) fn save(&mut self) -> Result<(), LeadershipError> {

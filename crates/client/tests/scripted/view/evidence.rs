@@ -271,3 +271,38 @@ async fn persistently_throttled_replica_log_fetch_fails_with_throttling_quota_ex
         assert_eq!(end.map_err(|error| error.code), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn misdirected_connection_is_closed() {
+    let cluster = healthy(&modern(), 1);
+    let admin = cluster.admin().await;
+    for (server, status) in [(1, Unreachable), (2, Responding)] {
+        cluster.network.add(&broker(2), cluster.broker(server));
+        let view = read_view(&admin, Default::default()).await.unwrap();
+        assert_eq!(view.status(BrokerId(2)), Some(status));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_quorum_lets_only_dedicated_brokers_stop() {
+    let cluster = healthy(&modern(), 1);
+    for (id, roles) in [
+        (1, Some("broker")),
+        (2, Some("broker,controller")),
+        (3, None),
+    ] {
+        let mut configs = vec![("min.insync.replicas", "1")];
+        configs.extend(roles.map(|it| ("process.roles", it)));
+        set_configs(&cluster, id, Ok(configs));
+        cluster.broker(id).on(|_, _: DescribeQuorumRequest| {
+            Reply::Answer(DescribeQuorumResponse {
+                error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
+                ..Default::default()
+            })
+        });
+    }
+    let view = view(&cluster).await;
+    assert_eq!(view.check_health().verdict(), Verdict::Unverified);
+    assert_eq!(stop(&view, 1), Verdict::Unverified);
+    assert_eq!([2, 3, 7].map(|id| stop(&view, id)), [Verdict::Unsafe; 3]);
+}

@@ -1,7 +1,7 @@
 //! Verifies that each advertised address leads to its own broker. With `localhost` on every host,
 //! a port forward or a load balancer, one broker would otherwise respond for several.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{BrokerState, Unverified, View};
@@ -23,7 +23,8 @@ pub(super) struct Identities {
     pub(super) fetch_backoffs: BTreeMap<BrokerId, Duration>,
 }
 
-enum Identity {
+/// Whether a connection leads to the expected broker.
+pub(crate) enum Identity {
     Verified { fetch_backoff: Option<Duration> },
     OtherBroker,
     Unknown(String),
@@ -61,13 +62,42 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
         };
         failures.insert(id, Failure::misdirected(reason));
     }
+    // The address may lead to the right broker later, but an open connection never will.
+    let is_misdirected = |id| failures.contains_key(&id) || view.brokers[&id].is_misdirected;
+    for address in Brokers::of(admin, &view.cluster, is_misdirected)
+        .addresses
+        .values()
+    {
+        admin.client.pool().disconnect(address);
+    }
     identities.faults = diagnose(&brokers, failures).await;
     identities
 }
 
+/// Returns the brokers whose `process.roles` shows that they are not controllers.
+pub(super) async fn dedicated_brokers(brokers: &Brokers<'_>) -> BTreeSet<BrokerId> {
+    let roles = brokers.spawn(|id, broker| read_setting(broker, id, "process.roles"));
+    let roles = roles.join_all().await.into_iter();
+    roles
+        .filter_map(|(id, roles)| (roles?.trim() == "broker").then_some(id))
+        .collect()
+}
+
+/// Reads one of a broker's settings, if the broker and the user's permissions allow it.
+pub(crate) async fn read_setting(broker: Admin, id: BrokerId, key: &str) -> Option<String> {
+    let options = DescribeConfigsOptions {
+        keys: Some(vec![key.into()]),
+        ..Default::default()
+    };
+    let own = [ConfigResource::broker(id)];
+    let results = broker.describe_configs(&own, &options).await.ok()?;
+    let configs = results.into_values().next()?.ok()?;
+    Some(configs.get(key)?.value.as_ref()?.to_string())
+}
+
 /// A broker describes no other broker's configuration. For a user without that permission, a
 /// request that only the leader of `led` serves is proof too.
-async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
+pub(crate) async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
     let options = DescribeConfigsOptions {
         keys: Some(vec!["broker.id".into(), FETCH_BACKOFF.into()]),
         ..Default::default()

@@ -1,0 +1,72 @@
+//! `klamm roll --drain`, and steps with several brokers.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_survives_a_kill() {
+    let mut f = Fixture::rollable().await;
+    let before = f.partitions().await;
+    // Each way to continue restores the broker.
+    for restores_by_hand in [true, false] {
+        let mut roll = start(&f.line(&format!("{ROLL} 1 --drain --pace --settle 0s --wait 20s")));
+        let request = f.request_of(&mut roll).await.unwrap();
+        assert_eq!(f.counts().await, [0, 3, 3]);
+        roll.kill().await.unwrap();
+        request.exit(1);
+        if restores_by_hand {
+            f.run("restore @roll.json").await;
+        } else {
+            f.serve("1", 0, 0, &[1]).await;
+        }
+        assert_eq!(f.partitions().await, before);
+        f.expect("restore @roll.json", 2, "no drained broker").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parallel_roll_fails_no_write() {
+    // Brokers n and n + 3 share a rack, and each partition spans the racks.
+    let assignment: &[&[i32]] = &[
+        &[1, 2, 3],
+        &[2, 3, 4],
+        &[3, 4, 5],
+        &[4, 5, 6],
+        &[5, 6, 1],
+        &[6, 1, 2],
+    ];
+    let builder = EmbeddedCluster::builder()
+        .brokers(6)
+        .racks(["a", "b", "c", "a", "b", "c"])
+        .skip_fsync()
+        .property("min.insync.replicas", "2");
+    let mut f = Fixture::on(builder.start().await.unwrap(), assignment).await;
+    write_script(f.expand("@hook"), HOOK);
+    let before = f.partitions().await;
+    for flag in ["", "--drain"] {
+        let mut roll = start(&f.line(&format!("{ROLL} --parallel 2 --settle 0s {flag}")));
+        let (steps, failed_writes) = under_load(f.config.clone(), 6, async {
+            let mut steps = Vec::new();
+            while let Some(first) = f.request_of(&mut roll).await {
+                let mut step = [first, f.request_of(&mut roll).await.unwrap()];
+                step.sort_by_key(|request| request.node);
+                for request in &step {
+                    f.stop_node(request.node).await;
+                }
+                sleep(25 * TICK).await;
+                for request in &step {
+                    f.start_node(request.node).await;
+                    request.exit(0);
+                }
+                steps.push(step.map(|request| request.node.0));
+            }
+            steps
+        })
+        .await;
+        let finished = finish(roll).await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        assert_eq!(steps, [[1, 4], [2, 5], [3, 6]]);
+        assert_eq!(failed_writes, [""; 0]);
+        assert_eq!(f.partitions().await, before);
+        fs::remove_file(f.expand("@roll.json")).unwrap();
+    }
+}

@@ -1,0 +1,170 @@
+//! Detects the exit of a broker: its [`Probe`] no longer finds the process, and the cluster has
+//! lost the broker since it last did.
+//!
+//! Neither suffices alone. A proxy can fail, and a full cache can evict the session, while the
+//! broker runs. A pause or a network partition also gets a broker fenced.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Partition};
+use klamm_protocol::BrokerId;
+use tokio::time::{Instant, sleep};
+
+use super::probe::{Mark, Probe};
+use crate::client::Route;
+use crate::leadership::read::metadata::read_metadata;
+use crate::{Admin, ServerAddress, TopicSelection};
+
+/// The number of the broker's topics whose metadata is polled.
+const SAMPLED_TOPICS: usize = 8;
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until the process that `probe` has marked ends.
+pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
+    let Some(probe) = probe else {
+        while presence.is_listed() {
+            presence.tick().await;
+        }
+        return;
+    };
+    loop {
+        if let Some(address) = presence.address().filter(|_| probe.is_direct) {
+            probe.address = address;
+        }
+        // A whole restart can fit into the timeout of a poll.
+        let mark = tokio::select! {
+            biased;
+            mark = probe.poll() => mark,
+            never = async { loop { presence.tick().await } } => never,
+        };
+        match mark {
+            Mark::Found => presence.reset(),
+            Mark::Lost if presence.refresh().await => {
+                if presence.has_left || presence.has_lost_leadership() {
+                    return;
+                }
+                probe.mark().await;
+            }
+            Mark::Unreachable if presence.has_left => return,
+            _ => {}
+        }
+        presence.tick().await;
+    }
+}
+
+/// What the metadata has shown about a broker since its process was last found.
+pub(super) struct Presence {
+    admin: Admin,
+    broker: BrokerId,
+    topics: TopicSelection,
+    started: Instant,
+    earlier: Cluster,
+    latest: Cluster,
+    /// A broker that is still starting cannot leave its ISRs.
+    was_in_sync: bool,
+    /// Whether the broker was unlisted, or had left all its ISRs.
+    has_left: bool,
+}
+
+impl Presence {
+    /// Samples the topics of `cluster`, preferring those in which `broker` leads a partition.
+    pub(super) fn new(admin: Admin, broker: BrokerId, cluster: &Cluster) -> Self {
+        let ranked = cluster.topics.iter().filter_map(|(name, topic)| {
+            let hosted = topic
+                .partitions
+                .iter()
+                .filter(|it| it.replicas.contains(&broker));
+            Some((hosted.map(|it| it.leader != Some(broker)).min()?, name))
+        });
+        let mut sample = Cluster::new(&cluster.id);
+        sample.brokers.clone_from(&cluster.brokers);
+        for (_, name) in BTreeSet::from_iter(ranked).into_iter().take(SAMPLED_TOPICS) {
+            sample
+                .topics
+                .insert(name.clone(), cluster.topics[name].clone());
+        }
+        Self {
+            admin,
+            broker,
+            topics: TopicSelection::named(sample.topics.keys().cloned()),
+            started: Instant::now(),
+            was_in_sync: is_in_sync(&sample, broker) == Some(true),
+            has_left: false,
+            earlier: sample.clone(),
+            latest: sample,
+        }
+    }
+
+    /// Waits until the broker is listed, and forgets the evidence about its previous process.
+    pub(super) async fn next_address(&mut self) -> ServerAddress {
+        loop {
+            self.was_in_sync = false;
+            self.tick().await;
+            if let Some(address) = self.address() {
+                self.reset();
+                return address;
+            }
+        }
+    }
+
+    /// The pause grows with time, because a roll watches every broker that it has restarted.
+    async fn tick(&mut self) {
+        sleep((self.started.elapsed() / 100).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
+        self.refresh().await;
+    }
+
+    /// Returns whether the metadata could be read.
+    async fn refresh(&mut self) -> bool {
+        let read = read_metadata(&self.admin, Route::Avoiding(self.broker), &self.topics).await;
+        let Some(cluster) = read.ok().filter(|it| it.id == self.latest.id) else {
+            return false;
+        };
+        self.was_in_sync |= is_in_sync(&cluster, self.broker) == Some(true);
+        self.latest = cluster;
+        self.has_left |= self.is_absent();
+        true
+    }
+
+    /// An absence still counts, because a controlled shutdown leaves the ISRs before it exits.
+    fn reset(&mut self) {
+        self.earlier.clone_from(&self.latest);
+        self.has_left = self.is_absent();
+    }
+
+    fn address(&self) -> Option<ServerAddress> {
+        self.latest.addresses.get(&self.broker)?.parse().ok()
+    }
+
+    fn is_listed(&self) -> bool {
+        self.latest.brokers.contains_key(&self.broker)
+    }
+
+    fn is_absent(&self) -> bool {
+        !self.is_listed()
+            || self.was_in_sync && is_in_sync(&self.latest, self.broker) == Some(false)
+    }
+
+    /// Whether the broker led partitions, and all have a new leader epoch. This shows even a
+    /// restart between two polls.
+    fn has_lost_leadership(&self) -> bool {
+        let led = self
+            .earlier
+            .partitions()
+            .filter(|(_, _, it)| it.leader == Some(self.broker));
+        let changes = led.filter_map(|(name, _, old)| {
+            Some(self.latest.partition(name, old.index)?.leader_epoch > old.leader_epoch)
+        });
+        changes.reduce(|a, b| a && b).unwrap_or(false)
+    }
+}
+
+/// Whether `broker` is in the ISR of an online partition, or `None` if it has no replica.
+fn is_in_sync(cluster: &Cluster, broker: BrokerId) -> Option<bool> {
+    let is_member = |it: &Partition| it.leader.is_some() && it.isr.contains(&broker);
+    let hosted = cluster
+        .partitions()
+        .filter(|(_, _, it)| it.replicas.contains(&broker));
+    hosted.map(|(_, _, it)| is_member(it)).reduce(|a, b| a || b)
+}

@@ -1,0 +1,181 @@
+//! Recognizes a broker's process by a fetch session (KIP-227). No client API reports a broker's
+//! epoch, but a session survives reconnections and pauses, and no restart.
+
+use std::sync::Arc;
+
+use klamm_net::{Cause, NetError};
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use klamm_protocol::{BrokerId, ErrorCode, VersionRange};
+
+use crate::call::{Call, Effect};
+use crate::client::Route;
+use crate::leadership::read::view::{Identity, evidence_timeout, identify};
+use crate::pool::Peer;
+use crate::{Admin, ClientError, ServerAddress};
+
+/// The Fetch versions with both sessions and topic names.
+const VERSIONS: VersionRange = VersionRange::new(7, 12);
+/// A session must have a partition, which need not exist.
+const TOPIC: &str = "klamm-roll-probe";
+
+const OPEN_EPOCH: i32 = 0;
+const CLOSE_EPOCH: i32 = -1;
+/// The error for a wrong epoch shows that the session exists. Such a request changes nothing, so a
+/// lost response does no harm.
+const WRONG_EPOCH: i32 = i32::MAX;
+
+/// A mark on a broker's process: a fetch session or, if the broker grants none, a connection.
+pub(crate) struct Probe {
+    admin: Admin,
+    broker: BrokerId,
+    pub(super) address: ServerAddress,
+    /// Whether `address` is the advertised one, rather than that of a tunnel.
+    pub(super) is_direct: bool,
+    pub(super) session: Option<i32>,
+    connection: Option<Arc<Peer>>,
+}
+
+/// The result of [`Probe::poll`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// The same process responds.
+    Found,
+    /// The broker responds without the mark. It has restarted, or has evicted the session.
+    Lost,
+    /// The broker does not respond.
+    Unreachable,
+    /// The result says nothing about the process.
+    Unknown,
+}
+
+impl Probe {
+    /// Uses the `advertised` address, or else a bootstrap address that leads to `broker`.
+    pub(crate) async fn new(
+        admin: &Admin,
+        broker: BrokerId,
+        advertised: Option<&ServerAddress>,
+        session: Option<i32>,
+    ) -> Option<Self> {
+        let client = admin.client.configured(|config| {
+            (config.default_api_timeout, config.retries) = (evidence_timeout(admin), 0);
+        });
+        let at = |address: &ServerAddress| Self {
+            admin: Admin {
+                client: client.clone(),
+            },
+            broker,
+            address: address.clone(),
+            is_direct: advertised.is_some(),
+            session,
+            connection: client.pool().working(address),
+        };
+        if let Some(address) = advertised {
+            return Some(at(address));
+        }
+        for address in client.config().bootstrap.servers() {
+            let probe = at(address);
+            if probe.connection.is_some()
+                && let Identity::Verified { .. } = identify(probe.pinned(), broker, None).await
+            {
+                return Some(probe);
+            }
+        }
+        None
+    }
+
+    /// Marks the current process. Returns whether it responded.
+    pub(super) async fn mark(&mut self) -> bool {
+        self.session = None;
+        let response = self.verified_fetch(OPEN_EPOCH).await;
+        self.connection = self.admin.client.pool().working(&self.address);
+        self.session = response
+            .as_ref()
+            .map(|it| it.session_id)
+            .filter(|&id| id != 0);
+        response.is_some()
+    }
+
+    /// Looks for the mark.
+    pub(crate) async fn poll(&mut self) -> Mark {
+        let response = self.fetch(WRONG_EPOCH).await;
+        if self.session.is_none() {
+            return self.poll_connection(response.err());
+        }
+        let mut code = response.ok().map(|it| it.error_code);
+        if code == Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0) {
+            // Every other broker lacks the session too.
+            code = self
+                .verified_fetch(WRONG_EPOCH)
+                .await
+                .map(|it| it.error_code);
+        }
+        match code.map(ErrorCode) {
+            Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH) => Mark::Found,
+            Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND) => Mark::Lost,
+            // A throttled response has no error.
+            Some(_) => Mark::Unknown,
+            None => Mark::Unreachable,
+        }
+    }
+
+    /// A timeout does not count here, because nothing could later show that it was only a pause.
+    fn poll_connection(&mut self, error: Option<ClientError>) -> Mark {
+        let is_closed = self
+            .connection
+            .as_ref()
+            .is_some_and(|it| it.connection.is_closed());
+        match error {
+            None if is_closed => Mark::Lost,
+            None => {
+                self.connection = self.admin.client.pool().working(&self.address);
+                Mark::Found
+            }
+            Some(ClientError::Net(NetError {
+                cause: Cause::Refused | Cause::Closed { .. },
+                ..
+            })) => Mark::Unreachable,
+            Some(_) if is_closed => Mark::Unreachable,
+            Some(_) => Mark::Unknown,
+        }
+    }
+
+    /// Frees the session's slot. If this fails, the broker evicts the session when it needs to.
+    pub(super) async fn close(&self) {
+        if self.session.is_some() {
+            let _ = self.fetch(CLOSE_EPOCH).await;
+        }
+    }
+
+    /// Like [`Self::fetch`], but closes a connection that leads to another broker.
+    async fn verified_fetch(&self, epoch: i32) -> Option<FetchResponse> {
+        let pool = self.admin.client.pool();
+        if let Identity::OtherBroker = identify(self.pinned(), self.broker, None).await {
+            pool.disconnect(&self.address);
+        }
+        pool.working(&self.address)?;
+        self.fetch(epoch).await.ok()
+    }
+
+    async fn fetch(&self, session_epoch: i32) -> Result<FetchResponse, ClientError> {
+        let topic = (session_epoch == OPEN_EPOCH).then(|| FetchTopic {
+            topic: TOPIC.into(),
+            partitions: vec![FetchPartition::default()],
+            ..Default::default()
+        });
+        let request = |_version, _timeout_ms| FetchRequest {
+            session_id: self.session.unwrap_or_default(),
+            session_epoch,
+            topics: topic.into_iter().collect(),
+            ..Default::default()
+        };
+        let mut call = Call::new(Route::Any, Effect::Read, self.admin.deadline(None));
+        call.needed = VERSIONS;
+        let client = self.pinned().client;
+        Ok(call.once(&client, &mut Vec::new(), request).await?.response)
+    }
+
+    fn pinned(&self) -> Admin {
+        let client = self.admin.client.clone().pinned_to(self.address.clone());
+        Admin { client }
+    }
+}

@@ -1,0 +1,288 @@
+//! Moves leadership during a roll: away from a broker, and back to it. The [`Executor`] decides
+//! whether a broker may lead.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_plan::{Obstacle, Operation, PartitionId, Plan, Step, Unverified, View};
+use klamm_protocol::BrokerId;
+use tokio::time::Instant;
+
+use super::run::{Run, SETTLE_INTERVAL};
+use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
+use crate::leadership::{
+    Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller, ViewOptions, read_view,
+};
+
+/// Why leadership has not moved.
+pub(super) enum Setback {
+    /// Another attempt may succeed.
+    Retry(String),
+    Stop(LeadershipError),
+}
+
+impl<E: Into<LeadershipError>> From<E> for Setback {
+    fn from(error: E) -> Self {
+        match error.into() {
+            error @ (LeadershipError::Roll { .. } | LeadershipError::Journal(_)) => {
+                Self::Stop(error)
+            }
+            error => Self::Retry(error.to_string()),
+        }
+    }
+}
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Drains the brokers of a step before their restart.
+    pub(super) async fn drain(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), Setback> {
+        let view = read_view(self.roll.admin, Default::default())
+            .await?
+            .for_moves();
+        let brokers = step & &view.cluster.broker_ids();
+        if brokers.is_empty() {
+            return Ok(());
+        }
+        let plan = self.begin_drain(&view, &brokers)?;
+        self.execute(plan, view, self.roll.options.pace).await
+    }
+
+    /// Drains a broker that does not replicate, and describes the result. This is unpaced and
+    /// ignores lag, because the broker will soon remove the other replicas from its ISRs.
+    pub(super) async fn evacuate(&mut self, id: BrokerId) -> String {
+        let remaining = async {
+            let view = read_view(self.roll.admin, ViewOptions::METADATA)
+                .await?
+                .for_moves();
+            let plan = self.begin_drain(&view, &[id].into())?;
+            let mut executor = self.roll.executor(plan, view);
+            let options = ExecuteOptions {
+                batch_size: NonZeroUsize::MAX,
+                ..Default::default()
+            };
+            executor.run(options, |_| {}).await?;
+            Ok::<_, LeadershipError>(executor.finish().view.leaderships(&[id].into()).len())
+        };
+        let result = match remaining.await {
+            Ok(0) => "klamm has drained it".to_owned(),
+            Ok(count) => format!("after a drain, it still leads {count} of its partitions"),
+            Err(error) => format!("failed to drain it: {error}"),
+        };
+        format!("{result}; the acks=1 records that it accepted as the leader may be lost")
+    }
+
+    /// Saves the original replica orders, and returns the drain.
+    fn begin_drain(
+        &mut self,
+        view: &View,
+        brokers: &BTreeSet<BrokerId>,
+    ) -> Result<Plan, LeadershipError> {
+        // A restore waits for the broker's replicas, which an excluded topic must not prolong.
+        let is_selected = |topic: &str, index| {
+            let leader = view
+                .cluster
+                .partition(topic, index)
+                .and_then(|it| it.leader);
+            (self.roll.is_checked)(topic) || leader.is_some_and(|id| brokers.contains(&id))
+        };
+        self.roll.plan.verify_cluster(view)?;
+        let plan = self
+            .roll
+            .plan
+            .begin_drain(&view.cluster, brokers, is_selected)?;
+        self.save()?;
+        (self.notify)(RollEvent::Draining(brokers.clone()));
+        Ok(plan)
+    }
+
+    /// Restores the brokers that were drained for a restart that is no longer planned.
+    pub(super) async fn restore_remaining(&mut self) -> Result<(), LeadershipError> {
+        let (brokers, mut poller) = (self.roll.drained(), Poller::new(self.roll.options.wait));
+        while let Some(&id) = self.roll.drained().first() {
+            match self.restore(&brokers).await {
+                Ok(()) => {}
+                Err(Setback::Stop(error)) => return Err(error),
+                Err(Setback::Retry(cause)) => {
+                    let detail = format!("failed to restore broker {id}: {cause}");
+                    self.retry(&mut poller, WaitReason::Election.at(id, detail))
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the leadership of restarted brokers, if their listeners work and they pass a trial.
+    pub(super) async fn return_leadership(
+        &mut self,
+        mut view: View,
+        brokers: &BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let first = *brokers.first().expect("the step has a broker");
+        let (mut untried, mut left) = (brokers.clone(), self.roll.options.wait);
+        loop {
+            let attempt = async {
+                self.check_listeners(&view, brokers).await?;
+                while let Some(&id) = untried.first() {
+                    self.run_trial(view, id, id == first).await?;
+                    untried.remove(&id);
+                    view = self.settle(first, Duration::ZERO).await?;
+                }
+                if !self.roll.drained().is_disjoint(brokers) {
+                    self.restore(brokers).await?;
+                    view = self.settle(first, Duration::ZERO).await?;
+                }
+                let displaced = view.cluster.partitions().filter(|(_, _, it)| {
+                    it.preferred_leader()
+                        .is_some_and(|id| brokers.contains(&id))
+                        && it.leader.is_some()
+                        && !it.is_led_by_preferred()
+                        && !it.reassigning
+                });
+                let displaced = displaced.map(|(name, _, it)| (name.as_str(), it.index));
+                let mut plan = klamm_plan::elect(&view.cluster, displaced)?;
+                plan.begin_apply(&view.cluster)?;
+                self.execute(plan, view, self.roll.options.pace).await
+            };
+            let detail = match attempt.await {
+                Ok(()) => return Ok(()),
+                Err(Setback::Stop(error)) => return Err(error),
+                Err(Setback::Retry(cause)) => format!("failed to return leadership: {cause}"),
+            };
+            // Only the time between the attempts counts, because paced elections can take long.
+            let (started, mut poller) = (Instant::now(), Poller::new(left));
+            self.retry(&mut poller, WaitReason::Election.at(first, detail))
+                .await?;
+            let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
+            let settled =
+                self.wait_until(&mut poller, first, Topics::Awaited, settle, |_, _| Ok(()));
+            view = settled.await?;
+            left = left.saturating_sub(started.elapsed());
+        }
+    }
+
+    /// Returns the leadership of one partition to `broker`.
+    pub(super) async fn return_partition(
+        &mut self,
+        broker: BrokerId,
+        (topic, index): &PartitionId,
+    ) -> Result<(), Setback> {
+        let view = read_view(self.roll.admin, Default::default()).await?;
+        let is_selected = |name: &str, it| name == topic.as_str() && it == *index;
+        let plan = match self.roll.plan.plan_restore(&[broker].into(), is_selected) {
+            Some(plan) if !plan.moves().is_empty() => plan,
+            _ => {
+                let mut plan = klamm_plan::elect(&view.cluster, [(topic.as_str(), *index)])?;
+                plan.begin_apply(&view.cluster)?;
+                plan
+            }
+        };
+        self.execute(plan, view, false).await
+    }
+
+    async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
+        if let Some(plan) = self.roll.plan.plan_restore(brokers, |_, _| true) {
+            // The roll's own views lack the excluded topics, which would look deleted.
+            let view = read_view(self.roll.admin, Default::default()).await?;
+            self.execute(plan, view, self.roll.options.pace).await?;
+            self.roll.plan.finish_restore(brokers);
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    /// Executes a plan on a `view` that has just been read.
+    async fn execute(&mut self, plan: Plan, view: View, pace: bool) -> Result<(), Setback> {
+        if plan.moves().is_empty() {
+            return Ok(());
+        }
+        let is_drain = matches!(plan.operation(), Operation::Drain(_)) && !plan.is_restore();
+        let steps = plan.moves().iter().map(|it| plan.step(it, &view.cluster));
+        let total = steps
+            .filter(|it| matches!(it, Step::Change { elect: true, .. }))
+            .count();
+        if !is_drain && total > 0 {
+            (self.notify)(RollEvent::Electing { done: 0, total });
+        }
+        let mut executor = self.roll.executor(plan, view);
+        // The roll does the waiting, so that it also watches the rest of the cluster.
+        let options = ExecuteOptions {
+            pace,
+            leader_wait: Some(Duration::ZERO),
+            ..Default::default()
+        };
+        let result = executor.run(options, |event| {
+            if let Event::Paced {
+                done: done @ 1..,
+                total,
+                ..
+            } = event
+            {
+                (self.notify)(RollEvent::Electing { done, total });
+            }
+        });
+        match result.await {
+            Err(error @ LeadershipError::NotServing { broker, .. })
+                if self
+                    .roll
+                    .nodes()
+                    .iter()
+                    .any(|it| it.id == broker && it.is_touched()) =>
+            {
+                return Err(self
+                    .fail(broker, StopCause::NodeFailed, error.to_string())
+                    .into());
+            }
+            result => result?,
+        }
+        let execution = executor.finish();
+        let mut unverified = execution.view.unverified;
+        unverified.extend(execution.lagging_leaders.into_iter().map(|id| {
+            let subject = format!("that broker {id} has the latest acks=1 records");
+            Unverified::new(
+                Some(id),
+                subject,
+                "all followers of a drained leader were behind",
+            )
+        }));
+        for (change, outcome) in execution.plan.moves().iter().zip(execution.outcomes) {
+            let partition = format!("{}-{}", change.topic, change.partition);
+            let cause = match outcome {
+                Outcome::Changed
+                | Outcome::NotNeeded
+                | Outcome::Skipped(Obstacle::TopicDeleted | Obstacle::UnknownPartition) => continue,
+                // The check of the stop covers these partitions.
+                Outcome::Skipped(
+                    Obstacle::NoOtherReplica | Obstacle::NotInSync(_) | Obstacle::Reassigning,
+                ) if is_drain => continue,
+                // Another tool's later change takes precedence.
+                Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
+                    if execution.plan.is_restore() =>
+                {
+                    let subject = "that all partitions have their original replica order";
+                    unverified.push(Unverified::new(
+                        None,
+                        subject,
+                        format!("{partition}: {obstacle}"),
+                    ));
+                    continue;
+                }
+                Outcome::Skipped(obstacle) => obstacle.to_string(),
+                Outcome::Failed(error) => error.to_string(),
+                Outcome::Unknown | Outcome::Pending => "the change was not observed".to_owned(),
+            };
+            return Err(Setback::Retry(format!("{partition}: {cause}")));
+        }
+        unverified
+            .into_iter()
+            .map(RollEvent::Unverified)
+            .for_each(&mut self.notify);
+        Ok(())
+    }
+}
+
+impl<'a> Roll<'a> {
+    fn executor(&self, plan: Plan, view: View) -> Executor<'a> {
+        Executor::with_view(self.admin, plan, view, Instant::now().into_std())
+    }
+}

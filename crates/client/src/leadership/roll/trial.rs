@@ -1,0 +1,231 @@
+//! Tests a restarted broker as the leader of one partition. Joining the ISRs shows only that it can
+//! reach the other brokers, because a follower opens the connection.
+
+mod judge;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{Partition, PartitionId, Plan, RollState, Unverified, View};
+use klamm_protocol::{BrokerId, ErrorCode, Offset};
+use tokio::time::{Instant, sleep};
+
+use self::judge::{Judge, Sample, Verdict};
+use super::leaders::Setback;
+use super::run::Run;
+use super::{Roll, RollEvent, StopCause, WaitReason};
+use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
+use crate::leadership::observe;
+use crate::leadership::read::view::{Brokers, forwarder, read_setting};
+use crate::{Admin, TopicPartition, TopicSelection};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest search for a partition that is being written.
+const MAX_SEARCH: Duration = Duration::from_secs(3);
+/// The longest time for which a leader's followers may fetch nothing.
+const MAX_STALL: Duration = Duration::from_secs(10);
+/// Kafka's default of `replica.lag.time.max.ms`.
+const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Fails if broker `id` cannot lead, and reports a trial without a result.
+    pub(super) async fn run_trial(
+        &mut self,
+        view: View,
+        id: BrokerId,
+        is_first_of_step: bool,
+    ) -> Result<(), Setback> {
+        // An idle partition takes long to test, and a bad change shows on the first broker.
+        let has_precedent = self
+            .roll
+            .plan
+            .in_state(RollState::Finished)
+            .any(|it| it.is_broker);
+        let tests_idle = is_first_of_step && !has_precedent || self.node_mut(id).failure.is_some();
+        match self.try_leader(&view, id, tests_idle).await? {
+            Verdict::Passed => {}
+            Verdict::Failed(evidence) => {
+                let detail = format!("no follower fetches from broker {id}: {evidence}");
+                return Err(self.fail(id, StopCause::NotReplicating, detail).into());
+            }
+            Verdict::Inconclusive(reason) => {
+                let subject = format!("that followers can fetch from broker {id}");
+                (self.notify)(RollEvent::Inconclusive(Unverified::new(
+                    Some(id),
+                    subject,
+                    reason,
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn try_leader(
+        &mut self,
+        view: &View,
+        id: BrokerId,
+        tests_idle: bool,
+    ) -> Result<Verdict, Setback> {
+        let mut followers = Brokers::responding(self.roll.admin, view);
+        let Some(address) = followers.addresses.remove(&id) else {
+            return Ok(Verdict::Inconclusive("klamm cannot connect to it"));
+        };
+        let client = forwarder(self.roll.admin).client.pinned_to(address);
+        let leader = Admin { client };
+        let Some((name, partition, is_busy)) = self.roll.choose_partition(view, &leader, id).await
+        else {
+            return Ok(Verdict::Inconclusive(
+                "it has no replicated partition to lead",
+            ));
+        };
+        if !is_busy && !tests_idle {
+            return Ok(Verdict::Inconclusive("its partitions are idle"));
+        }
+        let max_lag = read_setting(leader.clone(), id, "replica.lag.time.max.ms").await;
+        let max_lag = max_lag
+            .and_then(|it| it.parse().ok())
+            .map_or(DEFAULT_MAX_LAG, Duration::from_millis);
+        // A leader looks for lagging followers twice in that time.
+        let (max_stall, isr_hold) = (MAX_STALL.min(max_lag / 2), max_lag * 3 / 2 + READ_TIMEOUT);
+        let durations = [
+            is_busy.then_some(max_stall),
+            tests_idle.then(|| self.roll.options.shorten(isr_hold)),
+        ];
+        let duration = durations.into_iter().flatten().max().unwrap_or_default();
+
+        if partition.leader != Some(id) {
+            self.return_partition(id, &(name.topic.clone(), partition.index))
+                .await?;
+        }
+        followers
+            .addresses
+            .retain(|id, _| partition.isr.contains(id));
+        let mut judge = Judge::new(name.clone(), &partition.isr, max_stall, isr_hold);
+        let started = Instant::now();
+        loop {
+            let elapsed = started.elapsed();
+            let sample = sample(&leader, id, &followers, &name).await;
+            if let Some(verdict) = sample.and_then(|it| judge.observe(elapsed, it)) {
+                return Ok(verdict);
+            }
+            // A stall that has begun gets the time to become a failure.
+            if elapsed >= duration && (!judge.is_stalled() || elapsed >= duration + 2 * max_stall) {
+                return Ok(Verdict::Inconclusive(
+                    "no record was committed to its first partition",
+                ));
+            }
+            let detail = format!("testing whether followers fetch {name} from broker {id}");
+            self.report(WaitReason::Trial.at(id, detail));
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Roll<'_> {
+    /// Chooses a replicated partition that broker `id` leads or is to lead, and returns whether it
+    /// is being written.
+    async fn choose_partition<'v>(
+        &self,
+        view: &'v View,
+        broker: &Admin,
+        id: BrokerId,
+    ) -> Option<(TopicPartition, &'v Partition, bool)> {
+        let moves = self.plan.drain().into_iter().flat_map(Plan::moves);
+        let drained: BTreeSet<PartitionId> = moves
+            .filter(|it| it.original[0] == id)
+            .map(|it| (it.topic.clone(), it.partition))
+            .collect();
+        let mut candidates = BTreeMap::new();
+        for (name, topic, it) in view.cluster.partitions() {
+            let is_own = [it.leader, it.preferred_leader()].contains(&Some(id))
+                || drained.contains(&(name.clone(), it.index));
+            // Below the min ISR, no high watermark advances.
+            let min_isr = view.cluster.min_isr(topic, it, Some(id)).max(2);
+            if is_own && !it.reassigning && it.isr.contains(&id) && it.isr.len() >= min_isr {
+                candidates.insert(TopicPartition::new(name.clone(), it.index), it);
+            }
+        }
+        let names = Vec::from_iter(candidates.keys().cloned());
+        let search = self.options.settle.clamp(2 * POLL_INTERVAL, MAX_SEARCH);
+        let (started, mut first, mut growth) = (Instant::now(), BTreeMap::new(), BTreeMap::new());
+        while !names.is_empty() {
+            for (name, end) in log_ends(broker, id, &names).await {
+                let written = end
+                    .0
+                    .saturating_sub(*first.entry(name.clone()).or_insert(end.0));
+                growth.extend((written > 0).then_some((name, written)));
+            }
+            if !growth.is_empty() || started.elapsed() >= search {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        // A failure on an internal topic would affect the most applications.
+        let (name, partition) = candidates.into_iter().max_by_key(|(name, it)| {
+            let written = growth.get(name);
+            (
+                written.is_some(),
+                it.leader == Some(id),
+                !name.topic.starts_with("__"),
+                written,
+            )
+        })?;
+        let is_busy = growth.contains_key(&name);
+        Some((name, partition, is_busy))
+    }
+}
+
+/// Reads the state of a partition, if broker `id` responds as its leader.
+async fn sample(
+    leader: &Admin,
+    id: BrokerId,
+    followers: &Brokers<'_>,
+    name: &TopicPartition,
+) -> Option<Sample> {
+    let names = [name.clone()];
+    let ends = followers.spawn(|id, follower| {
+        let names = names.clone();
+        async move { log_ends(&follower, id, &names).await.into_values().next() }
+    });
+    let ends = ends.join_all().await.into_iter();
+    let log_end = log_ends(leader, id, &names).await.remove(name)?;
+    let offsets = leader.replica_offsets(id, &names, HighWatermark, READ_TIMEOUT);
+    let high_watermark = match offsets.await.ok()?.remove(name)? {
+        Ok(found) => Some(found.offset),
+        Err(error) if error.code == ErrorCode::OFFSET_NOT_AVAILABLE => None,
+        Err(_) => return None,
+    };
+    // The ISR comes last, because its shrinking also raises the high watermark.
+    let cluster = observe(leader, &TopicSelection::named([name.topic.clone()]))
+        .await
+        .ok()?;
+    let live = ends.filter(|(id, _)| cluster.brokers.contains_key(id));
+    Some(Sample {
+        isr: BTreeSet::from_iter(
+            cluster
+                .partition(&name.topic, name.partition.0)?
+                .isr
+                .clone(),
+        ),
+        high_watermark,
+        log_end,
+        followers: live.filter_map(|(id, end)| Some((id, end?))).collect(),
+    })
+}
+
+/// Returns those log end offsets that could be read.
+async fn log_ends(
+    broker: &Admin,
+    id: BrokerId,
+    names: &[TopicPartition],
+) -> BTreeMap<TopicPartition, Offset> {
+    let offsets = broker
+        .replica_offsets(id, names, LogEnd, READ_TIMEOUT)
+        .await;
+    offsets
+        .into_iter()
+        .flatten()
+        .filter_map(|(name, it)| Some((name, it.ok()?.offset)))
+        .collect()
+}

@@ -1,0 +1,110 @@
+//! The drains of a roll, which share one [`Plan`].
+//!
+//! That plan records no progress. It lists every replica order that the roll may have set, so it is
+//! valid after any interruption. Brokers can join and leave it in any order.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde_json::Value;
+
+use super::RollPlan;
+use crate::{Cluster, Move, Obstacle, Operation, Plan, PlanError, State, drain_selected};
+
+impl RollPlan {
+    /// Returns the brokers that the roll has begun to drain, and has not restored.
+    pub fn drained(&self) -> BTreeSet<BrokerId> {
+        match self.drain.as_ref().map(Plan::operation) {
+            Some(Operation::Drain(brokers)) => brokers.clone(),
+            _ => BTreeSet::new(),
+        }
+    }
+}
+
+/// These methods are only for `klamm-client`.
+#[doc(hidden)]
+impl RollPlan {
+    /// Returns the recorded drain.
+    pub fn drain(&self) -> Option<&Plan> {
+        self.drain.as_ref()
+    }
+
+    /// Replaces the recorded drain with the part of `plan` that remains to be restored.
+    pub fn set_drain(&mut self, mut plan: Plan) {
+        plan.moves.retain(|it| it.reorders() && !it.restored);
+        plan.moves.iter_mut().for_each(|it| it.applied = false);
+        let state = std::mem::replace(&mut plan.state, State::Applying);
+        self.drain = (state != State::Restored && !plan.moves.is_empty()).then_some(plan);
+    }
+
+    /// Records and returns a drain of the selected partitions. The caller must store the roll's
+    /// plan before it executes the drain.
+    pub fn begin_drain(
+        &mut self,
+        cluster: &Cluster,
+        brokers: &BTreeSet<BrokerId>,
+        is_selected: impl Fn(&str, i32) -> bool,
+    ) -> Result<Plan, PlanError> {
+        let others = &(&self.drained() - brokers) & &cluster.broker_ids();
+        let mut plan = drain_selected(cluster, brokers, &others, self.drain(), is_selected)?;
+        plan.begin_apply(cluster)?;
+        let mut merged = plan.clone();
+        merged.operation = Operation::Drain(brokers | &others);
+        if let Some(mut previous) = self.drain.clone() {
+            previous.operation = merged.operation.clone();
+            // An order that another tool has set since is now the one to restore.
+            previous
+                .moves
+                .retain(|it| it.locate(cluster) != Err(Obstacle::Reordered));
+            merged.supersede(&previous, cluster)?;
+        }
+        self.set_drain(merged);
+        Ok(plan)
+    }
+
+    /// Plans the restore of `brokers` on the selected partitions, if one of them is drained.
+    pub fn plan_restore(
+        &self,
+        brokers: &BTreeSet<BrokerId>,
+        is_selected: impl Fn(&str, i32) -> bool,
+    ) -> Option<Plan> {
+        let (returning, staying) = (&self.drained() & brokers, &self.drained() - brokers);
+        let mut plan = self.drain.clone().filter(|_| !returning.is_empty())?;
+        plan.moves
+            .retain(|it| is_due(it, brokers, &staying) && is_selected(&it.topic, it.partition));
+        (plan.operation, plan.state) = (Operation::Drain(returning), State::Restoring);
+        Some(plan)
+    }
+
+    /// Records that [`Self::plan_restore`] has been executed for all partitions of `brokers`.
+    pub fn finish_restore(&mut self, brokers: &BTreeSet<BrokerId>) {
+        let (drained, staying) = (self.drained(), &self.drained() - brokers);
+        if let Some(mut plan) = self.drain.take_if(|_| staying != drained) {
+            plan.moves.retain(|it| !is_due(it, brokers, &staying));
+            plan.operation = Operation::Drain(staying);
+            self.set_drain(plan);
+        }
+    }
+}
+
+/// A partition waits for its `staying` brokers, unless one of the `returning` ones is to lead it.
+fn is_due(change: &Move, returning: &BTreeSet<BrokerId>, staying: &BTreeSet<BrokerId>) -> bool {
+    returning.contains(&change.original[0])
+        || change.original.iter().all(|id| !staying.contains(id))
+}
+
+/// Embeds the drain in the format of a plan file.
+pub(super) fn serialize<S: Serializer>(plan: &Option<Plan>, to: S) -> Result<S::Ok, S::Error> {
+    let value = plan.as_ref().map(|it| it.to_json().parse::<Value>());
+    value.transpose().map_err(ser::Error::custom)?.serialize(to)
+}
+
+pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Plan>, D::Error> {
+    let plan = Plan::from_json(&Value::deserialize(from)?.to_string());
+    let plan = plan.map_err(de::Error::custom)?;
+    match &plan.operation {
+        Operation::Drain(brokers) if !brokers.is_empty() => Ok(Some(plan)),
+        _ => Err(de::Error::custom("the drain must name its brokers")),
+    }
+}

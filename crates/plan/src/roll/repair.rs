@@ -1,0 +1,67 @@
+//! Allows the repeated restart of a leader whose partitions are already below their min ISR.
+//!
+//! The high watermark of such a partition does not advance, so the members of its ISR and ELR have
+//! every committed record. The restart lets one of them take over.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
+
+use super::RollNode;
+use crate::{BrokerStatus, Cluster, PartitionId, Unverified, View};
+
+/// These methods are only for `klamm-client`.
+#[doc(hidden)]
+impl RollNode {
+    /// Returns the partitions that this node leads below their min ISR.
+    pub fn unwritable(&self, view: &View) -> BTreeSet<PartitionId> {
+        let unwritable = view.cluster.partitions().filter(|&(_, topic, it)| {
+            it.leader == Some(self.id) && it.isr.len() < view.cluster.min_isr(topic, it, it.leader)
+        });
+        unwritable
+            .map(|(name, _, it)| (name.clone(), it.index))
+            .collect()
+    }
+
+    /// Removes from `view` the [unwritable](Self::unwritable) partitions that a responding replica
+    /// can take over, and records the risk. `with_elr` has their eligible leader replicas.
+    pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
+        let mut exempt = self.unwritable(view);
+        exempt.retain(|(name, index)| {
+            let partitions = view
+                .cluster
+                .partition(name, *index)
+                .zip(with_elr.partition(name, *index));
+            partitions.is_some_and(|(partition, described)| {
+                let can_lead = |&id: &BrokerId| {
+                    id != self.id
+                        && view.status(id) == Some(BrokerStatus::Responding)
+                        && view.cluster.is_online(partition, id)
+                };
+                partition
+                    .isr
+                    .iter()
+                    .chain(described.elr.iter().flatten())
+                    .any(can_lead)
+            })
+        });
+        let Some((name, index)) = exempt.first() else {
+            return;
+        };
+        let subject = format!(
+            "that acks=1 records survive the restart of broker {}",
+            self.id
+        );
+        let reason = format!(
+            "it leads partitions below their min ISR, such as {name}-{index}, whose next leaders \
+             lack its latest records"
+        );
+        view.unverified
+            .push(Unverified::new(Some(self.id), subject, reason));
+        for (name, topic) in &mut view.cluster.topics {
+            topic
+                .partitions
+                .retain(|it| !exempt.contains(&(name.clone(), it.index)));
+        }
+    }
+}
