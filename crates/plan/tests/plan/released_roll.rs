@@ -1,9 +1,9 @@
-//! Roll plans that release 568e74e4 wrote, which must never be regenerated. The restart command
-//! failed for broker 2, and a second run then finished the roll.
+//! Roll plans that releases 568e74e4 and bb36cddf wrote, which must never be regenerated. The
+//! restart command failed for broker 2, and a second run then finished the roll.
 
 use std::num::NonZeroUsize;
 
-use klamm_plan::{RollPlan, RollState, View};
+use klamm_plan::{BrokerId, ListenerFault, RollPlan, RollState, View};
 
 /// Continues a stored roll to its end, and returns the nodes that it restarts.
 fn remaining_restarts(text: &str) -> Vec<i32> {
@@ -34,4 +34,25 @@ fn finished_roll_restarts_nothing() {
     assert_eq!(remaining_restarts(text), [0; 0]);
     let finished_at_ms = RollPlan::from_json(text).unwrap().finished_at_ms();
     assert_eq!(finished_at_ms, Some(1_798_523_740_981));
+}
+
+#[test]
+fn partial_roll_keeps_its_listeners() {
+    let text = include_str!("bb36cddf/roll-partial.json");
+    assert_eq!(remaining_restarts(text), [2, 3]);
+    let (baseline, id) = (RollPlan::from_json(text).unwrap().listeners, BrokerId(2));
+    let mut current = baseline.of(id).unwrap().clone();
+    assert_eq!(baseline.compare(id, &current, |_| true), Ok(Vec::new()));
+    let faults = &mut current.get_mut("CLIENT").unwrap().faults;
+    faults.insert(ListenerFault::Unreachable, "refused".to_owned());
+    assert!(baseline.compare(id, &current, |_| true).is_err());
+}
+
+#[test]
+fn finished_roll_with_listeners_restarts_nothing() {
+    let text = include_str!("bb36cddf/roll-finished.json");
+    assert_eq!(remaining_restarts(text), [0; 0]);
+    let plan = RollPlan::from_json(text).unwrap();
+    let last = plan.nodes[2].finished_at_ms.unwrap();
+    assert_eq!(plan.finished_at_ms(), Some(last));
 }
