@@ -16,7 +16,12 @@ pub(super) async fn single_broker() -> (FakeServer, Admin) {
 
 /// Like [`single_broker`], in a network that the test controls.
 pub(super) async fn single_broker_in(network: &FakeNetwork) -> (FakeServer, Admin) {
-    let apis = [ApiKey::METADATA, ApiKey::LIST_GROUPS, ApiKey::OFFSET_FETCH];
+    let apis = [
+        ApiKey::FETCH,
+        ApiKey::METADATA,
+        ApiKey::LIST_GROUPS,
+        ApiKey::OFFSET_FETCH,
+    ];
     let server = FakeServer::offering(&apis.map(|api| (api, api.stable_versions())));
     let mut metadata = MetadataResponse {
         cluster_id: Some("test".into()),

@@ -133,7 +133,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Gives clients time to find the brokers whose addresses have changed. Returns whether any has.
+    /// Gives clients time to find the brokers that have a new address. Returns whether any has.
     async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
         let mut moved = None;
         for node in nodes.iter().filter(|it| !it.old_addresses.is_empty()) {

@@ -168,3 +168,54 @@ fn is_in_sync(cluster: &Cluster, broker: BrokerId) -> Option<bool> {
         .filter(|(_, _, it)| it.replicas.contains(&broker));
     hosted.map(|(_, _, it)| is_member(it)).reduce(|a, b| a || b)
 }
+
+#[cfg(test)]
+mod tests {
+    use klamm_net::testing::Reply;
+    use klamm_protocol::ErrorCode;
+    use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::leadership::observe;
+    use crate::leadership::testing::single_broker;
+
+    #[tokio::test(start_paused = true)]
+    async fn exit_needs_a_lost_session_and_a_lost_broker() {
+        let (listed, fenced) = (BrokerId(1), BrokerId(2));
+        let found = Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        let lost = Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        for (case, broker, code, has_ended) in [
+            ("eviction", listed, lost, false),
+            ("proxy failure", listed, None, false),
+            ("network partition", fenced, found, false),
+            ("throttling", fenced, Some(ErrorCode::NONE), false),
+            ("restart", fenced, lost, true),
+            ("stop", fenced, None, true),
+        ] {
+            let (server, admin) = single_broker().await;
+            server.on(
+                move |_, request: FetchRequest| match (request.session_id, code) {
+                    (0, _) => Reply::Answer(FetchResponse {
+                        session_id: 7,
+                        ..Default::default()
+                    }),
+                    (_, Some(code)) => Reply::Answer(FetchResponse {
+                        error_code: code.0,
+                        ..Default::default()
+                    }),
+                    (_, None) => Reply::Close,
+                },
+            );
+            let cluster = observe(&admin, &TopicSelection::All).await.unwrap();
+            let address = cluster.addresses[&listed].parse().unwrap();
+            let mut probe = Probe::new(&admin, broker, Some(&address), None)
+                .await
+                .unwrap();
+            assert!(probe.mark().await);
+            let mut presence = Presence::new(admin, broker, &cluster);
+            let result = timeout(5 * MAX_INTERVAL, ended(Some(&mut probe), &mut presence)).await;
+            assert_eq!(result.is_ok(), has_ended, "{case}");
+        }
+    }
+}
