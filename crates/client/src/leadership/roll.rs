@@ -159,7 +159,7 @@ impl<'a> Roll<'a> {
         is_checked: impl Fn(&str) -> bool + Send + Sync + 'a,
         stored: Option<&RollPlan>,
     ) -> Result<Self, LeadershipError> {
-        let view = read_health(admin).await?;
+        let view = read_health(admin, stored).await?;
         if let Controllers::Unavailable(error) = &view.controllers {
             return Err(LeadershipError::unreadable("the controller quorum", error));
         }
@@ -353,7 +353,7 @@ impl<'a> Roll<'a> {
     }
 
     async fn read(&self, topics: Topics) -> Result<View, LeadershipError> {
-        let mut view = read_health(self.admin).await?;
+        let mut view = read_health(self.admin, Some(&self.plan)).await?;
         self.plan.verify_cluster(&view)?;
         // A continued roll can begin with a node that an earlier run left down. A replica that
         // lags on a running node still counts, because it may be why its topic is excluded.
@@ -463,12 +463,21 @@ fn valid_host(address: &ServerAddress) -> Option<String> {
     is_valid.then(|| address.host().to_owned())
 }
 
-async fn read_health(admin: &Admin) -> Result<View, LeadershipError> {
+async fn read_health(admin: &Admin, plan: Option<&RollPlan>) -> Result<View, LeadershipError> {
     let options = ViewOptions {
         health: true,
         ..Default::default()
     };
-    read_view(admin, options).await
+    let mut view = read_view(admin, options).await?;
+    if let (Controllers::Denied(brokers), Some(plan)) = (&mut view.controllers, plan) {
+        // A bad change can keep a broker from reporting its roles again.
+        let known = plan
+            .nodes
+            .iter()
+            .filter(|it| it.is_touched() && !it.is_controller);
+        brokers.extend(known.map(|it| it.id));
+    }
+    Ok(view)
 }
 
 #[cfg(test)]

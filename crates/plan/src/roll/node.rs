@@ -1,12 +1,12 @@
 //! A node of a rolling restart: its progress, and what a view shows about it.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::{BrokerStatus, Controllers, View};
+use crate::{BrokerStatus, Controllers, Partition, View};
 
 /// A node in a [`RollPlan`](crate::RollPlan).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,6 +157,14 @@ impl RollNode {
 
     /// Says why the node is not in sync after its restart, if it is not.
     pub fn lag(&self, view: &View) -> Option<String> {
+        self.lag_except(view, |_| false)
+    }
+
+    pub(super) fn lag_except(
+        &self,
+        view: &View,
+        is_ignored: impl Fn(&Partition) -> bool,
+    ) -> Option<String> {
         let id = self.id;
         if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
             return Some(reason);
@@ -171,6 +179,7 @@ impl RollNode {
             partition.replicas.contains(&id)
                 && !partition.isr.contains(&id)
                 && (partition.leader.is_some() || partition.offline.contains(&id))
+                && !is_ignored(partition)
                 && !reassignment().is_some_and(|it| it.adding.contains(&id))
         });
         let (name, _, partition) = behind.next()?;

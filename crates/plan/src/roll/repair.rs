@@ -7,8 +7,21 @@ use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
-use super::RollNode;
+use super::{RollNode, RollPlan};
 use crate::{BrokerStatus, Cluster, PartitionId, Unverified, View};
+
+impl RollPlan {
+    /// Like [`RollNode::lag`], but ignores the partitions whose leader is alone in the ISR and
+    /// awaits its own repair. No follower may be able to reach that leader.
+    #[doc(hidden)]
+    pub fn lag_of(&self, node: &RollNode, view: &View) -> Option<String> {
+        node.lag_except(view, |partition| {
+            self.nodes
+                .iter()
+                .any(|it| it.is_repeat_pending() && partition.isr == [it.id])
+        })
+    }
+}
 
 /// These methods are only for `klamm-client`.
 #[doc(hidden)]

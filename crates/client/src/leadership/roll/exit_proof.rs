@@ -129,19 +129,10 @@ impl Watch {
         }
     }
 
-    /// Whether there is evidence about the process itself.
-    pub(super) fn is_connected(&self) -> bool {
-        self.is_reachable || self.probe().is_some()
-    }
-
     /// The id of the fetch session in a broker's process.
     pub(super) fn session(&self) -> Option<i32> {
-        self.probe()?.session
-    }
-
-    fn probe(&self) -> Option<&Probe> {
         match &self.evidence {
-            Evidence::Broker(probe, _) => probe.as_ref(),
+            Evidence::Broker(probe, _) => probe.as_ref()?.session,
             _ => None,
         }
     }

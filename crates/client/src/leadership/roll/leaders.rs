@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, PartitionId, Plan, Step, Unverified, View};
+use klamm_plan::{Obstacle, Operation, PartitionId, Plan, RollNode, Step, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
@@ -128,13 +128,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     untried.remove(&id);
                     view = self.settle(first, Duration::ZERO).await?;
                 }
-                if !self.roll.drained().is_disjoint(brokers) {
+                // A restore needs every ISR, which a leader that awaits its repair may block.
+                let lags = |it: &RollNode| brokers.contains(&it.id) && it.lag(&view).is_some();
+                let is_in_sync = !self.roll.nodes().iter().any(lags);
+                if is_in_sync && !self.roll.drained().is_disjoint(brokers) {
                     self.restore(brokers).await?;
                     view = self.settle(first, Duration::ZERO).await?;
                 }
                 let displaced = view.cluster.partitions().filter(|(_, _, it)| {
                     it.preferred_leader()
-                        .is_some_and(|id| brokers.contains(&id))
+                        .is_some_and(|id| brokers.contains(&id) && it.isr.contains(&id))
                         && it.leader.is_some()
                         && !it.is_led_by_preferred()
                         && !it.reassigning

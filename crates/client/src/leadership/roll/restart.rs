@@ -115,9 +115,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
         let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
         let watches = JoinSet::from_iter(watches).join_all().await;
-        for watch in watches.iter().filter(|watch| !watch.is_connected()) {
+        for watch in watches.iter().filter(|watch| !watch.is_reachable) {
             let subject = format!("that the process of node {} ends", watch.node);
-            let reason = "klamm cannot connect to it, and only sees it leave the cluster";
+            let reason = "klamm cannot connect to its address, and has only indirect evidence";
             unverified.push(Unverified::new(Some(watch.node), subject, reason));
         }
         if let Err(wait) = self
@@ -193,7 +193,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if !stop.is_after_command {
             node.repeated_after_ms = 0;
         }
-        let lacks_session = node.is_broker && watch.is_connected() && node.old_session.is_none();
+        let lacks_session = node.is_broker && watch.is_reachable && node.old_session.is_none();
         self.save()?;
         (self.notify)(RollEvent::Restarted(id));
         if lacks_session {

@@ -115,7 +115,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             if !matches!(node.state, RollState::Restarted | RollState::Finished) {
                 continue;
             }
-            let lag = node.lag(view);
+            let lag = plan.lag_of(node, view);
             // An outstanding restart command may still stop the node once more.
             if node.state == RollState::Finished || lag.is_none() && node.repeated_after_ms == 0 {
                 self.monitor.mark_running(node.id);

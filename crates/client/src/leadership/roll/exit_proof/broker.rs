@@ -3,6 +3,9 @@
 //!
 //! Neither suffices alone. A proxy can fail, and a full cache can evict the session, while the
 //! broker runs. A pause or a network partition also gets a broker fenced.
+//!
+//! A tunnel that ends at a restarting broker hides the whole cluster meanwhile. That outage then
+//! replaces one half of the evidence, and the roll reports the exit as unverified.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +27,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// Waits until the process that `probe` has marked ends.
 pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
     let Some(probe) = probe else {
-        while presence.is_listed() {
+        while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
             presence.tick().await;
         }
         return;
@@ -42,12 +45,13 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
         match mark {
             Mark::Found => presence.reset(),
             Mark::Lost if presence.refresh().await => {
-                if presence.has_left || presence.has_lost_leadership() {
+                if presence.has_departed() || presence.had_outage && !probe.is_direct {
                     return;
                 }
                 probe.mark().await;
             }
             Mark::Unreachable if presence.has_left => return,
+            Mark::Unreachable => presence.had_outage = true,
             _ => {}
         }
         presence.tick().await;
@@ -66,6 +70,8 @@ pub(super) struct Presence {
     was_in_sync: bool,
     /// Whether the broker was unlisted, or had left all its ISRs.
     has_left: bool,
+    /// Whether a request has failed, or has taken long enough to hide a restart.
+    had_outage: bool,
 }
 
 impl Presence {
@@ -92,6 +98,7 @@ impl Presence {
             started: Instant::now(),
             was_in_sync: is_in_sync(&sample, broker) == Some(true),
             has_left: false,
+            had_outage: false,
             earlier: sample.clone(),
             latest: sample,
         }
@@ -117,7 +124,9 @@ impl Presence {
 
     /// Returns whether the metadata could be read.
     async fn refresh(&mut self) -> bool {
+        let started = Instant::now();
         let read = read_metadata(&self.admin, Route::Avoiding(self.broker), &self.topics).await;
+        self.had_outage |= read.is_err() || started.elapsed() > MAX_INTERVAL;
         let Some(cluster) = read.ok().filter(|it| it.id == self.latest.id) else {
             return false;
         };
@@ -130,7 +139,7 @@ impl Presence {
     /// An absence still counts, because a controlled shutdown leaves the ISRs before it exits.
     fn reset(&mut self) {
         self.earlier.clone_from(&self.latest);
-        self.has_left = self.is_absent();
+        (self.has_left, self.had_outage) = (self.is_absent(), false);
     }
 
     fn address(&self) -> Option<ServerAddress> {
@@ -144,6 +153,10 @@ impl Presence {
     fn is_absent(&self) -> bool {
         !self.is_listed()
             || self.was_in_sync && is_in_sync(&self.latest, self.broker) == Some(false)
+    }
+
+    fn has_departed(&self) -> bool {
+        self.has_left || self.has_lost_leadership()
     }
 
     /// Whether the broker led partitions, and all have a new leader epoch. This shows even a
