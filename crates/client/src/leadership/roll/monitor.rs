@@ -68,14 +68,22 @@ impl Monitor {
 
     /// Records the failure of a restarted node, if `view` shows one.
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
-        let Some(fault) = node.fault(view, self.running.contains(&node.id)) else {
+        let is_stuck = (view.brokers.get(&node.id))
+            .is_some_and(|it| it.status == BrokerStatus::Hung && !it.is_unconfirmed);
+        // An interrupted run or the automatic rebalancer may have elected the broker already.
+        let has_followers = || {
+            view.cluster
+                .partitions()
+                .any(|(_, _, it)| it.leader == Some(node.id) && it.isr.len() > 1)
+        };
+        let was_in_sync = self.running.contains(&node.id) || is_stuck && has_followers();
+        let Some(fault) = node.fault(view, was_in_sync) else {
             return;
         };
-        let cause = match view.brokers.get(&node.id) {
-            Some(it) if it.status == BrokerStatus::Hung && !it.is_unconfirmed => {
-                StopCause::NotReplicating
-            }
-            _ => StopCause::NodeFailed,
+        let cause = if is_stuck {
+            StopCause::NotReplicating
+        } else {
+            StopCause::NodeFailed
         };
         let detail = format!("after its restart, {fault}");
         record(&self.failures, node.id, cause, detail);
