@@ -1,9 +1,12 @@
 //! A node of a rolling restart: its progress, and what a view shows about it.
 
+use core::net::IpAddr;
+use std::collections::BTreeSet;
+
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::{BrokerStatus, Controllers, View};
+use crate::{BrokerStatus, Controllers, Partition, View};
 
 /// A node in a [`RollPlan`](crate::RollPlan).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,16 @@ pub struct RollNode {
     /// The fault of this node that stopped the roll, until the node finishes or restarts again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// The id of a fetch session in the old process, which the new process must lack. This field
+    /// is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_session: Option<i32>,
+    /// The host's addresses before the restart, while clients may still have them cached. This
+    /// field is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub old_addresses: BTreeSet<IpAddr>,
 }
 
 /// The progress of a [`RollNode`].
@@ -71,6 +84,11 @@ impl RollNode {
     /// Whether the roll has ever requested a restart of this node, so that it may have the change.
     pub fn is_touched(&self) -> bool {
         self.state != RollState::Pending || self.requested_at_ms.is_some()
+    }
+
+    /// Whether the node is waiting to be [restarted again](crate::RollPlan::repeat).
+    pub fn is_repeat_pending(&self) -> bool {
+        self.state == RollState::Pending && self.is_touched()
     }
 
     /// Records a fault. A finished node must then pass the checks after its restart again.
@@ -139,6 +157,14 @@ impl RollNode {
 
     /// Says why the node is not in sync after its restart, if it is not.
     pub fn lag(&self, view: &View) -> Option<String> {
+        self.lag_except(view, |_| false)
+    }
+
+    pub(super) fn lag_except(
+        &self,
+        view: &View,
+        is_ignored: impl Fn(&Partition) -> bool,
+    ) -> Option<String> {
         let id = self.id;
         if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
             return Some(reason);
@@ -153,6 +179,7 @@ impl RollNode {
             partition.replicas.contains(&id)
                 && !partition.isr.contains(&id)
                 && (partition.leader.is_some() || partition.offline.contains(&id))
+                && !is_ignored(partition)
                 && !reassignment().is_some_and(|it| it.adding.contains(&id))
         });
         let (name, _, partition) = behind.next()?;

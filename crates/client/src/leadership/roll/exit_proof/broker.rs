@@ -1,0 +1,234 @@
+//! Detects the exit of a broker: its [`Probe`] no longer finds the process, and the cluster has
+//! lost the broker since it last did.
+//!
+//! Neither suffices alone. A proxy can fail, and a full cache can evict the session, while the
+//! broker runs. A pause or a network partition also gets a broker fenced.
+//!
+//! A tunnel that ends at a restarting broker hides the whole cluster meanwhile. That outage then
+//! replaces one half of the evidence, and the roll reports the exit as unverified.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Partition};
+use klamm_protocol::BrokerId;
+use tokio::time::{Instant, sleep};
+
+use super::probe::{Mark, Probe};
+use crate::client::Route;
+use crate::leadership::read::metadata::read_metadata;
+use crate::{Admin, ServerAddress, TopicSelection};
+
+/// The number of the broker's topics whose metadata is polled.
+const SAMPLED_TOPICS: usize = 8;
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until the process that `probe` has marked ends.
+pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
+    let Some(probe) = probe else {
+        while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
+            presence.tick().await;
+        }
+        return;
+    };
+    loop {
+        if let Some(address) = presence.address().filter(|_| probe.is_direct) {
+            probe.address = address;
+        }
+        // A whole restart can fit into the timeout of a poll.
+        let mark = tokio::select! {
+            biased;
+            mark = probe.poll() => mark,
+            never = async { loop { presence.tick().await } } => never,
+        };
+        match mark {
+            Mark::Found => presence.reset(),
+            Mark::Lost if presence.refresh().await => {
+                if presence.has_departed() || presence.had_outage && !probe.is_direct {
+                    return;
+                }
+                probe.mark().await;
+            }
+            Mark::Unreachable if presence.has_left => return,
+            Mark::Unreachable => presence.had_outage = true,
+            _ => {}
+        }
+        presence.tick().await;
+    }
+}
+
+/// What the metadata has shown about a broker since its process was last found.
+pub(super) struct Presence {
+    admin: Admin,
+    broker: BrokerId,
+    topics: TopicSelection,
+    started: Instant,
+    earlier: Cluster,
+    latest: Cluster,
+    /// A broker that is still starting cannot leave its ISRs.
+    was_in_sync: bool,
+    /// Whether the broker was unlisted, or had left all its ISRs.
+    has_left: bool,
+    /// Whether a request has failed, or has taken long enough to hide a restart.
+    had_outage: bool,
+}
+
+impl Presence {
+    /// Samples the topics of `cluster`, preferring those in which `broker` leads a partition.
+    pub(super) fn new(admin: Admin, broker: BrokerId, cluster: &Cluster) -> Self {
+        let ranked = cluster.topics.iter().filter_map(|(name, topic)| {
+            let hosted = topic
+                .partitions
+                .iter()
+                .filter(|it| it.replicas.contains(&broker));
+            Some((hosted.map(|it| it.leader != Some(broker)).min()?, name))
+        });
+        let mut sample = Cluster::new(&cluster.id);
+        sample.brokers.clone_from(&cluster.brokers);
+        for (_, name) in BTreeSet::from_iter(ranked).into_iter().take(SAMPLED_TOPICS) {
+            sample
+                .topics
+                .insert(name.clone(), cluster.topics[name].clone());
+        }
+        Self {
+            admin,
+            broker,
+            topics: TopicSelection::named(sample.topics.keys().cloned()),
+            started: Instant::now(),
+            was_in_sync: is_in_sync(&sample, broker) == Some(true),
+            has_left: false,
+            had_outage: false,
+            earlier: sample.clone(),
+            latest: sample,
+        }
+    }
+
+    /// Waits until the broker is listed, and forgets the evidence about its previous process.
+    pub(super) async fn next_address(&mut self) -> ServerAddress {
+        loop {
+            self.was_in_sync = false;
+            self.tick().await;
+            if let Some(address) = self.address() {
+                self.reset();
+                return address;
+            }
+        }
+    }
+
+    /// The pause grows with time, because a roll watches every broker that it has restarted.
+    async fn tick(&mut self) {
+        sleep((self.started.elapsed() / 100).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
+        self.refresh().await;
+    }
+
+    /// Returns whether the metadata could be read.
+    async fn refresh(&mut self) -> bool {
+        let started = Instant::now();
+        let read = read_metadata(&self.admin, Route::Avoiding(self.broker), &self.topics).await;
+        self.had_outage |= read.is_err() || started.elapsed() > MAX_INTERVAL;
+        let Some(cluster) = read.ok().filter(|it| it.id == self.latest.id) else {
+            return false;
+        };
+        self.was_in_sync |= is_in_sync(&cluster, self.broker) == Some(true);
+        self.latest = cluster;
+        self.has_left |= self.is_absent();
+        true
+    }
+
+    /// An absence still counts, because a controlled shutdown leaves the ISRs before it exits.
+    fn reset(&mut self) {
+        self.earlier.clone_from(&self.latest);
+        (self.has_left, self.had_outage) = (self.is_absent(), false);
+    }
+
+    fn address(&self) -> Option<ServerAddress> {
+        self.latest.addresses.get(&self.broker)?.parse().ok()
+    }
+
+    fn is_listed(&self) -> bool {
+        self.latest.brokers.contains_key(&self.broker)
+    }
+
+    fn is_absent(&self) -> bool {
+        !self.is_listed()
+            || self.was_in_sync && is_in_sync(&self.latest, self.broker) == Some(false)
+    }
+
+    fn has_departed(&self) -> bool {
+        self.has_left || self.has_lost_leadership()
+    }
+
+    /// Whether the broker led partitions, and all have a new leader epoch. This shows even a
+    /// restart between two polls.
+    fn has_lost_leadership(&self) -> bool {
+        let led = self
+            .earlier
+            .partitions()
+            .filter(|(_, _, it)| it.leader == Some(self.broker));
+        let changes = led.filter_map(|(name, _, old)| {
+            Some(self.latest.partition(name, old.index)?.leader_epoch > old.leader_epoch)
+        });
+        changes.reduce(|a, b| a && b).unwrap_or(false)
+    }
+}
+
+/// Whether `broker` is in the ISR of an online partition, or `None` if it has no replica.
+fn is_in_sync(cluster: &Cluster, broker: BrokerId) -> Option<bool> {
+    let is_member = |it: &Partition| it.leader.is_some() && it.isr.contains(&broker);
+    let hosted = cluster
+        .partitions()
+        .filter(|(_, _, it)| it.replicas.contains(&broker));
+    hosted.map(|(_, _, it)| is_member(it)).reduce(|a, b| a || b)
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_net::testing::Reply;
+    use klamm_protocol::ErrorCode;
+    use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::leadership::observe;
+    use crate::leadership::testing::single_broker;
+
+    #[tokio::test(start_paused = true)]
+    async fn exit_needs_a_lost_session_and_a_lost_broker() {
+        let (listed, fenced) = (BrokerId(1), BrokerId(2));
+        let found = Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        let lost = Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        for (case, broker, code, has_ended) in [
+            ("eviction", listed, lost, false),
+            ("proxy failure", listed, None, false),
+            ("network partition", fenced, found, false),
+            ("throttling", fenced, Some(ErrorCode::NONE), false),
+            ("restart", fenced, lost, true),
+            ("stop", fenced, None, true),
+        ] {
+            let (server, admin) = single_broker().await;
+            server.on(
+                move |_, request: FetchRequest| match (request.session_id, code) {
+                    (0, _) => Reply::Answer(FetchResponse {
+                        session_id: 7,
+                        ..Default::default()
+                    }),
+                    (_, Some(code)) => Reply::Answer(FetchResponse {
+                        error_code: code.0,
+                        ..Default::default()
+                    }),
+                    (_, None) => Reply::Close,
+                },
+            );
+            let cluster = observe(&admin, &TopicSelection::All).await.unwrap();
+            let address = cluster.addresses[&listed].parse().unwrap();
+            let mut probe = Probe::new(&admin, broker, Some(&address), None)
+                .await
+                .unwrap();
+            assert!(probe.mark().await);
+            let mut presence = Presence::new(admin, broker, &cluster);
+            let result = timeout(5 * MAX_INTERVAL, ended(Some(&mut probe), &mut presence)).await;
+            assert_eq!(result.is_ok(), has_ended, "{case}");
+        }
+    }
+}
