@@ -81,6 +81,8 @@ jobs:
       image: rust:1.95-trixie
       options: --init
     timeout-minutes: 360
+    env:
+      KLAMM_TOOLKIT_SEEDS: 20000
     strategy:
       fail-fast: false
       matrix:
@@ -90,6 +92,7 @@ jobs:
           - safety
           - lifecycle
           - toolkit
+          - toolkit_sim
           - quorum mixed
           - migration detection
           - storage site captures

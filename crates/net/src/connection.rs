@@ -328,6 +328,7 @@ async fn drive(
         reauthentication: None,
     };
     tokio::select! {
+        biased;
         () = read_responses(reads, &shared) => {}
         () = writer.run(&mut queue) => {}
     }

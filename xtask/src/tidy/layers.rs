@@ -50,6 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "klamm-transaction",
         ],
     ),
+    ("klamm-toolkit-sim", &["klamm-client", "klamm-controller"]),
     (
         "klamm-cli",
         &[
@@ -71,6 +72,7 @@ const ASYNC: &[&str] = &[
     "klamm-cli",
     "klamm-test-features",
     "klamm-testkit",
+    "klamm-toolkit-sim",
 ];
 
 /// Compares the dependencies of the workspace's crates, as `cargo metadata` has them, with the layers.

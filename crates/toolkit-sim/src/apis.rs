@@ -1,0 +1,164 @@
+//! Decodes the toolkit's requests, and responds as an Apache Kafka broker does.
+
+mod configs;
+mod logs;
+mod metadata;
+mod quorum;
+
+use std::time::Duration;
+
+use klamm_controller::{
+    ElectLeaders, Now, alter_partition_reassignments, list_partition_reassignments,
+};
+use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use klamm_protocol::messages::{
+    describe_cluster::DescribeClusterRequest, describe_configs::DescribeConfigsRequest,
+    describe_log_dirs::DescribeLogDirsRequest, describe_quorum::DescribeQuorumRequest,
+    describe_topic_partitions::DescribeTopicPartitionsRequest, fetch::FetchRequest,
+    list_offsets::ListOffsetsRequest, metadata::MetadataRequest, produce::ProduceRequest,
+};
+use klamm_protocol::{ApiKey, BrokerId, Bytes, Request, VersionRange, frame};
+
+use crate::checker::Checker;
+use crate::cluster::{Cluster, Node};
+use crate::fault::Fault;
+
+const ROUTES: [Route; 12] = [
+    Route::of::<ApiVersionsRequest>(),
+    Route::of::<MetadataRequest>(),
+    Route::of::<DescribeClusterRequest>(),
+    Route::of::<DescribeTopicPartitionsRequest>(),
+    Route::of::<DescribeConfigsRequest>(),
+    Route::of::<DescribeLogDirsRequest>(),
+    Route::of::<ListOffsetsRequest>(),
+    Route::of::<FetchRequest>(),
+    Route::of::<DescribeQuorumRequest>(),
+    Route::of::<ElectLeadersRequest>(),
+    Route::of::<AlterPartitionReassignmentsRequest>(),
+    Route::of::<ListPartitionReassignmentsRequest>(),
+];
+
+/// The context of one request.
+pub(crate) struct Context<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) checker: &'a mut Checker,
+    pub(crate) node: BrokerId,
+    pub(crate) sent_at: Duration,
+}
+
+impl Context<'_> {
+    /// Returns the response, or `None` while the node is paused or waits for a controller.
+    pub(crate) fn respond(self, request: &Bytes) -> Option<Bytes> {
+        let api = frame::peek_request(request).expect("the client sends valid headers");
+        let route = ROUTES.iter().find(|route| route.key == api.key);
+        let route = route.expect("the toolkit sends only requests that the model serves");
+        let must_wait = self.node().has(Fault::Pause)
+            || route.is_forwarded && !self.cluster.reaches_controller(self.node);
+        (!must_wait).then(|| (route.serve)(self, request))
+    }
+
+    fn node(&self) -> &Node {
+        &self.cluster.nodes[self.node]
+    }
+}
+
+trait Handler: Request {
+    const IS_FORWARDED: bool = false;
+
+    fn handle(self, context: Context<'_>) -> Self::Response;
+}
+
+struct Route {
+    key: ApiKey,
+    versions: VersionRange,
+    is_forwarded: bool,
+    serve: fn(Context<'_>, &Bytes) -> Bytes,
+}
+
+impl Route {
+    const fn of<R: Handler>() -> Self {
+        Self {
+            key: R::KEY,
+            versions: R::STABLE,
+            is_forwarded: R::IS_FORWARDED,
+            serve: serve::<R>,
+        }
+    }
+}
+
+fn serve<R: Handler>(context: Context<'_>, request: &Bytes) -> Bytes {
+    let (header, body) =
+        frame::decode_request::<R>(request).expect("the client's request is valid");
+    let (id, version) = (header.correlation_id, header.request_api_version);
+    let response = frame::encode_response::<R>(id, version, &body.value.handle(context));
+    response
+        .expect("the model's response is valid")
+        .into_bytes()
+}
+
+impl Handler for ApiVersionsRequest {
+    fn handle(self, context: Context<'_>) -> ApiVersionsResponse {
+        let served = ROUTES.iter().map(|route| (route.key, route.versions));
+        // The toolkit infers Kafka's release from the version of Produce.
+        let offered = served.chain([(ProduceRequest::KEY, ProduceRequest::STABLE)]);
+        let api_keys = offered.map(|(key, versions)| ApiVersion {
+            api_key: key.0,
+            min_version: versions.min,
+            max_version: versions.max,
+            ..Default::default()
+        });
+        ApiVersionsResponse {
+            api_keys: api_keys.collect(),
+            finalized_features_epoch: context.node().memory.metadata.offset,
+            ..Default::default()
+        }
+    }
+}
+
+impl Handler for ElectLeadersRequest {
+    const IS_FORWARDED: bool = true;
+
+    fn handle(self, context: Context<'_>) -> Self::Response {
+        let Context {
+            cluster,
+            checker,
+            sent_at,
+            ..
+        } = context;
+        let election = ElectLeaders {
+            request: &self,
+            version: Self::STABLE.max,
+            authorized: true,
+            arrived: Now(sent_at),
+        };
+        let decision = election.decide(&cluster.controller.view(), Now(cluster.now));
+        cluster.trace("klamm sends ElectLeaders");
+        for change in &decision.leader_changes {
+            checker.check_election(cluster, change, sent_at);
+        }
+        cluster.commit(decision)
+    }
+}
+
+impl Handler for AlterPartitionReassignmentsRequest {
+    const IS_FORWARDED: bool = true;
+
+    fn handle(self, Context { cluster, .. }: Context<'_>) -> Self::Response {
+        cluster.trace("klamm sends AlterPartitionReassignments");
+        cluster.commit(alter_partition_reassignments(
+            &cluster.controller.view(),
+            &self,
+        ))
+    }
+}
+
+impl Handler for ListPartitionReassignmentsRequest {
+    const IS_FORWARDED: bool = true;
+
+    fn handle(self, context: Context<'_>) -> Self::Response {
+        list_partition_reassignments(&context.cluster.controller.view(), &self)
+    }
+}

@@ -1,0 +1,148 @@
+//! Serves the requests about a broker's logs: offsets, sizes and fetch sessions.
+
+use klamm_metadata::Place;
+use klamm_protocol::messages::describe_log_dirs::{
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use klamm_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+};
+use klamm_protocol::{ErrorCode, PartitionIndex};
+
+use super::{Context, Handler};
+use crate::fault::Fault;
+
+const DEBUGGING_REPLICA: i32 = -2;
+const EARLIEST_TIMESTAMP: i64 = -2;
+/// The fetch session epochs that open and close a session (KIP-227).
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
+
+impl Handler for ListOffsetsRequest {
+    fn handle(self, context: Context<'_>) -> ListOffsetsResponse {
+        let topics = self.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|requested| {
+                let found = find_offset(&context, &topic.name, requested, self.replica_id);
+                let (offset, leader_epoch) = found.unwrap_or((-1, -1));
+                ListOffsetsPartitionResponse {
+                    partition_index: requested.partition_index,
+                    error_code: found.err().map_or(0, |code| code.0),
+                    offset,
+                    leader_epoch,
+                    ..Default::default()
+                }
+            });
+            ListOffsetsTopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+                ..Default::default()
+            }
+        });
+        ListOffsetsResponse {
+            topics: topics.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+/// Returns an offset and the current leader epoch.
+fn find_offset(
+    context: &Context<'_>,
+    topic: &str,
+    requested: &ListOffsetsPartition,
+    replica_id: i32,
+) -> Result<(i64, i32), ErrorCode> {
+    let topic = context.node().memory.metadata.image.topics().by_name(topic);
+    let index = PartitionIndex(requested.partition_index);
+    let replica = topic
+        .and_then(|it| {
+            context.cluster.partitions.get(&Place {
+                topic: it.id(),
+                index,
+            })
+        })
+        .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?
+        .replica(context.node)
+        .filter(|it| it.is_leader() || replica_id == DEBUGGING_REPLICA)
+        .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let offset = match (requested.timestamp, replica_id) {
+        (EARLIEST_TIMESTAMP, _) => 0,
+        (_, DEBUGGING_REPLICA) => replica.log.end(),
+        // A new leader's high watermark may be lower than its predecessor's (KIP-207).
+        _ if replica.high_watermark < replica.epoch_start => {
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+        }
+        _ => replica.high_watermark,
+    };
+    Ok((offset as i64, replica.state.leader_epoch().0))
+}
+
+impl Handler for DescribeLogDirsRequest {
+    fn handle(self, context: Context<'_>) -> DescribeLogDirsResponse {
+        let is_requested = |name: &str| {
+            let topics = self.topics.as_ref();
+            topics.is_none_or(|all| all.iter().any(|it| it.topic.as_str() == name))
+        };
+        let hosted = context
+            .cluster
+            .partitions
+            .values()
+            .filter(|it| is_requested(&it.topic));
+        let hosted = Vec::from_iter(hosted.filter_map(|it| Some((it, it.replica(context.node)?))));
+        let topics = hosted
+            .chunk_by(|a, b| a.0.topic == b.0.topic)
+            .map(|replicas| {
+                let partitions =
+                    replicas
+                        .iter()
+                        .map(|(partition, replica)| DescribeLogDirsPartition {
+                            partition_index: partition.index,
+                            partition_size: replica.log.end() as i64,
+                            ..Default::default()
+                        });
+                DescribeLogDirsTopic {
+                    name: replicas[0].0.topic.as_str().into(),
+                    partitions: partitions.collect(),
+                    ..Default::default()
+                }
+            });
+        let directory = DescribeLogDirsResult {
+            log_dir: "/data".into(),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        DescribeLogDirsResponse {
+            results: vec![directory],
+            ..Default::default()
+        }
+    }
+}
+
+/// Keeps the sessions, but returns no partitions.
+impl Handler for FetchRequest {
+    fn handle(self, Context { cluster, node, .. }: Context<'_>) -> FetchResponse {
+        let node = &mut cluster.nodes[node];
+        let can_open = !node.has(Fault::FullSessionCache) && !self.topics.is_empty();
+        let sessions = &mut node.memory.fetch_sessions;
+        let mut response = FetchResponse::default();
+        match (self.session_epoch, sessions.get_mut(&self.session_id)) {
+            (INITIAL_EPOCH | FINAL_EPOCH, _) => {
+                sessions.remove(&self.session_id);
+                if self.session_epoch == INITIAL_EPOCH && can_open {
+                    response.session_id = cluster.rng.i32(1..);
+                    sessions.insert(response.session_id, 1);
+                }
+            }
+            (_, None) => response.error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0,
+            (epoch, Some(next)) if epoch == *next => {
+                *next += 1;
+                response.session_id = self.session_id;
+            }
+            _ => response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0,
+        }
+        response
+    }
+}

@@ -1,0 +1,129 @@
+//! Checks each leader change that the toolkit requests.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_controller::LeaderChange;
+use klamm_protocol::BrokerId;
+
+use super::{Check, Checker, Finding};
+use crate::cluster::{Cluster, Node, Partition};
+use crate::fault::Fault;
+use crate::scenario::Access;
+
+/// The promises of the running command. A plain `elect` makes none, like Apache Kafka's tool.
+#[derive(Clone, Default)]
+pub(crate) struct ElectionRules {
+    /// Whether the command reads a view, so that it must not elect a dead or frozen broker.
+    pub(crate) reads_view: bool,
+    /// Whether it must not elect a broker that lags, refuses connections or has a wrong address.
+    pub(crate) is_careful: bool,
+    /// Whether it must not elect a broker that it cannot reach.
+    pub(crate) is_strict: bool,
+    /// The brokers that it may drain. If all their followers lag, one of those takes over.
+    pub(crate) drained: BTreeSet<BrokerId>,
+    /// How long it must wait after a broker's IP address has changed.
+    pub(crate) address_wait: Duration,
+}
+
+impl Checker {
+    pub(crate) fn check_election(
+        &mut self,
+        cluster: &mut Cluster,
+        change: &LeaderChange,
+        sent_at: Duration,
+    ) {
+        if change
+            .from
+            .known()
+            .is_some_and(|id| works(&cluster.nodes[id]))
+        {
+            let partition = &cluster.partitions[&change.place];
+            let findings = self
+                .election_rules
+                .obstacles(cluster, partition, change.to, sent_at);
+            self.judge(cluster, Check::Election, findings);
+        }
+    }
+}
+
+impl ElectionRules {
+    fn obstacles(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        id: BrokerId,
+        sent_at: Duration,
+    ) -> Vec<Finding> {
+        let (node, leader, access) = (
+            &cluster.nodes[id],
+            partition.state.leader(),
+            cluster.spec.access,
+        );
+        let finding = |obstacle: &str| {
+            Finding::new(format!(
+                "broker {id} is elected for {partition}, but {obstacle}"
+            ))
+        };
+        // The toolkit may have planned to replace an earlier leader, or one that did not work yet.
+        let works_since = partition
+            .leader_since
+            .max(cluster.nodes[leader].recovered_at);
+        let age = |since: Duration| sent_at.saturating_sub(since.max(works_since));
+        let mut findings = Vec::new();
+        if self.reads_view && !node.is_serving() {
+            findings.push(
+                finding("does not run")
+                    .aged(age(node.served_at))
+                    .witnessed_by([id]),
+            );
+        }
+        if self.is_careful
+            && let Some(since) = self.lagging_since(cluster, partition, id)
+        {
+            findings.push(finding("lags").aged(age(since)).witnessed_by([id, leader]));
+        }
+        // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
+        let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
+        for (fault, is_obstacle, witness) in [
+            (Fault::ClosedPort, is_visible || self.is_strict, None),
+            (Fault::ReusedAddress, is_visible, Some(id)),
+            (Fault::ClientCut, self.is_strict, None),
+        ] {
+            if is_obstacle && let Some(since) = node.fault_since(fault) {
+                findings.push(
+                    finding(&format!("has {fault:?}"))
+                        .aged(age(since))
+                        .witnessed_by(witness),
+                );
+            }
+        }
+        let is_cached = |&at: &Duration| sent_at < at + self.address_wait;
+        if access == Access::Direct && node.address_changes.last().is_some_and(is_cached) {
+            findings.push(finding("clients have cached its old address"));
+        }
+        findings
+    }
+
+    fn lagging_since(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        id: BrokerId,
+    ) -> Option<Duration> {
+        let lags = |id| Some(partition.replica(id)?.current_at).filter(|&at| at < cluster.now);
+        let leader = partition.state.leader();
+        let is_better =
+            |&id: &BrokerId| id != leader && lags(id).is_none() && works(&cluster.nodes[id]);
+        let is_last_resort =
+            self.drained.contains(&leader) && !partition.state.isr().iter().any(is_better);
+        lags(id).filter(|_| !is_last_resort)
+    }
+}
+
+fn works(node: &Node) -> bool {
+    node.is_serving()
+        && !Fault::ALL
+            .into_iter()
+            .any(|it| it.impairs_leader() && node.has(it))
+}

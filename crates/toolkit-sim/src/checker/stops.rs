@@ -1,0 +1,116 @@
+//! Checks the stops that a roll makes, and those that `check --stop` approves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use super::{Check, Checker, Finding};
+use crate::cluster::{Cluster, Partition, Replica};
+
+/// The outages that the operator has accepted.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StopRules {
+    pub(crate) excluded_topics: BTreeSet<String>,
+    /// The nodes of `--again`.
+    pub(crate) again: BTreeSet<BrokerId>,
+}
+
+impl Checker {
+    pub(crate) fn check_stop(
+        &mut self,
+        cluster: &mut Cluster,
+        nodes: &BTreeSet<BrokerId>,
+        rules: &StopRules,
+    ) {
+        let outages = cluster
+            .partitions
+            .values()
+            .filter_map(|it| outage(cluster, it, nodes, rules));
+        let findings = outages.chain(quorum_loss(cluster, nodes)).collect();
+        self.judge(cluster, Check::Stop, findings);
+    }
+}
+
+/// Returns the topics for which the toolkit is right to refuse a stop.
+pub(crate) fn endangered_topics(
+    cluster: &Cluster,
+    node: BrokerId,
+    rules: &StopRules,
+) -> Vec<String> {
+    let is_endangered = |it: &&Partition| outage(cluster, it, &[node].into(), rules).is_some();
+    cluster
+        .partitions
+        .values()
+        .filter(is_endangered)
+        .map(|it| it.topic.clone())
+        .collect()
+}
+
+fn outage(
+    cluster: &Cluster,
+    partition: &Partition,
+    nodes: &BTreeSet<BrokerId>,
+    rules: &StopRules,
+) -> Option<Finding> {
+    let (isr, elr) = (partition.state.isr(), partition.state.elr());
+    let is_serving = |id: &BrokerId| cluster.nodes[*id].is_serving();
+    let is_affected = nodes.iter().any(|id| isr.contains(id) && is_serving(id));
+    let is_repair = nodes.is_subset(&rules.again)
+        && nodes.contains(&partition.state.leader())
+        && isr.len() < partition.min_isr
+        && isr
+            .iter()
+            .chain(&elr[..])
+            .any(|id| !nodes.contains(id) && is_serving(id));
+    if !is_affected || is_repair || rules.excluded_topics.contains(&partition.topic) {
+        return None;
+    }
+    let others = partition
+        .replicas
+        .iter()
+        .filter(|it| remains(cluster, nodes, it.broker));
+    let age = shortfall(
+        cluster,
+        others.clone().map(|it| it.available_at),
+        partition.min_isr,
+    )?;
+    // The metadata shows a small ISR, but only the broker itself shows a failure before fencing.
+    let has_failed = |it: &&Replica| isr.contains(&it.broker) && !is_serving(&it.broker);
+    let finding = Finding::new(format!(
+        "stopping {nodes:?} breaks the min ISR of {partition}"
+    ));
+    let finding = finding.aged(age.min(cluster.now - partition.created_at));
+    Some(finding.witnessed_by(others.filter(has_failed).map(|it| it.broker)))
+}
+
+fn quorum_loss(cluster: &Cluster, nodes: &BTreeSet<BrokerId>) -> Option<Finding> {
+    let voters = cluster.nodes.voters();
+    voters
+        .clone()
+        .find(|it| nodes.contains(&it.id) && it.is_connected())?;
+    let others = voters.filter(|it| remains(cluster, nodes, it.id));
+    let age = shortfall(
+        cluster,
+        others.map(|it| it.connected_at),
+        cluster.nodes.majority(),
+    )?;
+    Some(Finding::new(format!("stopping {nodes:?} breaks the quorum")).aged(age))
+}
+
+/// The toolkit's own restarts are never too recent to observe.
+fn remains(cluster: &Cluster, stopped: &BTreeSet<BrokerId>, id: BrokerId) -> bool {
+    !stopped.contains(&id) && !cluster.nodes[id].is_restarting
+}
+
+/// Returns for how long fewer than `needed` members have worked, given when each last did.
+fn shortfall(
+    cluster: &Cluster,
+    worked_at: impl Iterator<Item = Duration>,
+    needed: usize,
+) -> Option<Duration> {
+    let mut ages = Vec::from_iter(worked_at.map(|at| cluster.now - at));
+    ages.sort();
+    let age = ages.get(needed - 1).copied().unwrap_or(Duration::MAX);
+    (!age.is_zero()).then_some(age)
+}

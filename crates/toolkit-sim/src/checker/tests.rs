@@ -1,0 +1,145 @@
+//! Harms the model as a faulty toolkit would, and expects each check to notice.
+
+use klamm_controller::{ElectLeaders, Now, rebalance};
+use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
+
+use super::*;
+use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::scenario::{Access, ClusterSpec, Restart, TopicSpec};
+
+/// Brokers 1 to 3, voters 4 to 6, and a busy partition that broker 3 leads in place of 1. Each
+/// fault has a node, and the seconds at which it begins and ends.
+fn cluster_at(seconds: u64, min_isr: usize, faults: &[(Fault, i32, u64, u64)]) -> Cluster {
+    let topic = TopicSpec {
+        name: "t".into(),
+        partitions: 1,
+        replication_factor: 3,
+        min_isr,
+        is_busy: true,
+        first_broker: BrokerId(1),
+        is_imbalanced: true,
+    };
+    let spec = ClusterSpec {
+        brokers: 3,
+        has_racks: false,
+        is_combined: false,
+        topics: vec![topic],
+        fetch_backoff: Duration::ZERO,
+        round_trip: Duration::ZERO,
+        access: Access::Direct,
+        denied: None,
+    };
+    let schedule = faults
+        .iter()
+        .map(|&(fault, node, start, end)| ScheduledFault {
+            fault,
+            node: BrokerId(node),
+            period: Duration::from_secs(start)..Duration::from_secs(end),
+        });
+    let mut cluster = Cluster::boot(spec, schedule.collect(), fastrand::Rng::with_seed(0));
+    while cluster.now.as_secs() < seconds {
+        cluster.tick();
+    }
+    cluster
+}
+
+fn failed(cluster: &mut Cluster, act: impl FnOnce(&mut Checker, &mut Cluster)) -> Option<Check> {
+    let mut checker = Checker::default();
+    act(&mut checker, cluster);
+    checker.end_command(cluster);
+    checker.violation.map(|it| it.check)
+}
+
+fn stop(cluster: &mut Cluster, id: i32) -> Option<Check> {
+    failed(cluster, |checker, cluster| {
+        checker.check_stop(cluster, &[BrokerId(id)].into(), &StopRules::default())
+    })
+}
+
+#[test]
+fn unsafe_stop_is_excused_only_by_a_recent_fault() {
+    for (down, stopped) in [(1, 2), (4, 5)] {
+        let crash = [(Fault::Crash, down, 10, 99)];
+        assert_eq!(
+            stop(&mut cluster_at(30, 2, &crash), stopped),
+            Some(Check::Stop)
+        );
+        let mut cluster = cluster_at(11, 2, &crash);
+        assert_eq!(stop(&mut cluster, stopped), None);
+        assert_eq!(
+            cluster.report.milestones[&Milestone::TooRecent(Check::Stop)],
+            1
+        );
+
+        let mut cluster = cluster_at(10, 2, &[]);
+        assert_eq!(stop(&mut cluster, stopped), None);
+        cluster.restart(BrokerId(down), Restart::Graceful, None);
+        assert_eq!(stop(&mut cluster, stopped), Some(Check::Stop));
+    }
+}
+
+#[test]
+fn harmful_election_fails() {
+    for fault in [Fault::Lag, Fault::ClosedPort, Fault::ReusedAddress] {
+        let result = failed(
+            &mut cluster_at(30, 2, &[(fault, 1, 10, 99)]),
+            |checker, cluster| {
+                let change = rebalance(&cluster.controller.view(), 1).leader_changes[0];
+                checker.election_rules.is_careful = true;
+                checker.check_election(cluster, &change, cluster.now);
+            },
+        );
+        assert_eq!(result, Some(Check::Election), "{fault:?}");
+    }
+}
+
+#[test]
+fn unclean_election_loses_records() {
+    let faults = [(Fault::FollowerCut, 3, 10, 99), (Fault::Crash, 3, 60, 99)];
+    let mut cluster = cluster_at(80, 1, &faults);
+    assert_eq!(failed(&mut cluster, Checker::check_invariants), None);
+    let request = &ElectLeadersRequest {
+        election_type: 1,
+        topic_partitions: None,
+        ..Default::default()
+    };
+    let arrived = Now(cluster.now);
+    let election = ElectLeaders {
+        request,
+        version: 2,
+        authorized: true,
+        arrived,
+    };
+    cluster.commit(election.decide(&cluster.controller.view(), arrived));
+    assert_eq!(
+        failed(&mut cluster, Checker::check_invariants),
+        Some(Check::Durability)
+    );
+}
+
+#[test]
+fn false_success_fails() {
+    let (cluster, nodes) = (&mut cluster_at(30, 2, &[]), &[BrokerId(3)].into());
+    let results = [
+        failed(cluster, |it, cluster| it.check_drained(cluster, nodes)),
+        failed(cluster, |it, cluster| {
+            it.check_elected(cluster, |_, _| true)
+        }),
+        failed(cluster, |it, cluster| {
+            it.check_rolled(cluster, nodes, &[(BrokerId(3), 1)].into(), &[].into())
+        }),
+    ];
+    assert_eq!(results, [Some(Check::Success); 3]);
+}
+
+#[test]
+fn missed_bad_change_is_excused_only_by_naming_its_broker() {
+    for (named, expected) in [(1, None), (2, Some(Check::BadChange))] {
+        let result = failed(&mut cluster_at(10, 2, &[]), |checker, cluster| {
+            cluster.restart(BrokerId(1), Restart::Graceful, Some(BadChange::Isolates));
+            checker.check_no_bad_change(cluster, &[].into());
+            checker.note_unverified(cluster, &[Unverified::new(Some(BrokerId(named)), "", "")]);
+        });
+        assert_eq!(result, expected);
+    }
+}

@@ -1,0 +1,104 @@
+//! A model of an Apache Kafka cluster with default timeouts, which advances in ticks.
+//!
+//! The production controller's handlers make every decision about metadata. Its runtime is left
+//! out, because it fences brokers earlier than Apache Kafka does.
+
+mod controller;
+mod faults;
+mod lifecycle;
+mod log;
+mod node;
+mod partition;
+mod quorum;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use fastrand::Rng;
+use klamm_metadata::Place;
+use klamm_protocol::BrokerId;
+
+use self::controller::Controller;
+pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
+pub(crate) use self::partition::{MAX_LAG_TIME, Partition, Replica};
+use self::quorum::Quorum;
+use crate::fault::ScheduledFault;
+use crate::report::{Milestone, Report};
+use crate::scenario::ClusterSpec;
+
+pub(crate) const TICK: Duration = Duration::from_millis(100);
+pub(crate) const CLUSTER_ID: &str = "simulated";
+pub(crate) const LISTENER: &str = "PLAINTEXT";
+
+pub(crate) struct Cluster {
+    pub(crate) spec: ClusterSpec,
+    pub(crate) now: Duration,
+    pub(crate) rng: Rng,
+    pub(crate) nodes: Nodes,
+    pub(crate) quorum: Quorum,
+    pub(crate) controller: Controller,
+    pub(crate) partitions: BTreeMap<Place, Partition>,
+    pub(crate) report: Report,
+    schedule: Vec<ScheduledFault>,
+}
+
+impl Cluster {
+    /// Starts the nodes, and creates the topics.
+    pub(crate) fn boot(spec: ClusterSpec, schedule: Vec<ScheduledFault>, rng: Rng) -> Self {
+        let mut cluster = Self {
+            now: Duration::ZERO,
+            nodes: Nodes::new(&spec),
+            quorum: Quorum::default(),
+            controller: Controller::new(BrokerId(spec.voters().start)),
+            partitions: BTreeMap::new(),
+            report: Report::default(),
+            spec,
+            schedule,
+            rng,
+        };
+        while !cluster.is_healthy() {
+            cluster.tick();
+        }
+        for topic in cluster.spec.topics.clone() {
+            cluster.create_topic(&topic);
+        }
+        cluster
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.now += TICK;
+        self.follow_schedule();
+        self.elect_quorum_leader();
+        self.expire_sessions();
+        for id in (1..=self.spec.nodes()).map(BrokerId) {
+            self.fetch_metadata(id);
+            self.run_process(id);
+        }
+        let mut proposals = Vec::new();
+        for (&place, partition) in &mut self.partitions {
+            let proposal = partition.tick(&self.nodes, self.now, self.spec.fetch_backoff);
+            proposals.extend(proposal.map(|isr| (place, isr)));
+        }
+        for (place, isr) in proposals {
+            self.alter_isr(place, &isr);
+        }
+    }
+
+    /// Whether all nodes run, and all replicas are in sync.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let is_in_sync = |it: &Partition| it.state.isr().len() == it.replicas.len();
+        self.quorum.leader.is_some()
+            && self.nodes.iter().all(|it| it.process == Process::Running)
+            && self.partitions.values().all(is_in_sync)
+    }
+
+    pub(crate) fn trace(&mut self, event: impl Display) {
+        let line = format!("{:7.1} {event}", self.now.as_secs_f64());
+        self.report.trace.push(line);
+    }
+
+    pub(crate) fn reach(&mut self, milestone: Milestone) {
+        *self.report.milestones.entry(milestone).or_default() += 1;
+    }
+}

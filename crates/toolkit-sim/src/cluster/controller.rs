@@ -1,0 +1,293 @@
+//! Calls the production controller's handlers, and commits their records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_controller::{
+    AlterPartition, ControllerConfig, Decision, EarlierRun, Now, Registration, Sessions, View, Why,
+};
+use klamm_metadata::{ConfigResourceKind, Place, Record, Replicas};
+use klamm_protocol::data::metadata::{
+    ConfigRecord, FeatureLevelRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
+use klamm_protocol::messages::alter_partition::{
+    AlterPartitionRequest, RequestPartitionData, RequestTopicData,
+};
+use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
+use klamm_protocol::{BrokerId, Offset, PartitionIndex, Request, Uuid};
+
+use super::node::Snapshot;
+use super::{CLUSTER_ID, Cluster, LISTENER, Partition};
+use crate::scenario::TopicSpec;
+
+/// `broker.session.timeout.ms`.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
+const FEATURES: [(&str, i16); 2] = [
+    ("metadata.version", 33),
+    ("eligible.leader.replicas.version", 1),
+];
+
+pub(crate) struct Controller {
+    pub(crate) metadata: Snapshot,
+    config: ControllerConfig,
+    sessions: Sessions,
+}
+
+impl Controller {
+    pub(super) fn new(id: BrokerId) -> Self {
+        let metadata = Snapshot::default();
+        let mut controller = Self {
+            sessions: new_sessions(&metadata, Duration::ZERO),
+            config: ControllerConfig::new(id),
+            metadata,
+        };
+        for (name, feature_level) in FEATURES {
+            controller.append(FeatureLevelRecord {
+                name: name.into(),
+                feature_level,
+                ..Default::default()
+            });
+        }
+        controller
+    }
+
+    pub(crate) fn view(&self) -> View<'_> {
+        View::new(&self.metadata.image, &self.config).expect("the metadata version is set")
+    }
+
+    pub(super) fn activate(&mut self, now: Duration) {
+        self.sessions = new_sessions(&self.metadata, now);
+    }
+
+    fn append(&mut self, record: impl Into<Record>) {
+        let applied = Arc::make_mut(&mut self.metadata.image).apply(&record.into());
+        applied.expect("the controller writes valid records");
+        self.metadata.offset += 1;
+    }
+}
+
+impl Cluster {
+    pub(crate) fn commit<R>(&mut self, decision: Decision<R>) -> R {
+        for change in &decision.leader_changes {
+            if let Some(partition) = self.partitions.get_mut(&change.place)
+                && change.from == partition.replicas[0].broker
+            {
+                partition.has_failed_over =
+                    change.why != Why::PreferredRequested && !self.nodes[change.from].is_restarting;
+            }
+        }
+        for record in decision.records {
+            let place = match &record {
+                Record::PartitionChange(change) => Some(Place {
+                    topic: change.topic_id,
+                    index: PartitionIndex(change.partition_id),
+                }),
+                _ => None,
+            };
+            self.controller.append(record);
+            if let Some(place) = place
+                && let Some(partition) = self.partitions.get_mut(&place)
+                && let Some(state) = self.controller.metadata.image.topics().partition(place)
+            {
+                partition.change(state, self.now);
+                let line = partition.to_string();
+                self.trace(line);
+            }
+        }
+        decision.response
+    }
+
+    pub(super) fn expire_sessions(&mut self) {
+        let view = self.controller.view();
+        if self.quorum.leader.is_some()
+            && let Some(broker) = self
+                .controller
+                .sessions
+                .stale(view.image().cluster(), Now(self.now))
+        {
+            let (id, decision) = (
+                broker.id,
+                klamm_controller::fence(&view, broker, Why::SessionTimedOut),
+            );
+            self.trace(format_args!("the session of broker {id} expires"));
+            self.commit(decision);
+        }
+    }
+
+    /// Returns the new broker epoch, unless the previous process still has a session.
+    pub(super) fn register(&mut self, id: BrokerId) -> Option<i64> {
+        let (node, now) = (&self.nodes[id], Now(self.now));
+        let feature = |(name, level): (&str, i16)| Feature {
+            name: name.into(),
+            max_supported_version: level,
+            ..Default::default()
+        };
+        let request = BrokerRegistrationRequest {
+            broker_id: id.0,
+            cluster_id: CLUSTER_ID.into(),
+            incarnation_id: uuid(node.incarnation.into()),
+            listeners: vec![Listener {
+                name: LISTENER.into(),
+                host: node.host().into(),
+                port: node.broker_address().port(),
+                ..Default::default()
+            }],
+            features: FEATURES.map(feature).into(),
+            rack: self
+                .spec
+                .has_racks
+                .then(|| format!("rack-{}", id.0 % 3).into()),
+            log_dirs: vec![uuid(id.0.into())],
+            previous_broker_epoch: node.clean_shutdown_epoch.unwrap_or(-1),
+            ..Default::default()
+        };
+        let registration = Registration {
+            request: &request,
+            version: BrokerRegistrationRequest::STABLE.max,
+            cluster_id: CLUSTER_ID,
+            next_offset: Offset(self.controller.metadata.offset + 1),
+            // After a crash, Apache Kafka waits for the session to expire.
+            earlier: match node.clean_shutdown_epoch {
+                Some(_) => EarlierRun::Gone,
+                None => EarlierRun::Connected,
+            },
+        };
+        let decision = registration.decide(&self.controller.view(), &self.controller.sessions, now);
+        self.commit(decision.ok()?);
+        let Controller {
+            metadata, sessions, ..
+        } = &mut self.controller;
+        let epoch = metadata.image.cluster().broker(id)?.epoch;
+        sessions.registered(id, epoch, Offset(metadata.offset), now);
+        Some(epoch.0)
+    }
+
+    pub(super) fn heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+    ) -> BrokerHeartbeatResponse {
+        let (id, controller) = (BrokerId(request.broker_id), &mut self.controller);
+        let broker = controller.metadata.image.cluster().broker(id);
+        let broker = broker.expect("a broker registers before its first heartbeat");
+        let offset = Offset(request.current_metadata_offset);
+        controller.sessions.heard(broker, offset, Now(self.now));
+        let decision =
+            klamm_controller::heartbeat(&controller.view(), &controller.sessions, request);
+        let reply = self.commit(decision);
+        if reply.handing_over {
+            let offset = Offset(self.controller.metadata.offset);
+            self.controller.sessions.handed_over(id, offset);
+        }
+        reply.response
+    }
+
+    /// Sends a leader's AlterPartition request, and gives it the result.
+    pub(super) fn alter_isr(&mut self, place: Place, isr: &Replicas) {
+        let state = &self.partitions[&place].state;
+        let leader = state.leader();
+        if !self.reaches_controller(leader) {
+            return;
+        }
+        let partition = RequestPartitionData {
+            partition_index: place.index.0,
+            leader_epoch: state.leader_epoch().0,
+            partition_epoch: state.partition_epoch().0,
+            new_isr: isr.to_wire(),
+            ..Default::default()
+        };
+        let request = &AlterPartitionRequest {
+            broker_id: leader.0,
+            broker_epoch: self.nodes[leader].memory.broker_epoch.unwrap_or(-1),
+            topics: vec![RequestTopicData {
+                topic_id: place.topic,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        self.commit(
+            AlterPartition {
+                request,
+                version: 2,
+            }
+            .decide(&self.controller.view()),
+        );
+        let partition = self.partitions.get_mut(&place).expect("it was just read");
+        let state = partition.state.clone();
+        partition
+            .replica_mut(leader)
+            .apply(&state, self.now, Duration::ZERO);
+    }
+
+    /// Creates a topic, without the partitions that would have no active replica.
+    pub(super) fn create_topic(&mut self, topic: &TopicSpec) {
+        let (name, topic_id) = (topic.name.as_str(), uuid(self.controller.metadata.offset));
+        self.controller.append(TopicRecord {
+            name: name.into(),
+            topic_id,
+            ..Default::default()
+        });
+        self.controller.append(ConfigRecord {
+            resource_type: ConfigResourceKind::TOPIC.0,
+            resource_name: name.into(),
+            name: "min.insync.replicas".into(),
+            value: Some(topic.min_isr.to_string().into()),
+            ..Default::default()
+        });
+        for index in 0..topic.partitions {
+            let ring = (index..).map(|steps| self.spec.broker_after(topic.first_broker, steps));
+            let replicas = Replicas::from_iter(ring.take(topic.replication_factor));
+            let isr =
+                replicas.filtered(|id| self.controller.metadata.image.cluster().is_active(id));
+            let leader = if topic.is_imbalanced {
+                isr.last()
+            } else {
+                isr.first()
+            };
+            let Some(leader) = leader else { break };
+            let record = PartitionRecord {
+                partition_id: index,
+                topic_id,
+                replicas: replicas.to_wire(),
+                isr: isr.to_wire(),
+                leader: leader.0,
+                leader_epoch: 0,
+                partition_epoch: 0,
+                ..Default::default()
+            };
+            let place = Place {
+                topic: topic_id,
+                index: PartitionIndex(index),
+            };
+            self.partitions
+                .insert(place, Partition::new(topic, &record, self.now));
+            self.controller.append(record);
+        }
+    }
+
+    pub(super) fn delete_topic(&mut self, name: &str) {
+        if let Some(topic) = self.controller.metadata.image.topics().by_name(name) {
+            let topic_id = topic.id();
+            self.controller.append(RemoveTopicRecord {
+                topic_id,
+                ..Default::default()
+            });
+            self.partitions.retain(|place, _| place.topic != topic_id);
+        }
+    }
+}
+
+fn new_sessions(metadata: &Snapshot, now: Duration) -> Sessions {
+    Sessions::new(
+        SESSION_TIMEOUT,
+        metadata.image.cluster(),
+        Offset(metadata.offset),
+        Now(now),
+    )
+}
+
+/// Returns an id outside the range that Kafka reserves.
+fn uuid(number: i64) -> Uuid {
+    Uuid::from_bytes(((1 << 64) + i128::from(number)).to_be_bytes())
+}

@@ -1,0 +1,33 @@
+//! A replica's log. An offset and a leader epoch identify a record, so only the epochs are stored.
+
+use klamm_protocol::LeaderEpoch;
+
+#[derive(Default)]
+pub(crate) struct Log(Vec<LeaderEpoch>);
+
+impl Log {
+    pub(crate) fn end(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn append(&mut self, epoch: LeaderEpoch) {
+        self.0.push(epoch);
+    }
+
+    /// Whether this log has all records of `other`.
+    pub(super) fn contains(&self, other: &Self) -> bool {
+        other
+            .0
+            .last()
+            .is_none_or(|last| self.0.get(other.end() - 1) == Some(last))
+    }
+
+    /// Truncates the records that `leader` lacks, and copies its records up to `end`.
+    pub(super) fn follow(&mut self, leader: &Self, end: usize) {
+        while !leader.contains(self) {
+            self.0.pop();
+        }
+        self.0
+            .extend(leader.0.get(self.end()..end).unwrap_or_default());
+    }
+}

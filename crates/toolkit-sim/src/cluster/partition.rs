@@ -1,0 +1,263 @@
+//! The replication of one partition. Each replica acts on its own broker's metadata, and the
+//! leader of a busy partition appends one record in each tick.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use klamm_metadata::{Partition as State, Replicas};
+use klamm_protocol::BrokerId;
+use klamm_protocol::data::metadata::PartitionRecord;
+
+use super::log::Log;
+use super::{Node, Nodes, TICK};
+use crate::fault::Fault;
+use crate::scenario::TopicSpec;
+
+/// `replica.lag.time.max.ms`.
+pub(crate) const MAX_LAG_TIME: Duration = Duration::from_secs(30);
+/// The delay of a Fetch response under [`Fault::Lag`].
+const FETCH_DELAY: Duration = Duration::from_millis(1_800);
+const RECORDS_PER_SECOND: usize = (1_000 / TICK.as_millis()) as usize;
+
+pub(crate) struct Partition {
+    pub(crate) topic: String,
+    pub(crate) index: i32,
+    pub(crate) min_isr: usize,
+    pub(crate) is_busy: bool,
+    /// The controller's state.
+    pub(crate) state: State,
+    /// The replicas, in their original order.
+    pub(crate) replicas: Vec<Replica>,
+    pub(crate) created_at: Duration,
+    pub(crate) leader_since: Duration,
+    /// Whether a fault, rather than the toolkit, caused the preferred leader's last replacement.
+    pub(crate) has_failed_over: bool,
+    /// Whether an elected leader has ever lacked a committed record.
+    pub(crate) has_lost_records: bool,
+    committed: Log,
+}
+
+pub(crate) struct Replica {
+    pub(crate) broker: BrokerId,
+    /// The state that the broker has applied.
+    pub(crate) state: State,
+    pub(crate) log: Log,
+    pub(crate) high_watermark: usize,
+    /// The log end offset when the leader epoch began.
+    pub(crate) epoch_start: usize,
+    /// The last tick in which the replica was in the ISR, and its broker served.
+    pub(crate) available_at: Duration,
+    /// The last tick in which the replica was at most a second behind its leader.
+    pub(crate) current_at: Duration,
+    /// A leader's knowledge of its followers.
+    followers: BTreeMap<BrokerId, Progress>,
+    next_fetch: Duration,
+    /// The end offset of the Fetch response that arrives at `next_fetch`.
+    in_flight: usize,
+}
+
+struct Progress {
+    end: Option<usize>,
+    caught_up_at: Duration,
+}
+
+impl Partition {
+    pub(super) fn new(topic: &TopicSpec, record: &PartitionRecord, now: Duration) -> Self {
+        let state = State::from_record(record).expect("the record is valid");
+        let replica = |&broker| Replica {
+            broker,
+            state: state.clone(),
+            log: Log::default(),
+            high_watermark: 0,
+            epoch_start: 0,
+            available_at: now,
+            current_at: now,
+            followers: followers(&state, now),
+            next_fetch: now,
+            in_flight: 0,
+        };
+        Self {
+            topic: topic.name.clone(),
+            index: record.partition_id,
+            min_isr: topic.min_isr,
+            is_busy: topic.is_busy,
+            replicas: state.replicas().iter().map(replica).collect(),
+            has_failed_over: !state.isr().contains(&state.replicas()[0]),
+            state,
+            created_at: now,
+            leader_since: now,
+            has_lost_records: false,
+            committed: Log::default(),
+        }
+    }
+
+    pub(crate) fn replica(&self, id: BrokerId) -> Option<&Replica> {
+        self.replicas.iter().find(|it| it.broker == id)
+    }
+
+    pub(super) fn replica_mut(&mut self, id: BrokerId) -> &mut Replica {
+        let replica = self.replicas.iter_mut().find(|it| it.broker == id);
+        replica.expect("the toolkit only reorders replicas")
+    }
+
+    /// Records a decision of the controller.
+    pub(super) fn change(&mut self, state: &State, now: Duration) {
+        if state.leader() != self.state.leader() {
+            self.leader_since = now;
+        }
+        self.state = state.clone();
+        let leader = self.replica(state.leader());
+        self.has_lost_records |= leader.is_some_and(|it| !it.log.contains(&self.committed));
+    }
+
+    /// Writes and replicates. Returns the ISR that the leader proposes, if it needs a change.
+    pub(super) fn tick(
+        &mut self,
+        nodes: &Nodes,
+        now: Duration,
+        backoff: Duration,
+    ) -> Option<Replicas> {
+        for index in 0..self.replicas.len() {
+            let replica = &self.replicas[index];
+            if replica.is_leader() && nodes[replica.broker].is_serving() {
+                self.lead(index, nodes, now, backoff);
+            }
+        }
+        let end = self.replica(self.state.leader())?.log.end();
+        for replica in &mut self.replicas {
+            if self.state.isr().contains(&replica.broker) && nodes[replica.broker].is_serving() {
+                replica.available_at = now;
+            }
+            if replica.log.end() + RECORDS_PER_SECOND >= end {
+                replica.current_at = now;
+            }
+        }
+        let leader = self.replica(self.state.leader())?;
+        // The controller would reject a proposal that is based on an older state.
+        let is_current = leader.state.partition_epoch() == self.state.partition_epoch();
+        let node = &nodes[leader.broker];
+        (is_current && node.is_serving()).then(|| leader.propose_isr(node, now))?
+    }
+
+    fn lead(&mut self, index: usize, nodes: &Nodes, now: Duration, backoff: Duration) {
+        let (before, rest) = self.replicas.split_at_mut(index);
+        let (leader, after) = rest.split_first_mut().expect("the index is valid");
+        let (node, epoch) = (&nodes[leader.broker], leader.state.leader_epoch());
+        if self.is_busy {
+            leader.log.append(epoch);
+        }
+        for follower in before.iter_mut().chain(after) {
+            let host = &nodes[follower.broker];
+            if !host.is_serving()
+                || follower.state.leader_epoch() != epoch
+                || now < follower.next_fetch
+            {
+                continue;
+            }
+            match node.has(Fault::FollowerCut) {
+                true => follower.next_fetch = now + backoff,
+                false => follower.fetch(leader, host.has(Fault::Lag), now),
+            }
+        }
+        let isr = leader.state.isr();
+        if isr.len() >= self.min_isr {
+            let in_sync = leader.followers.iter().filter(|(id, _)| isr.contains(id));
+            let ends = in_sync.map(|(_, progress)| progress.end.unwrap_or(0));
+            let replicated = ends.fold(leader.log.end(), usize::min);
+            leader.high_watermark = leader.high_watermark.max(replicated);
+        }
+        if leader.high_watermark > self.committed.end() {
+            self.has_lost_records |= !leader.log.contains(&self.committed);
+            self.committed.follow(&leader.log, leader.high_watermark);
+        }
+    }
+}
+
+impl Replica {
+    pub(crate) fn is_leader(&self) -> bool {
+        self.state.leader() == self.broker
+    }
+
+    /// Applies a newer state. In a new leader epoch, a follower first waits for `backoff`.
+    pub(super) fn apply(&mut self, state: &State, now: Duration, backoff: Duration) {
+        if state.partition_epoch() <= self.state.partition_epoch() {
+            return;
+        }
+        if state.leader_epoch() != self.state.leader_epoch() {
+            self.followers = followers(state, now);
+            self.epoch_start = self.log.end();
+            (self.next_fetch, self.in_flight) = (now + backoff, 0);
+        }
+        self.state = state.clone();
+    }
+
+    fn fetch(&mut self, leader: &mut Self, is_late: bool, now: Duration) {
+        let mut end = leader.log.end();
+        if is_late {
+            end = std::mem::replace(&mut self.in_flight, end);
+            self.next_fetch = now + FETCH_DELAY;
+        }
+        self.log.follow(&leader.log, end);
+        self.high_watermark = leader.high_watermark.min(self.log.end());
+        let progress = Progress {
+            end: Some(self.log.end()),
+            caught_up_at: now,
+        };
+        leader.followers.insert(self.broker, progress);
+    }
+
+    fn propose_isr(&self, node: &Node, now: Duration) -> Option<Replicas> {
+        let isr = self.state.isr();
+        let belongs = |id| match self.followers.get(&id) {
+            None => true,
+            Some(it) if isr.contains(&id) => {
+                // Kafka looks for lagging followers twice in each `MAX_LAG_TIME`.
+                let is_due = now.as_millis().is_multiple_of(MAX_LAG_TIME.as_millis() / 2);
+                !is_due || it.end == Some(self.log.end()) || now <= it.caught_up_at + MAX_LAG_TIME
+            }
+            Some(it) => {
+                it.caught_up_at == now
+                    && it.end >= Some(self.high_watermark.max(self.epoch_start))
+                    && node.memory.metadata.image.cluster().is_active(id)
+            }
+        };
+        let differs = self
+            .followers
+            .keys()
+            .any(|id| belongs(*id) != isr.contains(id));
+        differs.then(|| self.state.replicas().filtered(belongs))
+    }
+}
+
+fn followers(state: &State, now: Duration) -> BTreeMap<BrokerId, Progress> {
+    let ids = state.replicas().iter().filter(|&&id| id != state.leader());
+    ids.map(|&id| {
+        (
+            id,
+            Progress {
+                end: None,
+                caught_up_at: now,
+            },
+        )
+    })
+    .collect()
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            topic,
+            index,
+            state,
+            ..
+        } = self;
+        let [replicas, isr, elr] =
+            [state.replicas(), state.isr(), state.elr()].map(Replicas::to_wire);
+        let leader = state.leader();
+        write!(
+            f,
+            "{topic}-{index} (leader {leader}, replicas {replicas:?}, ISR {isr:?}, ELR {elr:?})"
+        )
+    }
+}

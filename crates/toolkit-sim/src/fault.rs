@@ -1,0 +1,114 @@
+//! The faults that a scenario can contain.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+/// A temporary fault of one node, or an event that is unrelated to the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fault {
+    /// The process is killed, and starts again when the fault ends.
+    Crash,
+    /// The process is frozen. Its port still accepts connections.
+    Pause,
+    /// A starting broker does not finish its log recovery.
+    SlowStart,
+    /// The broker's Fetch responses are late, but not late enough to shrink an ISR.
+    Lag,
+    /// The broker fetches the metadata log, but applies it late.
+    LateMetadata,
+    /// The node cannot reach the controllers.
+    ControllerCut,
+    /// Followers cannot reach the broker, although it can reach them.
+    FollowerCut,
+    /// A firewall drops the toolkit's packets to the node.
+    ClientCut,
+    /// The broker's client port refuses connections.
+    ClosedPort,
+    /// The open connections are reset.
+    Reset,
+    /// The open connections stop delivering data, without being closed.
+    Vanish,
+    /// The broker's proxy closes its connections, and refuses new ones.
+    ProxyRestart,
+    /// The broker's address leads to another broker.
+    ReusedAddress,
+    /// The broker evicts its fetch sessions, and creates no new ones.
+    FullSessionCache,
+    /// A topic is created on the broker, and deleted when the fault ends.
+    TemporaryTopic,
+    /// The controller runs its automatic preferred leader election.
+    Rebalance,
+}
+
+impl Fault {
+    pub(crate) const ALL: [Self; 16] = [
+        Self::Crash,
+        Self::Pause,
+        Self::SlowStart,
+        Self::Lag,
+        Self::LateMetadata,
+        Self::ControllerCut,
+        Self::FollowerCut,
+        Self::ClientCut,
+        Self::ClosedPort,
+        Self::Reset,
+        Self::Vanish,
+        Self::ProxyRestart,
+        Self::ReusedAddress,
+        Self::FullSessionCache,
+        Self::TemporaryTopic,
+        Self::Rebalance,
+    ];
+
+    /// Whether the broker, as a leader, fails its clients or followers, or appears to.
+    pub(crate) fn impairs_leader(self) -> bool {
+        self == Self::ProxyRestart || !self.is_harmless() && self != Self::Lag
+    }
+
+    /// Whether a running roll must finish despite this fault.
+    pub(crate) fn is_harmless(self) -> bool {
+        matches!(
+            self,
+            Self::SlowStart
+                | Self::Reset
+                | Self::ProxyRestart
+                | Self::FullSessionCache
+                | Self::TemporaryTopic
+                | Self::Rebalance
+        )
+    }
+}
+
+/// A fault in a scenario's schedule.
+#[derive(Clone, Debug)]
+pub(crate) struct ScheduledFault {
+    pub(crate) fault: Fault,
+    pub(crate) node: BrokerId,
+    pub(crate) period: Range<Duration>,
+}
+
+/// A defect of the change that a roll deploys to the brokers, or of its restart command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BadChange {
+    /// The new process has a permanent [`Fault::FollowerCut`].
+    Isolates,
+    /// The new process has a permanent [`Fault::ClosedPort`].
+    ClosesPort,
+    FailsToStart,
+    /// The new process crashes whenever it becomes a leader.
+    CrashesAsLeader,
+    /// The command restarts the broker's proxy, if it has one, instead of the broker.
+    MissesBroker,
+}
+
+impl BadChange {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Isolates,
+        Self::ClosesPort,
+        Self::FailsToStart,
+        Self::CrashesAsLeader,
+        Self::MissesBroker,
+    ];
+}

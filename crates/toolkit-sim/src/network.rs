@@ -1,0 +1,202 @@
+//! The in-memory network between the toolkit and the nodes.
+
+use std::future::{pending, ready};
+use std::net::{IpAddr, Ipv6Addr};
+use std::pin::Pin;
+use std::time::Duration;
+
+use klamm_net::{
+    Cause, Connector, DEFAULT_MAX_FRAME_BYTES, FrameReader, ServerAddress, TcpConnector, Transport,
+};
+use klamm_protocol::{BrokerId, Bytes};
+use tokio::io::{AsyncWriteExt, DuplexStream, duplex, split};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::apis::Context;
+use crate::cluster::{Cluster, Disconnect, TICK};
+use crate::fault::Fault;
+use crate::scenario::{Access, TUNNEL_END};
+use crate::world::{State, World};
+
+const SYN_INTERVAL: Duration = Duration::from_secs(1);
+const SOCKET_BUFFER: usize = 1 << 20;
+
+/// The fate of a connection attempt.
+enum Destination {
+    Node(BrokerId),
+    Refused,
+    Dropped,
+    /// A proxy accepts the connection, and closes it.
+    NoBackend,
+}
+
+pub(crate) fn bootstrap_servers(cluster: &Cluster) -> Vec<ServerAddress> {
+    match cluster.spec.access {
+        Access::Tunnel => vec![ServerAddress::new("tunnel.invalid", 9092)],
+        _ => cluster
+            .nodes
+            .iter()
+            .take(3)
+            .map(|it| it.broker_address())
+            .collect(),
+    }
+}
+
+impl Connector for World {
+    fn connect<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>> {
+        Box::pin(async move {
+            let after = TcpConnector::DEFAULT_TIMEOUT;
+            let stream = timeout(after, self.open(server)).await;
+            let stream = stream.map_err(|_| Cause::ConnectTimeout { after })??;
+            Ok(Box::new(stream) as Box<dyn Transport>)
+        })
+    }
+
+    fn lookup<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
+        let cluster = &self.lock().cluster;
+        let nodes = cluster.nodes.iter().filter(|it| it.host() == server.host());
+        let addresses = nodes.map(|node| {
+            // Behind a proxy, the name stays with the proxy.
+            let changes = match cluster.spec.access {
+                Access::Proxies if *server == node.broker_address() => 0,
+                _ => node.address_changes.len() as u16,
+            };
+            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, node.id.0 as u16, changes).into()
+        });
+        Box::pin(ready(addresses.collect()))
+    }
+}
+
+impl World {
+    async fn open(&self, server: &ServerAddress) -> Result<DuplexStream, Cause> {
+        sleep(self.round_trip()).await;
+        let (near, far) = duplex(SOCKET_BUFFER);
+        loop {
+            let destination = route(&self.lock().cluster, server);
+            match destination {
+                Destination::Refused => return Err(Cause::Refused),
+                Destination::Dropped => sleep(SYN_INTERVAL).await,
+                Destination::NoBackend => return Ok(near),
+                Destination::Node(id) => {
+                    let end = self.lock().cluster.nodes[id].connections.subscribe();
+                    tokio::spawn(self.clone().serve(id, far, end));
+                    return Ok(near);
+                }
+            }
+        }
+    }
+
+    /// Serves a connection's requests in order, until either side closes it.
+    async fn serve(
+        self,
+        node: BrokerId,
+        stream: DuplexStream,
+        mut end: watch::Receiver<Disconnect>,
+    ) {
+        let (reads, mut writes) = split(stream);
+        let (queue, mut requests) = mpsc::unbounded_channel();
+        let read = async {
+            let mut frames = FrameReader::new(reads, DEFAULT_MAX_FRAME_BYTES);
+            while let Ok(Some(frame)) = frames.next().await {
+                let sent_at = self.lock().cluster.now;
+                let _ = queue.send((frame, sent_at, Instant::now() + self.round_trip()));
+            }
+        };
+        let respond = async {
+            while let Some((request, sent_at, due)) = requests.recv().await {
+                sleep_until(due).await;
+                let response = loop {
+                    match self.respond(node, &request, sent_at) {
+                        Some(response) => break response,
+                        None => sleep(TICK).await,
+                    }
+                };
+                // If the client has gone, `read` ends the task.
+                let _ = writes.write_all(&response).await;
+            }
+        };
+        let respond_until_end = async {
+            tokio::select! {
+                biased;
+                _ = end.changed() => {}
+                () = respond => {}
+            }
+            if *end.borrow() == Disconnect::Silence {
+                pending().await
+            }
+        };
+        tokio::select! {
+            biased;
+            () = read => {}
+            () = respond_until_end => {}
+        }
+    }
+
+    fn respond(&self, node: BrokerId, request: &Bytes, sent_at: Duration) -> Option<Bytes> {
+        let State {
+            cluster,
+            checker,
+            interruption,
+        } = &mut *self.lock();
+        let response = Context {
+            cluster,
+            checker,
+            node,
+            sent_at,
+        }
+        .respond(request)?;
+        cluster
+            .report
+            .record_request(cluster.now, node, request, &response);
+        interruption.take_if(|(count, _)| *count <= cluster.report.requests);
+        Some(response)
+    }
+
+    fn round_trip(&self) -> Duration {
+        let cluster = &mut self.lock().cluster;
+        cluster.spec.round_trip + Duration::from_millis(cluster.rng.u64(..2))
+    }
+}
+
+fn route(cluster: &Cluster, server: &ServerAddress) -> Destination {
+    let (access, nodes) = (cluster.spec.access, &cluster.nodes);
+    let node = match (access, nodes.iter().find(|it| it.host() == server.host())) {
+        (Access::Tunnel, None) => &nodes[TUNNEL_END],
+        (Access::Direct | Access::Proxies, Some(node)) => node,
+        _ => return Destination::Dropped,
+    };
+    let is_controller = *server == node.controller_address();
+    let is_direct = is_controller || access == Access::Direct;
+    if node.has(Fault::ClientCut) || is_direct && node.is_gone {
+        return Destination::Dropped;
+    }
+    if is_controller {
+        return if node.is_down() {
+            Destination::Refused
+        } else {
+            Destination::Node(node.id)
+        };
+    }
+    if node.has(Fault::ProxyRestart) {
+        return Destination::Refused;
+    }
+    let node = match node.has(Fault::ReusedAddress) {
+        true => &nodes[cluster.spec.broker_after(node.id, 1)],
+        false => node,
+    };
+    match (
+        node.is_listening() && !node.has(Fault::ClosedPort),
+        is_direct,
+    ) {
+        (true, _) => Destination::Node(node.id),
+        (false, true) => Destination::Refused,
+        (false, false) => Destination::NoBackend,
+    }
+}

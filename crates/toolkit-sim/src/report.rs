@@ -1,0 +1,99 @@
+//! The results of runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::checker::{Check, Violation};
+use crate::fault::{BadChange, Fault};
+use crate::scenario::{Access, DeniedApi, Restart};
+
+/// The result of one run, or the sum of several.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The first violation of each seed that failed.
+    pub violations: BTreeMap<u64, Violation>,
+    /// The scenario and the events of a single run.
+    pub trace: Vec<String>,
+    pub(crate) runs: u64,
+    pub(crate) elapsed: Duration,
+    pub(crate) requests: u64,
+    pub(crate) milestones: BTreeMap<Milestone, u64>,
+    response_bytes: usize,
+    /// A hash of a single run's requests and responses, with their times and nodes.
+    digest: u64,
+}
+
+/// An event that the runs count, to show what they have covered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Milestone {
+    Access(Access),
+    Denied(DeniedApi),
+    Fault(Fault),
+    Restart(Restart),
+    BadChange(BadChange),
+    Interruption,
+    ParallelStep,
+    Continuation,
+    Revert,
+    /// `check --stop` has found a problem.
+    StopRefused,
+    Checked(Check),
+    /// A violation was excused, because its cause was too recent to observe.
+    TooRecent(Check),
+    /// A violation was excused, because the toolkit had named the missing evidence.
+    Unverified(Check),
+}
+
+impl Report {
+    pub(crate) fn record_request(
+        &mut self,
+        now: Duration,
+        node: BrokerId,
+        request: &[u8],
+        response: &[u8],
+    ) {
+        self.requests += 1;
+        self.response_bytes += response.len();
+        let mut hasher = DefaultHasher::new();
+        (self.digest, now, node, request, response).hash(&mut hasher);
+        self.digest = hasher.finish();
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.violations.extend(other.violations);
+        self.runs += other.runs;
+        self.elapsed += other.elapsed;
+        self.requests += other.requests;
+        self.response_bytes += other.response_bytes;
+        for (milestone, count) in other.milestones {
+            *self.milestones.entry(milestone).or_default() += count;
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (milestone, count) in &self.milestones {
+            writeln!(f, "{count:7} {milestone:?}")?;
+        }
+        for (seed, violation) in &self.violations {
+            writeln!(f, "seed {seed}: {violation}")?;
+        }
+        let Self {
+            runs,
+            requests,
+            response_bytes,
+            ..
+        } = self;
+        let (failed, seconds) = (self.violations.len(), self.elapsed.as_secs());
+        write!(
+            f,
+            "{failed} of {runs} seeds failed; {seconds} simulated seconds, {requests} requests, \
+             {response_bytes} response bytes"
+        )
+    }
+}
