@@ -128,11 +128,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     untried.remove(&id);
                     view = self.settle(first, Duration::ZERO).await?;
                 }
-                // A restore needs every ISR, which a leader that awaits its repair may block.
-                let lags = |it: &RollNode| brokers.contains(&it.id) && it.lag(&view).is_some();
-                let is_in_sync = !self.roll.nodes().iter().any(lags);
-                if is_in_sync && !self.roll.drained().is_disjoint(brokers) {
-                    self.restore(brokers).await?;
+                if !self.roll.drained().is_disjoint(brokers) {
+                    let is_repairing = self.roll.nodes().iter().any(RollNode::is_repeat_pending);
+                    match self.restore(brokers).await {
+                        // A leader that awaits its repair can keep the broker out of an ISR. The
+                        // restore is repeated after that repair.
+                        Err(Setback::Retry(_)) if is_repairing => {}
+                        result => result?,
+                    }
                     view = self.settle(first, Duration::ZERO).await?;
                 }
                 let displaced = view.cluster.partitions().filter(|(_, _, it)| {
