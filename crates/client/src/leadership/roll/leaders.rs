@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, PartitionId, Plan, Step, Unverified, View};
+use klamm_plan::{Obstacle, Operation, PartitionId, Plan, RollNode, Step, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
@@ -129,12 +129,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     view = self.settle(first, Duration::ZERO).await?;
                 }
                 if !self.roll.drained().is_disjoint(brokers) {
-                    self.restore(brokers).await?;
+                    let is_repairing = self.roll.nodes().iter().any(RollNode::is_repeat_pending);
+                    match self.restore(brokers).await {
+                        // A leader that awaits its repair can keep the broker out of an ISR. The
+                        // restore is repeated after that repair.
+                        Err(Setback::Retry(_)) if is_repairing => {}
+                        result => result?,
+                    }
                     view = self.settle(first, Duration::ZERO).await?;
                 }
                 let displaced = view.cluster.partitions().filter(|(_, _, it)| {
                     it.preferred_leader()
-                        .is_some_and(|id| brokers.contains(&id))
+                        .is_some_and(|id| brokers.contains(&id) && it.isr.contains(&id))
                         && it.leader.is_some()
                         && !it.is_led_by_preferred()
                         && !it.reassigning
