@@ -10,7 +10,7 @@ use klamm_net::{
 };
 use klamm_protocol::{BrokerId, Bytes};
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex, split};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::apis::Context;
@@ -76,7 +76,8 @@ impl Connector for World {
 
 impl World {
     async fn open(&self, server: &ServerAddress) -> Result<DuplexStream, Cause> {
-        sleep(self.round_trip()).await;
+        let handshake = self.lock().cluster.spec.round_trip;
+        sleep(handshake).await;
         let (near, far) = duplex(SOCKET_BUFFER);
         loop {
             let destination = route(&self.lock().cluster, server);
@@ -85,7 +86,8 @@ impl World {
                 Destination::Dropped => sleep(SYN_INTERVAL).await,
                 Destination::NoBackend => return Ok(near),
                 Destination::Node(id) => {
-                    let end = self.lock().cluster.nodes[id].connections.subscribe();
+                    let (sender, end) = oneshot::channel();
+                    self.lock().cluster.nodes[id].connections.push(sender);
                     tokio::spawn(self.clone().serve(id, far, end));
                     return Ok(near);
                 }
@@ -94,19 +96,14 @@ impl World {
     }
 
     /// Serves a connection's requests in order, until either side closes it.
-    async fn serve(
-        self,
-        node: BrokerId,
-        stream: DuplexStream,
-        mut end: watch::Receiver<Disconnect>,
-    ) {
+    async fn serve(self, node: BrokerId, stream: DuplexStream, end: oneshot::Receiver<Disconnect>) {
         let (reads, mut writes) = split(stream);
         let (queue, mut requests) = mpsc::unbounded_channel();
         let read = async {
             let mut frames = FrameReader::new(reads, DEFAULT_MAX_FRAME_BYTES);
             while let Ok(Some(frame)) = frames.next().await {
                 let sent_at = self.lock().cluster.now;
-                let _ = queue.send((frame, sent_at, Instant::now() + self.round_trip()));
+                let _ = queue.send((frame, sent_at, Instant::now() + self.round_trip(node)));
             }
         };
         let respond = async {
@@ -123,12 +120,12 @@ impl World {
             }
         };
         let respond_until_end = async {
-            tokio::select! {
+            let how = tokio::select! {
                 biased;
-                _ = end.changed() => {}
-                () = respond => {}
-            }
-            if *end.borrow() == Disconnect::Silence {
+                how = end => how,
+                () = respond => return,
+            };
+            if how == Ok(Disconnect::Silence) {
                 pending().await
             }
         };
@@ -159,9 +156,12 @@ impl World {
         Some(response)
     }
 
-    fn round_trip(&self) -> Duration {
-        let cluster = &mut self.lock().cluster;
-        cluster.spec.round_trip + Duration::from_millis(cluster.rng.u64(..2))
+    /// The jitter depends only on the time and the node, because tokio's `watch` channel wakes the
+    /// toolkit's tasks in an order that no seed controls.
+    fn round_trip(&self, node: BrokerId) -> Duration {
+        let cluster = &self.lock().cluster;
+        let mut rng = fastrand::Rng::with_seed(cluster.now.as_millis() as u64 + node.0 as u64);
+        cluster.spec.round_trip + Duration::from_millis(rng.u64(..2))
     }
 }
 

@@ -61,8 +61,8 @@ impl Report {
         self.requests += 1;
         self.response_bytes += response.len();
         let mut hasher = DefaultHasher::new();
-        (self.digest, now, node, request, response).hash(&mut hasher);
-        self.digest = hasher.finish();
+        (now, node, request, response).hash(&mut hasher);
+        self.digest = self.digest.wrapping_add(hasher.finish());
     }
 
     pub(crate) fn add(&mut self, other: Self) {

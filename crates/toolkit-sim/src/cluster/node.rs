@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_net::ServerAddress;
 use klamm_protocol::BrokerId;
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 
 use crate::fault::{BadChange, Fault};
 use crate::scenario::ClusterSpec;
@@ -39,8 +39,8 @@ pub(crate) struct Node {
     pub(crate) connected_at: Duration,
     /// When the last fault that [impairs a leader](Fault::impairs_leader) ended.
     pub(crate) recovered_at: Duration,
-    /// The open client connections subscribe to this.
-    pub(crate) connections: watch::Sender<Disconnect>,
+    /// The open client connections.
+    pub(crate) connections: Vec<oneshot::Sender<Disconnect>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,9 +80,8 @@ pub(crate) struct Snapshot {
 }
 
 /// How a connection ends.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Disconnect {
-    #[default]
     Close,
     Silence,
 }
@@ -130,7 +129,9 @@ impl Node {
     }
 
     pub(super) fn disconnect(&mut self, how: Disconnect) {
-        std::mem::take(&mut self.connections).send_replace(how);
+        for connection in self.connections.drain(..) {
+            let _ = connection.send(how);
+        }
     }
 }
 
@@ -157,7 +158,7 @@ impl Nodes {
             served_at: Duration::ZERO,
             recovered_at: Duration::ZERO,
             connected_at: Duration::ZERO,
-            connections: watch::Sender::default(),
+            connections: Vec::new(),
         };
         Self((1..=spec.nodes()).map(node).collect())
     }
