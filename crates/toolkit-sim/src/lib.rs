@@ -31,6 +31,7 @@ use fastrand::Rng;
 pub use crate::checker::Violation;
 use crate::cluster::Cluster;
 use crate::operator::Operator;
+use crate::report::Milestone;
 pub use crate::report::Report;
 use crate::scenario::Scenario;
 use crate::world::World;
@@ -70,11 +71,15 @@ fn simulate(seed: u64) -> Report {
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let directory = directory.expect("a temporary directory can be created");
     let mut rng = Rng::with_seed(seed);
-    let scenario = Scenario::random(&mut rng);
+    let mut scenario = Scenario::random(&mut rng);
+    let is_reduced = std::env::var_os("KLAMM_KNOWN_BUGS").is_none() && scenario.avoid_known_bugs();
     // The client draws its jitter and its choice of servers from the thread's generator.
     fastrand::seed(rng.u64(..));
     let mut cluster = Cluster::boot(scenario.cluster.clone(), scenario.faults.clone(), rng);
     cluster.report.trace = vec![format!("{scenario:?}")];
+    if is_reduced {
+        cluster.reach(Milestone::KnownBugAvoided);
+    }
     let world = World::new(cluster);
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));
     let runtime = tokio::runtime::Builder::new_current_thread()

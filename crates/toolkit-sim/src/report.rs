@@ -41,6 +41,8 @@ pub(crate) enum Milestone {
     Revert,
     /// `check --stop` has found a problem.
     StopRefused,
+    /// The scenario was reduced, because it could have met a known bug.
+    KnownBugAvoided,
     Checked(Check),
     /// A violation was excused, because its cause was too recent to observe.
     TooRecent(Check),
@@ -59,8 +61,8 @@ impl Report {
         self.requests += 1;
         self.response_bytes += response.len();
         let mut hasher = DefaultHasher::new();
-        (self.digest, now, node, request, response).hash(&mut hasher);
-        self.digest = hasher.finish();
+        (now, node, request, response).hash(&mut hasher);
+        self.digest = self.digest.wrapping_add(hasher.finish());
     }
 
     pub(crate) fn add(&mut self, other: Self) {

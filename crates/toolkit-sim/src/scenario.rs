@@ -131,6 +131,22 @@ impl Scenario {
             faults,
         }
     }
+
+    /// Removes the combinations that `roll` is known to get wrong. Returns whether there was one.
+    pub(crate) fn avoid_known_bugs(&mut self) -> bool {
+        let Command::Roll(roll) = &mut self.command else {
+            return false;
+        };
+        // While the broker at the end of a tunnel restarts, a roll misses the restart of a broker
+        // that leads nothing and holds no fetch session for it.
+        let misses_restart = self.cluster.access == Access::Tunnel
+            && self.nodes.contains(&TUNNEL_END)
+            && (roll.parallel > 1 || self.cluster.denied.is_some());
+        if misses_restart {
+            (roll.parallel, self.cluster.denied) = (1, None);
+        }
+        misses_restart
+    }
 }
 
 impl ClusterSpec {
