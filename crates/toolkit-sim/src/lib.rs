@@ -47,7 +47,7 @@ pub fn run(seed: u64) -> Report {
 
 /// Runs a range of seeds on all cores, and returns the sum of their reports. `observe` receives
 /// each report as soon as its run ends.
-pub fn run_all(seeds: Range<u64>, observe: impl FnMut(&Report)) -> Report {
+pub fn run_all(seeds: Range<u64>, mut observe: impl FnMut(&Report)) -> Report {
     let (seeds, (sender, reports)) = (Mutex::new(seeds), mpsc::channel());
     let next_seed = || seeds.lock().ok()?.next();
     let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -58,10 +58,10 @@ pub fn run_all(seeds: Range<u64>, observe: impl FnMut(&Report)) -> Report {
                 std::iter::from_fn(next_seed).try_for_each(|seed| sender.send(run(seed)).ok())
             });
         }
-        reports
-            .into_iter()
-            .inspect(observe)
-            .for_each(|report| total.add(report));
+        for report in reports {
+            observe(&report);
+            total.add(report);
+        }
     });
     total
 }

@@ -1,5 +1,7 @@
-//! Roll plans that releases 568e74e4 and bb36cddf wrote, which must never be regenerated. The
+//! Roll plans of the releases 568e74e4 and bb36cddf, which must never be regenerated. The
 //! restart command failed for broker 2, and a second run then finished the roll.
+//!
+//! The plans of bb36cddf come from a build of its child, 2b2ff7f9, which only moves modules.
 
 use std::num::NonZeroUsize;
 
