@@ -166,6 +166,8 @@ impl Roll<'_> {
             let written = growth.get(name);
             (
                 written.is_some(),
+                // The stall of a sole follower may be its own fault.
+                it.isr.len() > 2,
                 it.leader == Some(id),
                 !name.topic.starts_with("__"),
                 written,

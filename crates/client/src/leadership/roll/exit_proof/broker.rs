@@ -45,7 +45,8 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
         match mark {
             Mark::Found => presence.reset(),
             Mark::Lost if presence.refresh().await => {
-                if presence.has_departed() || presence.had_outage && !probe.is_direct {
+                let has_witness = probe.is_direct && presence.earlier.brokers.len() > 1;
+                if presence.has_departed() || presence.had_outage && !has_witness {
                     return;
                 }
                 probe.mark().await;
