@@ -233,7 +233,7 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     }
     let ready = ready(&cluster, control.as_ref(), began.elapsed(), args.output);
     let bootstrap_servers = cluster.bootstrap_servers();
-    tracing::info!(%bootstrap_servers, seed = args.seed, "cluster is ready");
+    tracing::info!(seed = args.seed, %bootstrap_servers, "cluster is ready");
     let hint = out
         .stderr_is_terminal
         .then(|| match cluster.is_temporary() {
