@@ -84,3 +84,12 @@ impl ClientRequest for DescribeQuorumRequest {
         Duration::ZERO
     }
 }
+
+/// Builds a request for a server's current features. Those of a connection are as old as it is.
+pub(crate) fn api_versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: "klamm".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    }
+}

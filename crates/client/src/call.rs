@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use klamm_net::{NetError, ServerAddress};
 use klamm_protocol::{ErrorCode, VersionRange};
 use tokio::time::{Instant, sleep_until};
@@ -186,7 +188,11 @@ impl Call {
         let request = build(version, server_timeout_ms(at));
         let pause = move |response: &_| R::pause(version, response);
         let server = peer.connection.server().clone();
-        match peer.connection.call(version, &request, at, pause).await {
+        let connection = peer.connection.extending_by(match client.extends_timeouts {
+            true => client.config().request_timeout.min(self.deadline.total()),
+            false => Duration::ZERO,
+        });
+        match connection.call(version, &request, at, pause).await {
             Ok(response) => {
                 client.pool().record_response();
                 Ok(Answer {

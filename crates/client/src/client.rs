@@ -47,6 +47,11 @@ pub(crate) struct Client {
     config: Arc<ClientConfig>,
     /// The server that receives every request, whatever its route.
     pinned: Option<ServerAddress>,
+    /// Whether timeouts are extended while a large response is arriving.
+    pub(crate) extends_timeouts: bool,
+    /// See [`Admin::simulating_scale`](crate::Admin::simulating_scale).
+    #[cfg(feature = "leadership")]
+    pub(crate) scale: usize,
 }
 
 struct Shared {
@@ -81,6 +86,9 @@ impl Client {
             shared: Arc::new(Shared { pool, known }),
             config: Arc::new(config),
             pinned: None,
+            extends_timeouts: false,
+            #[cfg(feature = "leadership")]
+            scale: 1,
         };
         let mut servers = client.config().bootstrap.servers().to_vec();
         let mut failures = HashMap::new();
@@ -126,6 +134,13 @@ impl Client {
         let mut client = self.clone();
         change(Arc::make_mut(&mut client.config));
         client
+    }
+
+    /// Makes this clone wait for a response for as long as it is arriving.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn extending_timeouts(mut self) -> Self {
+        self.extends_timeouts = true;
+        self
     }
 
     /// Makes this clone send every request to `server`.

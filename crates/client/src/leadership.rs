@@ -58,10 +58,12 @@ pub use moves::plan::{ExecuteOptions, Execution, Executor};
 pub use moves::request::Outcome;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
+pub use read::progress::report_download;
 #[allow(deprecated, reason = "released functions")]
 pub use read::view::compat::{probe_brokers, read_cluster, read_quorum};
 pub use read::view::{
-    ViewOptions, compare_followers, confirm_quorum, observe_merged, read_min_isr, read_view,
+    ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged, read_min_isr,
+    read_view,
 };
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,

@@ -1,5 +1,5 @@
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +17,13 @@ use crate::{ClientConfig, ClientError};
 pub(crate) struct Peer {
     pub(crate) connection: Connection,
     pub(crate) versions: ServerVersions,
+    retired_bytes: Arc<AtomicU64>,
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        (self.retired_bytes).fetch_add(self.connection.received_bytes(), Ordering::Relaxed);
+    }
 }
 
 impl Peer {
@@ -52,6 +59,8 @@ pub(crate) struct Pool {
     may_need_sasl: AtomicBool,
     peers: Mutex<BTreeMap<ServerAddress, Arc<Peer>>>,
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
+    /// The bytes that were received on connections that no longer exist.
+    retired_bytes: Arc<AtomicU64>,
 }
 
 /// One server's reconnect backoff state. It is locked while connecting, so that concurrent calls
@@ -80,7 +89,16 @@ impl Pool {
             backoff: Backoff::between_connects(config),
             peers: Mutex::default(),
             gates: Mutex::default(),
+            retired_bytes: Arc::default(),
         }
+    }
+
+    /// The bytes received so far, apart from those on retired connections that are still in use.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn received_bytes(&self) -> u64 {
+        let peers = lock(&self.peers);
+        let open = peers.values().map(|peer| peer.connection.received_bytes());
+        open.sum::<u64>() + self.retired_bytes.load(Ordering::Relaxed)
     }
 
     /// The TLS settings of the connections, if they use TLS.
@@ -234,6 +252,7 @@ impl Pool {
         Ok(Peer {
             connection,
             versions,
+            retired_bytes: self.retired_bytes.clone(),
         })
     }
 }

@@ -1,18 +1,22 @@
 //! A client connection with pipelined requests.
 
+mod counting;
 mod sasl;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
+use std::pin::pin;
+use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_protocol::{ApiVersion, DecodeError, Request, Segments, SmallString, frame};
+use klamm_protocol::{ApiKey, ApiVersion, DecodeError, Request, Segments, SmallString, frame};
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use self::counting::CountingReader;
 use self::sasl::Authenticator;
 use crate::connector::RESOLVER;
 use crate::frame::write_segments;
@@ -26,6 +30,13 @@ pub const MAX_IN_FLIGHT_REQUESTS: usize = 64;
 
 /// How long to keep reading after a write fails, in case the server sent an error before closing.
 const READ_GRACE: Duration = Duration::from_millis(200);
+
+/// The number of bytes that must arrive for each [extension](Connection::extending_by) of a
+/// deadline, so that a server cannot hold a call with a trickle.
+const MIN_PROGRESS_BYTES: u64 = 8 * 1024;
+
+/// The size from which a response's buffer is freed. A client can have hundreds of connections.
+const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// Per-connection settings.
 #[derive(Clone, Debug)]
@@ -54,6 +65,7 @@ impl Default for ConnectionOptions {
 pub struct Connection {
     commands: mpsc::UnboundedSender<Command>,
     shared: Arc<Shared>,
+    extension: Duration,
 }
 
 impl Connection {
@@ -97,9 +109,29 @@ impl Connection {
             pending: Mutex::default(),
             muted_until: Mutex::default(),
             closed: OnceLock::new(),
+            received_bytes: AtomicU64::new(0),
         });
         tokio::spawn(drive(stream, shared.clone(), queue));
-        Self { commands, shared }
+        Self {
+            commands,
+            shared,
+            extension: Duration::ZERO,
+        }
+    }
+
+    /// Returns a handle whose calls do not time out while a large response is still arriving. Each
+    /// time that a deadline passes during such a transfer, it is extended by `extension`.
+    #[must_use]
+    pub fn extending_by(&self, extension: Duration) -> Self {
+        Self {
+            extension,
+            ..self.clone()
+        }
+    }
+
+    /// The number of bytes received so far, including those of an incomplete response.
+    pub fn received_bytes(&self) -> u64 {
+        self.shared.received_bytes.load(Ordering::Relaxed)
     }
 
     /// The server at the other end.
@@ -176,11 +208,30 @@ impl Connection {
         };
 
         let start = Instant::now();
-        match timeout_at(deadline, self.submit(outgoing, response)).await {
+        match self.wait(deadline, self.submit(outgoing, response)).await {
             Ok(Some(Ok(value))) => Ok(value),
             Ok(Some(Err(error))) => Err(self.error(Cause::Decode { api, error }, true)),
             Ok(None) => Err(self.closed_error(api, ticket.cancel().is_err())),
             Err(_) => Err(self.timeout_error(api, start, ticket.cancel().is_err())),
+        }
+    }
+
+    async fn wait<T>(
+        &self,
+        mut deadline: Instant,
+        response: impl Future<Output = T>,
+    ) -> Result<T, Elapsed> {
+        let mut response = pin!(response);
+        loop {
+            let before = self.received_bytes();
+            let result = timeout_at(deadline, &mut response).await;
+            let is_arriving = self.received_bytes() - before >= MIN_PROGRESS_BYTES;
+            match deadline.checked_add(self.extension) {
+                Some(later) if result.is_err() && is_arriving && later > deadline => {
+                    deadline = later
+                }
+                _ => return result,
+            }
         }
     }
 
@@ -234,6 +285,7 @@ struct Shared {
     pending: Mutex<VecDeque<Pending>>,
     muted_until: Mutex<Option<Instant>>,
     closed: OnceLock<Cause>,
+    received_bytes: AtomicU64,
 }
 
 impl Shared {
@@ -337,6 +389,10 @@ async fn drive(
 }
 
 async fn read_responses(stream: ReadHalf<Box<dyn Transport>>, shared: &Shared) {
+    let stream = CountingReader {
+        stream,
+        count: &shared.received_bytes,
+    };
     let mut frames = FrameReader::new(stream, shared.options.max_frame_bytes);
     let cause = loop {
         let bytes = match frames.next().await {
@@ -345,14 +401,19 @@ async fn read_responses(stream: ReadHalf<Box<dyn Transport>>, shared: &Shared) {
             Err(FrameError::Io(error)) => break Cause::from_io(error),
             Err(error) => break Cause::Frame(error),
         };
-        if let Err(cause) = deliver_response(&bytes, shared) {
-            break cause;
+        match deliver_response(&bytes, shared) {
+            // The next Fetch response reuses the buffer.
+            Ok(api) if api != ApiKey::FETCH && bytes.len() >= LARGE_RESPONSE_BYTES => {
+                frames.release_buffer()
+            }
+            Ok(_) => {}
+            Err(cause) => break cause,
         }
     };
     shared.close(cause);
 }
 
-fn deliver_response(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
+fn deliver_response(bytes: &Bytes, shared: &Shared) -> Result<ApiKey, Cause> {
     let Some(pending) = lock(&shared.pending).pop_front() else {
         return Err(Cause::Unrequested { bytes: bytes.len() });
     };
@@ -378,7 +439,7 @@ fn deliver_response(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
         let mut muted_until = lock(&shared.muted_until);
         *muted_until = (*muted_until).max(Some(until));
     }
-    Ok(())
+    Ok(api.key)
 }
 
 struct Writer<'a> {

@@ -177,6 +177,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Moves the unread bytes to a new buffer, so that the old one is freed with its last frame.
+    pub(crate) fn release_buffer(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
     fn frame_len(&self) -> Result<Option<usize>, FrameError> {
         let Some(length) = self
             .buffer

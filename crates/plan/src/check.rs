@@ -127,7 +127,7 @@ pub(crate) fn regression_except(
         (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out)
     };
     after.topics.iter().find_map(|(name, topic)| {
-        let earlier = before.topics.get(name)?;
+        let earlier = before.topics.get(name).filter(|it| it.id == topic.id)?;
         let mut worse = (topic.partitions.iter())
             .filter(|new| (earlier.partition(new.index)).is_some_and(|old| is_worse(old, new)));
         worse.find_map(|new| check_partition(after, name, topic, new, &BTreeSet::new()))

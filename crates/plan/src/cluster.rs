@@ -151,6 +151,11 @@ impl Cluster {
         self.brokers.contains_key(&replica) && !partition.offline.contains(&replica)
     }
 
+    /// Whether a replica is online, but cannot join the ISR because the partition is offline.
+    pub fn lacks_leader_to_follow(&self, partition: &Partition, replica: BrokerId) -> bool {
+        partition.is_offline() && self.is_online(partition, replica)
+    }
+
     /// Returns the min ISR that `leader` enforces for a partition of `topic`.
     pub fn min_isr(&self, topic: &Topic, partition: &Partition, leader: Option<BrokerId>) -> usize {
         let own = leader.and_then(|id| topic.min_isr_by_broker.get(&id));

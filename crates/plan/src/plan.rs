@@ -14,7 +14,7 @@ use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::id_list;
-use crate::{BrokerStatus, Cluster, Partition, PlanError, Topic};
+use crate::{BrokerStatus, Cluster, Partition, PartitionId, PlanError, Topic};
 
 /// A set of replica reorderings and preferred leader elections for one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -274,7 +274,7 @@ impl Plan {
             .all(|change| match self.step(change, cluster) {
                 Step::Done => true,
                 Step::Change { .. } => false,
-                Step::Blocked(Obstacle::TopicDeleted) => true,
+                Step::Blocked(_) if self.is_unrelated(change, cluster) => true,
                 Step::Blocked(obstacle) => self.is_restore() && obstacle.is_obsolete(),
             });
         for index in 0..self.moves.len() {
@@ -301,6 +301,48 @@ impl Plan {
     /// restored.
     pub fn step(&self, change: &Move, cluster: &Cluster) -> Step {
         self.try_step(change, cluster).unwrap_or_else(Step::Blocked)
+    }
+
+    /// Whether `change` is blocked by an event that does not affect the plan's goal: its topic was
+    /// deleted, or it is a partition of a drain that is reassigned while the drained brokers are
+    /// mere followers.
+    pub fn is_unrelated(&self, change: &Move, cluster: &Cluster) -> bool {
+        match (
+            self.step(change, cluster),
+            cluster.partition(&change.topic, change.partition),
+        ) {
+            (Step::Blocked(Obstacle::TopicDeleted), _) => true,
+            (Step::Blocked(Obstacle::Reassigning | Obstacle::Reassigned), Some(partition))
+                if matches!(self.operation, Operation::Drain(_)) =>
+            {
+                let mut leaders = cluster
+                    .possible_leaders(partition)
+                    .chain(partition.preferred_leader());
+                match self.is_restore() {
+                    true => change.orders().all(|order| order[0] == change.original[0]),
+                    false => !leaders.any(|id| self.drains(id)),
+                }
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the partitions whose changes become possible once a broker has recovered or caught up.
+    pub fn awaited(&self, cluster: &Cluster) -> BTreeSet<PartitionId> {
+        // Use the forecast, because a drain can reorder a partition that it cannot yet move.
+        let expected = self.forecast(cluster);
+        let awaited = self
+            .moves
+            .iter()
+            .filter(|change| match self.step(change, &expected) {
+                Step::Blocked(Obstacle::NotInSync(id)) => change
+                    .locate(cluster)
+                    .is_ok_and(|it| !cluster.lacks_leader_to_follow(it, id)),
+                Step::Blocked(Obstacle::Faulty(..)) => true,
+                Step::Blocked(Obstacle::Offline) => !self.is_restore(),
+                _ => false,
+            });
+        awaited.map(|it| (it.topic.clone(), it.partition)).collect()
     }
 
     /// Returns the [overridable](Obstacle::is_overridable) obstacle of the election that `change`
@@ -341,13 +383,18 @@ impl Plan {
             {
                 Err(Obstacle::Offline)
             }
+            Err(Obstacle::NotInSync(_))
+                if self.is_restore() && cluster.lacks_leader_to_follow(partition, id) =>
+            {
+                Err(Obstacle::Offline)
+            }
             result => result,
         };
 
         let must_lead = if self.is_restore() {
             goal.iter()
                 .copied()
-                .filter(|&id| self.drains(id))
+                .filter(|&id| self.drains(id) && !cluster.lacks_leader_to_follow(partition, id))
                 .try_for_each(in_sync)?;
             // The outage of a broker that this plan never demoted must not block the restore.
             preferred != change.target[0] || in_sync(preferred).is_ok()

@@ -11,7 +11,9 @@ use klamm_controller::{
     ElectLeaders, Now, alter_partition_reassignments, list_partition_reassignments,
 };
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
-use klamm_protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use klamm_protocol::messages::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
+};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use klamm_protocol::messages::{
@@ -112,6 +114,10 @@ impl Handler for ApiVersionsRequest {
         });
         ApiVersionsResponse {
             api_keys: api_keys.collect(),
+            finalized_features: vec![FinalizedFeatureKey {
+                name: "metadata.version".into(),
+                ..Default::default()
+            }],
             finalized_features_epoch: context.node().memory.metadata.offset,
             ..Default::default()
         }

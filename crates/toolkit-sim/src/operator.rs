@@ -118,7 +118,8 @@ impl Operator {
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
         config.default_api_timeout = Duration::from_secs(30);
         config.request_timeout = Duration::from_secs(15);
-        Admin::connect_with(config, Arc::new(self.world.clone())).await
+        let admin = Admin::connect_with(config, Arc::new(self.world.clone())).await?;
+        Ok(admin.simulating_scale(self.scenario.scale))
     }
 
     /// Judges the last command, and waits until the faults have had their last effect.

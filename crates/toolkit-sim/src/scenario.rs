@@ -1,6 +1,7 @@
 //! Derives a cluster, a command and a schedule of faults from a seed.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ pub(crate) struct Scenario {
     pub(crate) nodes: BTreeSet<BrokerId>,
     pub(crate) pace: bool,
     pub(crate) strict: bool,
+    /// How many times larger the toolkit takes the cluster to be. It reads a large one only in part.
+    pub(crate) scale: usize,
+    pub(crate) batch_size: NonZeroUsize,
     /// The command is killed and repeated after each of these numbers of requests.
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
@@ -125,6 +129,8 @@ impl Scenario {
             strict: rng.u8(..4) == 0
                 && cluster.denied.is_none()
                 && cluster.access != Access::Tunnel,
+            scale: pick(rng, [1, 20_000]),
+            batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
             cluster,
             command,
             nodes,

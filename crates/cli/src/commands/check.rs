@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use klamm_client::leadership::{Poller, ViewOptions, compare_followers, read_view};
+use klamm_client::leadership::{Poller, ViewOptions, ViewPoller, compare_followers, read_view};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::View;
 
@@ -23,6 +23,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::patterns::TopicArg;
+use crate::ui::progress::reading;
 use crate::ui::unverified::{self, StrictArgs};
 
 /// The pause between the checks of a cluster that is settling.
@@ -94,7 +95,8 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
 
 /// Repeats the check until it passes or `--wait` expires. An unreachable cluster is retried too,
 /// because the bootstrap server may be the node that is restarting. A check that passes when the
-/// wait expires still gets its time to settle.
+/// wait expires still gets its time to settle. The result always comes from a view of the whole
+/// cluster.
 async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report, Problem> {
     let mut poller = Poller::new(args.wait.unwrap_or_default());
     let mut unannounced = args.wait;
@@ -102,21 +104,29 @@ async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report,
     let flags = connection_flags(&args.connection, target);
     // When the check began to pass, and for how long it must.
     let (mut passing_since, mut settle) = (None, Duration::ZERO);
+    let mut views = ViewPoller::new(ViewOptions::HEALTH);
     loop {
-        let result = match read(target, &mut admin).await {
-            Ok((admin, view)) => Ok(assess(args, admin, view, &flags).await?),
+        let result = match read(args, target, &mut admin, &mut views, out).await {
+            Ok((admin, view)) => Ok(assess(args, admin, view, views.is_partial(), &flags).await?),
             Err(problem) => Err(problem),
         };
-        if result.as_ref().is_ok_and(|report| report.ok) {
+        let is_over = if result.as_ref().is_ok_and(|report| report.ok) {
             let passed_for = passing_since.get_or_insert_with(Instant::now).elapsed();
-            if passed_for >= settle {
-                return result;
+            if passed_for < settle {
+                let pause = SETTLE_INTERVAL.max(views.pause());
+                tokio::time::sleep(pause.min(settle - passed_for)).await;
+                continue;
             }
-            tokio::time::sleep(SETTLE_INTERVAL.min(settle - passed_for)).await;
+            true
+        } else {
+            (passing_since, settle) = (None, args.settle);
+            poller.postpone(views.pause());
+            !poller.tick().await
+        };
+        if is_over && views.is_partial() {
+            views.reset();
             continue;
-        }
-        (passing_since, settle) = (None, args.settle);
-        if !poller.tick().await {
+        } else if is_over {
             return result;
         }
         if let Some(wait) = unannounced.take() {
@@ -133,16 +143,23 @@ async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report,
 }
 
 async fn read<'a>(
+    args: &CheckArgs,
     target: &Target,
     admin: &'a mut Option<Admin>,
+    views: &mut ViewPoller,
+    out: &Output,
 ) -> Result<(&'a Admin, View), Problem> {
     let admin = match admin {
         Some(admin) => admin,
         None => admin.insert(target.connect().await?),
     };
-    let mut options = ViewOptions::default();
-    options.health = true;
-    let view = read_view(admin, options).await.map_err(read_problem)?;
+    let view = async {
+        match args.wait {
+            Some(_) => views.poll(admin, &BTreeSet::new()).await.cloned(),
+            None => read_view(admin, ViewOptions::HEALTH).await,
+        }
+    };
+    let view = reading(admin, out, view).await.map_err(read_problem)?;
     Ok((admin, view))
 }
 
@@ -150,6 +167,7 @@ async fn assess(
     args: &CheckArgs,
     admin: &Admin,
     mut view: View,
+    is_partial: bool,
     flags: &str,
 ) -> Result<Report, Problem> {
     // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
@@ -162,7 +180,9 @@ async fn assess(
     let unfiltered = (!args.exclude_topic.is_empty()).then(|| view.clone());
     view.retain_topics(|name| !args.exclude_topic.iter().any(|topic| topic.matches(name)));
     let assessment = if stop.is_empty() {
-        compare_followers(admin, &mut view).await;
+        if !is_partial {
+            compare_followers(admin, &mut view).await;
+        }
         view.check_health()
     } else {
         view.check_stop(&stop)

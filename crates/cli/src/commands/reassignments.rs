@@ -23,6 +23,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
+use crate::ui::progress::reading;
 use crate::ui::table::plural;
 use crate::ui::unverified::StrictArgs;
 
@@ -219,7 +220,7 @@ async fn prepare(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Resul
 }
 
 async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
-    let view = read_view(admin, Default::default()).await;
+    let view = reading(admin, out, read_view(admin, Default::default())).await;
     let mut view = view.map_err(read_problem)?;
     let mut rows = select(&view, args)?;
     if args.cancel {

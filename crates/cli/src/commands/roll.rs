@@ -26,6 +26,7 @@ use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
+use crate::ui::progress::reading;
 use crate::ui::table::plural;
 
 const UNCHANGED: &str = "no node was restarted";
@@ -166,7 +167,7 @@ async fn plan<'a>(
     let mut options = args.options();
     options.keep_listeners = !options.strict && !args.yes && out.can_ask();
     let roll = Roll::plan(advisor.admin, options, |it| args.is_checked(it), stored);
-    let roll = match roll.await {
+    let roll = match reading(advisor.admin, out, roll).await {
         Ok(roll) => roll,
         Err(LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. })) => {
             let remedy = advisor.infeasible(id, cause).await;

@@ -4,7 +4,8 @@
 use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
-use klamm_client::leadership::Event;
+use klamm_client::Admin;
+use klamm_client::leadership::{Event, report_download};
 
 use crate::ui::area::Area;
 use crate::ui::duration::Shown;
@@ -17,6 +18,12 @@ const BAR_WIDTH: usize = 20;
 /// The time between two updates of a paced run, on a terminal and in a log.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs `read`, and shows its progress if the cluster is large.
+pub(crate) async fn reading<T>(admin: &Admin, out: &Output, read: impl Future<Output = T>) -> T {
+    let mut progress = Progress::new(out);
+    report_download(admin, read, |event| progress.update(event)).await
+}
 
 /// Shows a progress bar on a terminal, and otherwise prints one line per wave (batch of leadership
 /// changes). Neither appears if there is only one wave. The bar is erased on drop.
@@ -34,6 +41,8 @@ pub(crate) struct Progress<'a> {
     total: usize,
     /// When the paced elections began, and when their progress was last shown.
     paced: Option<(Instant, Instant)>,
+    /// When the progress of a read was last printed as a line.
+    logged_read: Instant,
 }
 
 impl<'a> Progress<'a> {
@@ -48,6 +57,7 @@ impl<'a> Progress<'a> {
             done: 0,
             total: 0,
             paced: None,
+            logged_read: Instant::now(),
         }
     }
 
@@ -73,6 +83,11 @@ impl<'a> Progress<'a> {
                 let leaders = plural(partitions, "leader");
                 self.show_wait(&format!("waiting to elect {leaders}: {obstacle}"), event);
             }
+            Event::Degraded { kind, .. } => {
+                let line = format!("waiting for the cluster to recover: {}", kind.name());
+                self.show_wait(&line, event);
+            }
+            Event::Reading { bytes, .. } => self.show_read(bytes),
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)
             }
@@ -104,6 +119,16 @@ impl<'a> Progress<'a> {
             self.draw(line);
         } else if self.logged_wait.replace(kind) != Some(kind) {
             self.out.talk(line);
+        }
+    }
+
+    fn show_read(&mut self, bytes: u64) {
+        let line = format!("reading the cluster: {} MB", bytes / 1_000_000);
+        if self.out.can_redraw() {
+            self.draw(&line);
+        } else if self.logged_read.elapsed() >= LOG_INTERVAL {
+            self.logged_read = Instant::now();
+            self.out.talk(&line);
         }
     }
 

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_net::ServerAddress;
-use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::{BrokerId, SmallString, VersionRange};
 
 use super::{Admin, QuorumDescription};
 use crate::Bootstrap;
 use crate::api::ClientRequest;
+use crate::api::api_versions_request;
 use crate::client::Route;
 use crate::metadata::{CONTROLLER_ENDPOINTS, address};
 
@@ -85,13 +85,8 @@ impl Admin {
         // Rule out that the voter is still replaying, or that a controller has just registered.
         let committed = self.describe_quorum().await.ok()?.high_watermark?;
         tokio::time::sleep(APPLY_DELAY).await;
-        let request = ApiVersionsRequest {
-            client_software_name: "klamm".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
         let applied = self
-            .call_node(voter, &request, 3)
+            .call_node(voter, &api_versions_request(), 3)
             .await?
             .finalized_features_epoch;
         Some(

@@ -36,8 +36,11 @@ const FETCH_VERSION: i16 = 12;
 /// One result for each requested partition.
 type Results<T> = BTreeMap<TopicPartition, Result<T, PartitionError>>;
 
-/// The results of a ListOffsets response, by topic and partition index.
-type OffsetsByTopic = BTreeMap<SmallString, BTreeMap<i32, Result<ReplicaOffset, PartitionError>>>;
+/// The results of a ListOffsets response, grouped by topic, each with its partition index.
+type OffsetsByTopic = Vec<(
+    SmallString,
+    Vec<(i32, Result<ReplicaOffset, PartitionError>)>,
+)>;
 
 /// The offset that [`Admin::replica_offsets`] reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +171,7 @@ impl Admin {
         Call::new(route, Effect::Read, self.deadline(Some(timeout)))
     }
 
-    /// Like [`Admin::replica_offsets`] for the log end, but indexed by topic first, which is much
+    /// Like [`Admin::replica_offsets`] for the log end, but grouped by topic, which is much
     /// cheaper for all replicas of a broker. A partition that the response lacks has no result.
     #[cfg(feature = "leadership")]
     pub(crate) async fn end_offsets_by_topic(
@@ -238,7 +241,7 @@ impl Admin {
                 let result = PartitionError::check(found.error_code, None).map(|()| offset);
                 (found.partition_index, result)
             });
-            (results.entry(topic.name).or_default()).append(&mut offsets.collect());
+            results.push((topic.name, offsets.collect()));
         }
         Ok(results)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_plan::Obstacle;
+use klamm_plan::{FindingKind, Obstacle};
 
 use super::Pacing;
 
@@ -48,5 +48,17 @@ pub enum Event {
         partitions: usize,
         /// The obstacle of one of them.
         obstacle: Obstacle,
+    },
+    /// The cluster has got worse, and execution waits briefly for it to recover.
+    #[non_exhaustive]
+    Degraded {
+        /// The kind of one new problem.
+        kind: FindingKind,
+    },
+    /// A large cluster is being read.
+    #[non_exhaustive]
+    Reading {
+        /// The number of bytes that the read has downloaded so far.
+        bytes: u64,
     },
 }

@@ -15,6 +15,7 @@ use crate::retry::Deadline;
 pub struct Poller {
     deadline: Deadline,
     last_poll: Instant,
+    not_before: Instant,
 }
 
 impl Poller {
@@ -26,7 +27,13 @@ impl Poller {
         Self {
             deadline: Deadline::after(timeout),
             last_poll: Instant::now(),
+            not_before: Instant::now(),
         }
+    }
+
+    /// Delays the next poll by at least `pause`, but not beyond the deadline.
+    pub fn postpone(&mut self, pause: Duration) {
+        self.not_before = self.deadline.within(pause);
     }
 
     /// Sleeps until the next poll is due. Returns `false` if the timeout has already expired.
@@ -35,7 +42,8 @@ impl Poller {
             return false;
         }
         let interval = (self.deadline.elapsed() / 4).clamp(Self::MIN_INTERVAL, Self::MAX_INTERVAL);
-        sleep_until(self.deadline.within(interval.max(self.last_poll.elapsed()))).await;
+        let due = self.deadline.within(interval.max(self.last_poll.elapsed()));
+        sleep_until(due.max(self.not_before)).await;
         self.last_poll = Instant::now();
         true
     }

@@ -22,7 +22,7 @@ pub use aftermath::{Aftermath, PartitionAftermath};
 pub use groups::GroupsBeyondEnd;
 
 use super::moves::batched::{WaveOptions, run_waves};
-use super::moves::health::{Gate, HealthCheck, without_evidence};
+use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
 use super::moves::reorder::Rejections;
 use super::read::view::find_starting;
 use super::{
@@ -208,6 +208,7 @@ impl<'a> Recovery<'a> {
             baseline: without_evidence(cluster),
             ignored: BTreeSet::new(),
             strict: options.strict,
+            recovery_wait: RECOVERY_WAIT,
         });
         let waves = (options.batch_size, options.pause);
         let gate = Gate::new(health, None);

@@ -31,7 +31,9 @@ use tokio::task::JoinSet;
 pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 use self::run::Run;
 use super::read::view::forwarder;
-use super::{Election, LeadershipError, RollFile, ViewOptions, observe_with_elr, read_view};
+use super::{
+    Election, LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view,
+};
 use crate::{Admin, ClientError, ElectionType, ServerAddress, TopicSelection};
 
 /// Options of [`Roll::plan`].
@@ -133,6 +135,8 @@ pub struct Roll<'a> {
     plan: RollPlan,
     /// The view that the plan was made with.
     view: View,
+    /// Reads the later views.
+    views: ViewPoller,
     active_controller: Option<BrokerId>,
     /// The last known address of each node.
     addresses: BTreeMap<BrokerId, ServerAddress>,
@@ -159,7 +163,8 @@ impl<'a> Roll<'a> {
         is_checked: impl Fn(&str) -> bool + Send + Sync + 'a,
         stored: Option<&RollPlan>,
     ) -> Result<Self, LeadershipError> {
-        let view = read_health(admin, stored).await?;
+        let mut view = read_view(admin, ViewOptions::HEALTH).await?;
+        recall_roles(&mut view, stored);
         if let Controllers::Unavailable(error) = &view.controllers {
             return Err(LeadershipError::unreadable("the controller quorum", error));
         }
@@ -184,6 +189,7 @@ impl<'a> Roll<'a> {
             is_checked: Box::new(is_checked),
             plan,
             view,
+            views: ViewPoller::new(ViewOptions::HEALTH),
             active_controller: None,
             addresses: BTreeMap::new(),
             removable: BTreeSet::new(),
@@ -352,8 +358,15 @@ impl<'a> Roll<'a> {
         unverified
     }
 
-    async fn read(&self, topics: Topics) -> Result<View, LeadershipError> {
-        let mut view = read_health(self.admin, Some(&self.plan)).await?;
+    /// On a large cluster, this may read little more than the partitions of the restarted brokers.
+    async fn read(&mut self, topics: Topics) -> Result<View, LeadershipError> {
+        let restarted = self
+            .plan
+            .in_state(RollState::Restarted)
+            .map(|it| it.id)
+            .collect();
+        let mut view = self.views.poll(self.admin, &restarted).await?.clone();
+        recall_roles(&mut view, Some(&self.plan));
         self.plan.verify_cluster(&view)?;
         // A continued roll can begin with a node that an earlier run left down. A replica that
         // lags on a running node still counts, because it may be why its topic is excluded.
@@ -463,21 +476,15 @@ fn valid_host(address: &ServerAddress) -> Option<String> {
     is_valid.then(|| address.host().to_owned())
 }
 
-async fn read_health(admin: &Admin, plan: Option<&RollPlan>) -> Result<View, LeadershipError> {
-    let options = ViewOptions {
-        health: true,
-        ..Default::default()
-    };
-    let mut view = read_view(admin, options).await?;
+/// A bad change can keep a broker from reporting its roles again.
+fn recall_roles(view: &mut View, plan: Option<&RollPlan>) {
     if let (Controllers::Denied(brokers), Some(plan)) = (&mut view.controllers, plan) {
-        // A bad change can keep a broker from reporting its roles again.
         let known = plan
             .nodes
             .iter()
             .filter(|it| it.is_touched() && !it.is_controller);
         brokers.extend(known.map(|it| it.id));
     }
-    Ok(view)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
 mod evidence;
+mod large;
+mod offsets;
 mod pace;
 mod states;
 mod waves;
@@ -38,6 +40,9 @@ use tokio::time::Instant;
 
 use crate::support::{Cluster, SECOND, broker, ids, modern, modern_but};
 
+/// The high watermark of the metadata log.
+const COMMITTED: i64 = 500;
+
 fn healthy(offers: &[(ApiKey, VersionRange)], partitions: usize) -> Cluster {
     let cluster = Cluster::offering(3, offers);
     cluster.add_topic("t", vec![1; partitions]);
@@ -64,7 +69,7 @@ fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
         let time = 1_000 + i64::from(is_running) * (1 + start.elapsed().as_millis() as i64);
         ReplicaState {
             replica_id,
-            log_end_offset: 5,
+            log_end_offset: COMMITTED,
             last_fetch_timestamp: time,
             last_caught_up_timestamp: time,
             ..Default::default()
@@ -74,7 +79,7 @@ fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
         server.on(move |_, _: DescribeQuorumRequest| {
             let log = ResponsePartitionData {
                 leader_id: 7,
-                high_watermark: 5,
+                high_watermark: COMMITTED,
                 current_voters: (7..=9).map(state).collect(),
                 observers: (1..=3).map(state).collect(),
                 ..Default::default()

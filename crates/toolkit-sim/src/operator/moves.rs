@@ -111,7 +111,7 @@ impl Operator {
         executor.read_registrations().await;
         let mut options = ExecuteOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
-        options.wait = wait;
+        (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
         let result = executor.run(options, drop).await;
         let execution = executor.finish();
         file.save(&execution.plan)?;
@@ -129,6 +129,7 @@ impl Operator {
         let partitions = Vec::from_iter(partitions);
         let mut options = WaveOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
+        options.batch_size = self.scenario.batch_size;
         let mut election = Election::new(admin, ElectionType::Preferred);
         let result = election.run(&partitions, options, drop).await;
         self.note_unverified(election.unverified());

@@ -31,13 +31,24 @@ pub(crate) fn resolve(
     }
 }
 
-/// Counts the partitions whose preferred replica is down or out of sync.
-pub(crate) fn count_lagging(partitions: &[TopicPartition], cluster: &Cluster) -> usize {
+/// Keeps the partitions whose preferred replica is down or out of sync. A running replica cannot
+/// catch up without a leader, so its partition is awaited only if it was named.
+pub(crate) fn lagging(
+    mut partitions: Vec<TopicPartition>,
+    cluster: &Cluster,
+    scope: &Scope,
+) -> Vec<TopicPartition> {
+    partitions.retain(|tp| {
+        cluster
+            .partition(&tp.topic, tp.partition.0)
+            .is_some_and(|it| {
+                let is_awaited =
+                    |id| !cluster.lacks_leader_to_follow(it, id) || scope.has_name(&tp.topic);
+                it.preferred_leader()
+                    .is_some_and(|id| !it.isr.contains(&id) && is_awaited(id))
+            })
+    });
     partitions
-        .iter()
-        .filter_map(|tp| cluster.partition(&tp.topic, tp.partition.0))
-        .filter(|p| p.preferred_leader().is_some_and(|id| !p.isr.contains(&id)))
-        .count()
 }
 
 fn selected(selection: &Selection, cluster: &Cluster) -> Result<Vec<TopicPartition>, Problem> {

@@ -133,6 +133,15 @@ impl Scope {
         }
     }
 
+    /// Whether a selected topic was given by its name, rather than by a pattern.
+    pub(crate) fn has_name(&self, topic: &str) -> bool {
+        match self {
+            Self::All => false,
+            Self::Selected(it) => it.topics.iter().any(|arg| arg.name() == Some(topic)),
+            Self::Listed(_) | Self::File(_) => true,
+        }
+    }
+
     /// Removes the topics that were fetched only to match them against patterns.
     pub(crate) fn narrow(&self, mut cluster: Cluster) -> Cluster {
         if let Self::Selected(selection) = self {

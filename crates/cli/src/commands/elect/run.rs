@@ -1,11 +1,12 @@
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    Election, Event, LeadershipError, Pacing, Poller, ViewOptions, WaveOptions, observe,
+    Election, Event, LeadershipError, Outcome, Pacing, Poller, ViewOptions, WaveOptions, observe,
     observe_merged, observe_with_elr, read_view,
 };
-use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
+use klamm_client::{Admin, ClientError, ErrorCode, TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
 use tokio::time::timeout;
 
@@ -16,20 +17,24 @@ use crate::ui::exit::Exit;
 use crate::ui::input;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{self, Format, Output};
-use crate::ui::progress::Progress;
+use crate::ui::progress::{Progress, reading};
+use crate::ui::table::plural;
 use crate::ui::unverified;
 
 use super::advice::election_problem;
 use super::args::{ElectArgs, ElectionType};
 use super::better_replicas;
 use super::file;
-use super::plan::{count_lagging, resolve};
+use super::plan::{lagging, resolve};
 use super::render;
 use super::report::{Report, dry_run, report};
 use super::request::{Request, Scope};
 
 /// The timeout for fetching the resulting leaders after a signal has interrupted the election.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number of partitions whose topics `--wait` polls at a time.
+const POLLED_PARTITIONS: usize = 500;
 
 /// Runs `klamm elect`.
 pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
@@ -198,9 +203,13 @@ async fn elect(
         }
     };
     let after = after.map(|cluster| request.scope.narrow(cluster));
+    let mut outcomes = election.finish();
+    if let Some((before, after)) = before.as_ref().zip(after.as_ref()) {
+        omit_deleted(&mut outcomes, &request.scope, before, after, out);
+    }
     let report = report(
         request,
-        election.finish(),
+        outcomes,
         before.as_ref(),
         after.as_ref(),
         signal.is_some(),
@@ -215,6 +224,32 @@ async fn elect(
         None if problem.is_some() || report.counts().failed > 0 => Exit::Failed,
         None => Exit::Done,
     })
+}
+
+/// Removes the failures of the topics that were deleted during the election, unless they were named.
+fn omit_deleted(
+    outcomes: &mut BTreeMap<TopicPartition, Outcome>,
+    scope: &Scope,
+    before: &Cluster,
+    after: &Cluster,
+    out: &Output,
+) {
+    let mut deleted = BTreeSet::new();
+    outcomes.retain(|TopicPartition { topic, .. }, outcome| {
+        let topic_id = |cluster: &Cluster| cluster.topics.get(topic).map(|it| it.id);
+        let is_deleted = match outcome {
+            Outcome::Changed | Outcome::NotNeeded => false,
+            Outcome::Failed(it) if it.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => true,
+            _ => topic_id(after) != topic_id(before),
+        };
+        let is_omitted = is_deleted && topic_id(before).is_some() && !scope.has_name(topic);
+        deleted.extend(is_omitted.then(|| topic.clone()));
+        !is_omitted
+    });
+    if let Some(first) = deleted.first() {
+        let count = plural(deleted.len(), "deleted topic");
+        out.note(&format!("the result omits {count}, such as {first}"));
+    }
 }
 
 async fn show_dry_run(
@@ -305,11 +340,11 @@ async fn observe_before(
         Err(error) => Err(client_problem("failed to fetch metadata", &error)),
     };
     let mut unreachable = Vec::new();
-    let mut read = async || {
+    let mut read = async |topics: &TopicSelection| {
         if request.checks_leaders() {
             // One stale broker could hide the partitions that need an election.
             narrow(
-                observe_merged(admin, &topics)
+                observe_merged(admin, topics)
                     .await
                     .map(|(cluster, missing)| {
                         unreachable = missing;
@@ -317,19 +352,25 @@ async fn observe_before(
                     }),
             )
         } else {
-            narrow(observe(admin, &topics).await)
+            narrow(observe(admin, topics).await)
         }
     };
-    let mut cluster = read().await?;
+    let mut cluster = reading(admin, out, read(&topics)).await?;
     if let Some(wait) = request.wait.filter(|_| !request.dry_run) {
         let (mut poller, mut progress) = (Poller::new(wait), Progress::new(out));
-        loop {
-            let lagging = count_lagging(&resolve(request, Some(&cluster))?, &cluster);
-            if lagging == 0 || !poller.tick().await {
-                break;
-            }
-            progress.update(Event::Waiting(lagging));
-            cluster = read().await?;
+        let mut awaited = lagging(resolve(request, Some(&cluster))?, &cluster, &request.scope);
+        let is_waiting = !awaited.is_empty();
+        while !awaited.is_empty() && poller.tick().await {
+            progress.update(Event::Waiting(awaited.len()));
+            // A few topics suffice to see that the wait is not over.
+            let mut rest = awaited.split_off(awaited.len().min(POLLED_PARTITIONS));
+            let names = BTreeSet::from_iter(awaited.iter().map(|it| it.topic.clone()));
+            let polled = read(&TopicSelection::named(names)).await?;
+            awaited = lagging(awaited, &polled, &request.scope);
+            awaited.append(&mut rest);
+        }
+        if is_waiting {
+            cluster = read(&topics).await?;
         }
     }
     unverified::warn(&unreachable, out);

@@ -11,6 +11,7 @@ use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{Format, Output, WriteError, show};
+use crate::ui::progress::reading;
 use crate::ui::unverified;
 
 use super::args::{Filter, LeadersArgs};
@@ -47,7 +48,7 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         warned: Cell::new(false),
     };
     let first = interrupt
-        .race(view.fetch_report())
+        .race(reading(&admin, out, view.fetch_report()))
         .await
         .map_err(interrupted)??;
     match args.watch {

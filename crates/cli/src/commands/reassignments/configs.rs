@@ -18,6 +18,7 @@ use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Output, show};
+use crate::ui::progress::reading;
 use crate::ui::table::{abridged, plural};
 
 const RATE: &str = "follower.replication.throttled.rate";
@@ -89,7 +90,7 @@ pub(super) fn run(
     let target = broker_target(&args.connection, out)?;
     let work = async {
         let admin = target.connect().await?;
-        let view = read_view(&admin, Default::default()).await;
+        let view = reading(&admin, out, read_view(&admin, Default::default())).await;
         let view = view.map_err(read_problem)?;
         args.strict.enforce(&view.unverified, out)?;
         let changes = match action {

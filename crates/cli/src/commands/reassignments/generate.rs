@@ -26,6 +26,7 @@ use crate::ui::number::{between, node_id};
 use crate::ui::output::{Output, show};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
+use crate::ui::progress::reading;
 use crate::ui::table::{abridged, plural};
 
 const NO_FILE: &str = "no reassignment was generated";
@@ -90,7 +91,7 @@ async fn generate(
     out: &Output,
 ) -> Result<(File, String), Problem> {
     let admin = target.connect().await?;
-    let view = read_view(&admin, Default::default()).await;
+    let view = reading(&admin, out, read_view(&admin, Default::default())).await;
     let mut view = view.map_err(read_problem)?;
     let assignments = place(args, &view, out)?;
     let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;

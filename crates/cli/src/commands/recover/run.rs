@@ -19,7 +19,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{self, Format, Output};
 use crate::ui::partitions::PartitionSet;
-use crate::ui::progress::Progress;
+use crate::ui::progress::{Progress, reading};
 use crate::ui::table::plural;
 use crate::ui::unverified;
 
@@ -149,7 +149,9 @@ async fn read_after_failover(
 ) -> Result<View, Problem> {
     let (mut poller, mut announced) = (Poller::new(wait), None);
     loop {
-        let view = Recovery::read_view(admin).await.map_err(read_problem)?;
+        let view = reading(admin, out, Recovery::read_view(admin))
+            .await
+            .map_err(read_problem)?;
         check_arguments(args, &view)?;
         let selected = view.cluster.partitions();
         let selected = selected.filter(|(name, _, it)| args.selects(name, it.index));

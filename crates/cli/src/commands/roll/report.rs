@@ -69,6 +69,7 @@ impl<'a> Progress<'a> {
                 format!("  {done} of {total} leaders elected"),
                 REPORT_INTERVAL,
             ),
+            RollEvent::WaitingFor(wait) if wait.reason == WaitReason::Reading && !is_due => return,
             RollEvent::WaitingFor(wait) => {
                 // A setback may last for only one check.
                 let previous = self.waiting_for.replace(wait.reason);

@@ -66,6 +66,9 @@ struct Row<'a> {
     replicas_after: Vec<i32>,
     #[serde(skip)]
     outcome: &'a Outcome,
+    /// Whether the partition was skipped because of an event that does not affect the goal.
+    #[serde(skip)]
+    is_unrelated: bool,
 }
 
 impl<'a> Report<'a> {
@@ -110,6 +113,7 @@ impl<'a> Report<'a> {
                 replicas_before,
                 replicas_after,
                 outcome,
+                is_unrelated: plan.is_unrelated(change, &execution.after),
             });
         }
         let view = &execution.view;
@@ -129,7 +133,7 @@ impl<'a> Report<'a> {
         report
     }
 
-    /// Whether every partition that still exists is in the planned state, and no drained broker
+    /// Whether every partition that affects the goal is in the planned state, and no drained broker
     /// leads a selected partition.
     pub(super) fn is_complete(&self) -> bool {
         self.still_leading.is_empty() && self.partitions.iter().all(Row::is_complete)
@@ -236,7 +240,7 @@ impl<'a> Report<'a> {
         for row in &self.partitions {
             if let Some(detail) = &row.detail {
                 groups
-                    .entry((row.result, detail, advice(row.outcome)))
+                    .entry((row.result, detail, advice(row)))
                     .or_default()
                     .push(row.name());
             }
@@ -341,10 +345,11 @@ impl Counts {
 
 impl Row<'_> {
     fn is_complete(&self) -> bool {
-        matches!(
-            self.outcome,
-            Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
-        )
+        self.is_unrelated
+            || matches!(
+                self.outcome,
+                Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
+            )
     }
 
     fn name(&self) -> String {
@@ -378,10 +383,13 @@ fn group(heading: &str, mut names: Vec<String>, advice: &str, look: Look) -> Str
         + &wrapped(&format!("next step: {advice}"), "  ", look.width)
 }
 
-fn advice(outcome: &Outcome) -> &'static str {
-    match outcome {
+fn advice(row: &Row<'_>) -> &'static str {
+    match row.outcome {
         Outcome::Skipped(Obstacle::TopicDeleted) => {
             "no action is needed, unless the topic was deleted by mistake"
+        }
+        _ if row.is_unrelated => {
+            "no action is needed, because a drained broker is only a follower there"
         }
         Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
         Outcome::Skipped(Obstacle::Reassigning) => {

@@ -17,7 +17,7 @@ use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::progress::Progress;
+use crate::ui::progress::{Progress, reading};
 use crate::ui::table::plural;
 use crate::ui::unverified::{self, StrictArgs};
 
@@ -128,7 +128,7 @@ impl<'a> Session<'a> {
 
     /// Reads the view to plan with, and warns about faulty brokers and missing evidence.
     async fn observe(&mut self, admin: &Admin) -> Result<View, Problem> {
-        let view = read_view(admin, Default::default()).await;
+        let view = reading(admin, self.out, read_view(admin, Default::default())).await;
         let view = view.map_err(read_problem)?.for_moves();
         for finding in view.brokers.keys().filter_map(|&id| view.fault(id)) {
             self.out.warn(&format!(

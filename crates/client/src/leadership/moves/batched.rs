@@ -4,10 +4,12 @@ use std::num::NonZeroUsize;
 use std::slice::Chunks;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Obstacle, View};
+use klamm_plan::{Cluster, Obstacle, PartitionId};
 use tokio::time::sleep;
 
 use super::health::{Gate, Stage};
+use crate::Admin;
+use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{Event, LeadershipError};
 
 /// How changes are divided into waves. The default is a single wave, without a health check.
@@ -19,8 +21,8 @@ pub struct WaveOptions {
     /// The pause between waves.
     pub pause: Duration,
     /// If set, the verified view is read before each wave and after the last. The run fails with
-    /// [`LeadershipError::Degraded`] if the cluster is worse than this snapshot or than at the
-    /// previous wave, or if the next wave would elect a faulty broker.
+    /// [`LeadershipError::Degraded`] if the cluster stays worse than this snapshot or than at the
+    /// previous wave for 15 s, or if the next wave would elect a faulty broker.
     pub baseline: Option<Cluster>,
     /// Whether missing evidence before a wave fails the run with [`LeadershipError::Unverified`].
     /// An election then has the health check even without a baseline.
@@ -101,8 +103,12 @@ pub(crate) trait Work {
     /// The change to one partition.
     type Change;
 
-    /// Reads the view for the health check.
-    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError>;
+    fn admin(&self) -> &Admin;
+
+    fn partition(change: &Self::Change) -> PartitionId;
+
+    /// Reads the view for the health check, or at least the part that is in `focus`.
+    async fn observe(&mut self, stage: Stage, focus: &Focus) -> Result<Reading, LeadershipError>;
 
     /// Returns the obstacle for which `change` should wait according to the last view. Until a
     /// later call finds none, that obstacle is also the change's outcome.
@@ -129,14 +135,16 @@ pub(crate) async fn run_waves<W: Work>(
             let ready = if gate.is_open() {
                 std::mem::take(&mut open)
             } else {
-                let view = work.observe(Stage::BeforeWave).await?;
-                gate.admit(work, view, &mut open, &mut waves.notify).await?
+                let reading = gate.read(work, &open, &mut waves.notify).await?;
+                gate.admit(work, reading, &mut open, &mut waves.notify)
+                    .await?
             };
             if !ready.is_empty() {
+                gate.begin::<W>(&ready);
                 succeeded += ready.len() - work.apply(&ready).await?;
             }
         }
         waves.finish(wave.len() - succeeded);
     }
-    gate.finish(work).await
+    gate.finish(work, &mut waves.notify).await
 }

@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    Cluster, Obstacle, Partition, Unverified, View, forecast_preferred, forecast_unclean,
+    Cluster, Obstacle, Partition, PartitionId, Unverified, View, forecast_preferred,
+    forecast_unclean,
 };
 
 use super::batched::{WaveOptions, Work, run_waves};
 use super::find;
-use super::health::{Gate, HealthCheck, Stage, keep_unverified, leader_wait, without_evidence};
+use super::health::{
+    Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
+};
 use super::paced::{PacedWork, Pacer, preferred_leader, run_paced};
 use super::request::{Outcome, elect};
 use crate::leadership::read::metadata::observe;
-use crate::leadership::read::view::read_broker_view;
-use crate::leadership::{Event, LeadershipError, Poller};
+use crate::leadership::read::view::{Focus, Reading, Refresher, read_broker_view};
+use crate::leadership::{Event, LeadershipError, Poller, ViewOptions};
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
     TopicSelection,
@@ -33,6 +36,7 @@ pub struct Election<'a> {
     outcomes: BTreeMap<TopicPartition, Outcome>,
     /// The last view, if the run is paced or has a health check.
     view: Option<View>,
+    refresher: Refresher,
     /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
     stops_at_fault: bool,
     lagging_leaders: BTreeSet<BrokerId>,
@@ -46,6 +50,7 @@ impl<'a> Election<'a> {
             election_type,
             outcomes: BTreeMap::new(),
             view: None,
+            refresher: Refresher::default(),
             stops_at_fault: false,
             lagging_leaders: BTreeSet::new(),
         }
@@ -79,6 +84,7 @@ impl<'a> Election<'a> {
             baseline: without_evidence(cluster),
             ignored: BTreeSet::new(),
             strict: options.strict,
+            recovery_wait: RECOVERY_WAIT,
         });
         self.stops_at_fault = health.is_some();
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
@@ -235,13 +241,28 @@ impl<'a> Election<'a> {
 impl Work for Election<'_> {
     type Change = TopicPartition;
 
-    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError> {
-        let mut view =
-            read_broker_view(self.admin, stage == Stage::BeforeWave, self.view.as_ref()).await?;
-        if let Some(previous) = &self.view {
-            keep_unverified(&mut view, previous);
+    fn admin(&self) -> &Admin {
+        self.admin
+    }
+
+    fn partition(id: &TopicPartition) -> PartitionId {
+        (id.topic.clone(), id.partition.0)
+    }
+
+    async fn observe(&mut self, stage: Stage, focus: &Focus) -> Result<Reading, LeadershipError> {
+        let options = ViewOptions::unprivileged(stage == Stage::BeforeWave);
+        let mut reading = self
+            .refresher
+            .read(self.admin, options, self.view.as_ref(), focus)
+            .await?;
+        match &mut self.view {
+            Some(view) => {
+                keep_unverified(&mut reading.view, view);
+                reading.clone().apply_to(view);
+            }
+            None => self.view = Some(reading.view.clone()),
         }
-        Ok(self.view.insert(view).clone())
+        Ok(reading)
     }
 
     fn hold(&mut self, id: &TopicPartition) -> Option<Obstacle> {
@@ -270,7 +291,7 @@ impl Work for Election<'_> {
 
 impl PacedWork for Election<'_> {
     fn must_wait(&self, id: &TopicPartition) -> bool {
-        let view = self.view.as_ref().expect("a paced run reads the view");
+        let Some(view) = &self.view else { return true };
         let moves = |it: &Partition| !it.is_led_by_preferred() && view.has_working_leader(it);
         self.election_type == ElectionType::Preferred && find(&view.cluster, id).is_none_or(moves)
     }

@@ -3,17 +3,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, Obstacle, View};
+use klamm_plan::{BrokerStatus, Cluster, Obstacle, PartitionId, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use super::batched::Work;
-use crate::leadership::{Event, LeadershipError, Pacing};
+use crate::leadership::read::view::{Focus, Reading, Scope, partitions_where};
+use crate::leadership::{Event, LeadershipError, Pacing, report_download};
+use crate::retry::Deadline;
 
 /// How long a paced or strict run waits by default for brokers that may not lead yet.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
 /// The shortest pause between two views during that wait.
 const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a cluster that has got worse may take to recover. That is enough for a follower to
+/// rejoin an ISR after a garbage collection.
+pub(crate) const RECOVERY_WAIT: Duration = Duration::from_secs(15);
+/// The pause between two views during that wait.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// When a health check runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,22 +38,63 @@ pub(crate) struct HealthCheck {
     /// The brokers whose failure does not stop the run, because it is draining them.
     pub(crate) ignored: BTreeSet<BrokerId>,
     pub(crate) strict: bool,
+    pub(crate) recovery_wait: Duration,
 }
 
 impl HealthCheck {
-    fn require_no_regression(&self, view: &View) -> Result<(), LeadershipError> {
-        let finding = view.regression(&self.baseline, &self.ignored);
-        finding.map_or(Ok(()), |it| Err(LeadershipError::Degraded(it)))
+    /// Returns `reading`, or else the first later one that is no worse than the baseline.
+    ///
+    /// The later reads cover `wave` and the degraded partitions. In a large cluster, some other
+    /// partition is always degraded for a moment, and that is left to the next check.
+    async fn wait_for_recovery<W: Work>(
+        &self,
+        work: &mut W,
+        stage: Stage,
+        mut reading: Reading,
+        wave: &[&W::Change],
+        notify: &mut impl FnMut(Event),
+    ) -> Result<Reading, LeadershipError> {
+        let deadline = Deadline::after(self.recovery_wait);
+        while let Some(finding) = reading.view.regression(&self.baseline, &self.ignored) {
+            if deadline.is_over() {
+                return Err(LeadershipError::Degraded(finding));
+            }
+            notify(Event::Degraded { kind: finding.kind });
+            sleep(RECOVERY_INTERVAL.min(deadline.left())).await;
+            let mut partitions = partitions_where(&reading.view.cluster, |name, new| {
+                self.baseline
+                    .cluster
+                    .partition(name, new.index)
+                    .is_some_and(|old| {
+                        new.leader.is_none() || old.isr.iter().any(|id| !new.isr.contains(id))
+                    })
+            });
+            partitions.extend(wave.iter().copied().map(W::partition));
+            let mut focus = Focus::from(Scope::Partitions(partitions));
+            let faulty = reading.view.faulty_brokers().map(|(id, _)| id);
+            focus.retested = faulty.filter(|&id| self.baseline.is_usable(id)).collect();
+            reading = observe(work, stage, &focus, notify).await?;
+        }
+        Ok(reading)
     }
 
-    /// Makes `view` the baseline, unless it lacks evidence that a strict run requires.
-    fn accept(&mut self, view: View) -> Result<(), LeadershipError> {
-        if let Some(item) = view.unverified.first().filter(|_| self.strict) {
+    /// Makes `reading` the baseline, unless it lacks evidence that a strict run requires.
+    fn accept(&mut self, reading: Reading) -> Result<(), LeadershipError> {
+        if let Some(item) = reading.view.unverified.first().filter(|_| self.strict) {
             return Err(LeadershipError::Unverified(item.clone()));
         }
-        self.baseline = view;
+        reading.apply_to(&mut self.baseline);
         Ok(())
     }
+}
+
+async fn observe(
+    work: &mut impl Work,
+    stage: Stage,
+    focus: &Focus,
+    notify: &mut impl FnMut(Event),
+) -> Result<Reading, LeadershipError> {
+    report_download(&work.admin().clone(), work.observe(stage, focus), notify).await
 }
 
 /// Returns how long a run waits for brokers that may not lead yet, or `None` if it elects them.
@@ -65,6 +113,7 @@ pub(crate) struct Gate {
     wait: Option<Duration>,
     /// When the pause began that preceded the current view, if there was one.
     paused_at: Option<Instant>,
+    last_wave: BTreeSet<PartitionId>,
 }
 
 impl Gate {
@@ -73,12 +122,34 @@ impl Gate {
             health,
             wait,
             paused_at: None,
+            last_wave: BTreeSet::new(),
         }
     }
 
     /// Whether the gate admits everything, and therefore needs no view.
     pub(super) fn is_open(&self) -> bool {
         self.health.is_none() && self.wait.is_none()
+    }
+
+    /// Reads what `wave` depends on, and the effect of the last wave. Without a next wave, this
+    /// reads everything.
+    pub(super) async fn read<W: Work>(
+        &self,
+        work: &mut W,
+        wave: &[&W::Change],
+        notify: &mut impl FnMut(Event),
+    ) -> Result<Reading, LeadershipError> {
+        let partitions = wave.iter().copied().map(W::partition);
+        let scope = match wave {
+            [] => Scope::Everything,
+            _ => Scope::Partitions(&partitions.collect() | &self.last_wave),
+        };
+        observe(work, Stage::BeforeWave, &scope.into(), notify).await
+    }
+
+    /// Records the changes that are made next.
+    pub(super) fn begin<W: Work>(&mut self, wave: &[&W::Change]) {
+        self.last_wave = wave.iter().copied().map(W::partition).collect();
     }
 
     /// Removes the changes that can be made now from `open`, and returns them. If there are none,
@@ -89,12 +160,14 @@ impl Gate {
     pub(super) async fn admit<'c, W: Work>(
         &mut self,
         work: &mut W,
-        view: View,
+        mut reading: Reading,
         open: &mut Vec<&'c W::Change>,
         notify: &mut impl FnMut(Event),
     ) -> Result<Vec<&'c W::Change>, LeadershipError> {
         if let Some(health) = &self.health {
-            health.require_no_regression(&view)?;
+            let recovered =
+                health.wait_for_recovery(work, Stage::BeforeWave, reading, open, notify);
+            reading = recovered.await?;
         }
         let paused_for = self.paused_at.take().map(|it| it.elapsed());
         self.wait = (self.wait).map(|it| it.saturating_sub(paused_for.unwrap_or_default()));
@@ -121,25 +194,36 @@ impl Gate {
                     obstacle,
                 });
                 self.paused_at = Some(Instant::now());
-                sleep(MIN_SAMPLE_INTERVAL.max(2 * Pacing::of(&view).backoff)).await;
+                sleep(MIN_SAMPLE_INTERVAL.max(2 * Pacing::of(&reading.view).backoff)).await;
                 return Ok(Vec::new());
             }
             open.clear();
         }
         if let Some(health) = &mut self.health {
-            health.accept(view)?;
+            health.accept(reading)?;
         }
         Ok(ready)
     }
 
     /// Runs the health check after the last wave.
-    pub(super) async fn finish(self, work: &mut impl Work) -> Result<(), LeadershipError> {
+    pub(super) async fn finish(
+        self,
+        work: &mut impl Work,
+        notify: &mut impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
         let Some(mut health) = self.health else {
             return Ok(());
         };
-        let view = work.observe(Stage::Final).await?;
-        health.require_no_regression(&view)?;
-        health.accept(view)
+        let everything = Scope::Everything.into();
+        let mut reading = observe(work, Stage::Final, &everything, notify).await?;
+        reading = health
+            .wait_for_recovery(work, Stage::Final, reading, &[], notify)
+            .await?;
+        if reading.is_partial {
+            // The cluster has recovered, but the caller judges its goal by the last view.
+            reading = observe(work, Stage::Final, &everything, notify).await?;
+        }
+        health.accept(reading)
     }
 }
 

@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep};
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
 use super::batched::Work;
 use super::find;
-use super::health::{Gate, Stage};
+use super::health::Gate;
 use super::pacing::{Pacing, ROUND_TIME, RoundSize};
 use super::request::{Outcome, elect};
-use crate::leadership::read::view::{evidence_timeout, wait_for_followers};
+use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
 use crate::leadership::{Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
@@ -67,34 +67,38 @@ pub(super) async fn run_paced<W: PacedWork>(
     loop {
         // This read also follows the last wave, because a leader that answers ListOffsets can
         // still fail to replicate.
+        let expected = pacer.choose_wave(work, &mut remaining, batch_size);
         let started = Instant::now();
-        let view = work.observe(Stage::BeforeWave).await?;
-        let elections = pacer.next_wave_size(&view, started.elapsed());
-        pacer.verify_leaders(&view)?;
-        let ready = gate
-            .admit(work, view, &mut remaining, &mut pacer.notify)
+        let reading = gate
+            .read(work, &remaining[..expected], &mut pacer.notify)
+            .await?;
+        pacer.adapt(&reading, started.elapsed());
+        pacer.verify_leaders(&reading.view)?;
+        let mut unread = match reading.is_partial {
+            true => remaining.split_off(expected),
+            false => Vec::new(),
+        };
+        let mut ready = gate
+            .admit(work, reading, &mut remaining, &mut pacer.notify)
             .await?;
         if ready.is_empty() {
+            remaining.append(&mut unread);
             match remaining.is_empty() {
-                true => return gate.finish(work).await,
+                true => return gate.finish(work, &mut pacer.notify).await,
                 false => continue,
             }
         }
-        let (mut paced, mut urgent): (Vec<_>, _) =
-            ready.into_iter().partition(|it| work.must_wait(it));
-        if urgent.is_empty() {
-            pacer.total = pacer.done + paced.len() + remaining.len();
+        let size = pacer.choose_wave(work, &mut ready, batch_size);
+        remaining = [ready.split_off(size), unread, remaining].concat();
+        gate.begin::<W>(&ready);
+        if work.must_wait(ready[0]) {
+            pacer.total = pacer.done + ready.len() + remaining.len();
             pacer.advance(0);
-            let size = pacer.arrange_wave(&mut paced, elections, |it| work.new_leader(it));
-            let size = size.min(batch_size.get()).min(MAX_ELECTIONS_PER_REQUEST);
-            let open = work.apply_paced(&paced[..size], &mut pacer).await?;
-            paced.splice(..size, open);
+            let open = work.apply_paced(&ready, &mut pacer).await?;
+            remaining.splice(..0, open);
         } else {
-            let size = urgent.len().min(batch_size.get());
-            work.apply(&urgent[..size]).await?;
-            urgent.drain(..size);
+            work.apply(&ready).await?;
         }
-        remaining = [urgent, paced, remaining].concat();
         if !remaining.is_empty() {
             sleep(pause).await;
         }
@@ -116,6 +120,10 @@ pub(super) struct Pacer<N> {
     /// The brokers that this run has elected.
     leaders: BTreeSet<BrokerId>,
     last_read_time: Duration,
+    /// The most partitions that a view had.
+    cluster_size: usize,
+    /// How many elections may follow a read.
+    wave_size: usize,
 }
 
 impl<N: FnMut(Event)> Pacer<N> {
@@ -131,6 +139,8 @@ impl<N: FnMut(Event)> Pacer<N> {
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
             last_read_time: Duration::ZERO,
+            cluster_size: 0,
+            wave_size: 0,
         }
     }
 
@@ -227,18 +237,37 @@ impl<N: FnMut(Event)> Pacer<N> {
         Ok(needs_view)
     }
 
-    /// Moves the next wave to the front of `changes`, and returns its length. It consists of the
-    /// whole rounds that fit into `elections`, and at least one.
-    fn arrange_wave<C>(
+    /// Moves the next wave to the front of `changes`, and returns its length. The changes that need
+    /// no pacing come first, in waves of their own.
+    fn choose_wave<W: PacedWork>(
+        &self,
+        work: &W,
+        changes: &mut Vec<&W::Change>,
+        batch_size: NonZeroUsize,
+    ) -> usize {
+        let (mut paced, urgent): (Vec<_>, Vec<_>) =
+            changes.drain(..).partition(|it| work.must_wait(it));
+        let size = match urgent.is_empty() && !paced.is_empty() {
+            true => self
+                .arrange_rounds(&mut paced, |it| work.new_leader(it))
+                .min(MAX_ELECTIONS_PER_REQUEST),
+            false => urgent.len(),
+        };
+        *changes = [urgent, paced].concat();
+        size.min(batch_size.get())
+    }
+
+    /// Moves the whole rounds that fit into a wave, and at least one, to the front of `changes`.
+    /// Returns their length.
+    fn arrange_rounds<C>(
         &self,
         changes: &mut [C],
-        elections: usize,
         leader: impl Fn(&C) -> Option<BrokerId>,
     ) -> usize {
         let counts = count(changes.iter().map(&leader));
         let share = |rounds, count| self.round_size.take(self.pacing, rounds, count);
         let length = |rounds| counts.values().map(|&it| share(rounds, it)).sum::<usize>();
-        let rounds = (elections / length(1)).max(1);
+        let rounds = (self.wave_size / length(1)).max(1);
         // The leaders take turns, so that a wave that is cut short still includes them all.
         let mut turns = BTreeMap::new();
         changes.sort_by_cached_key(|change| {
@@ -250,24 +279,26 @@ impl<N: FnMut(Event)> Pacer<N> {
         length(rounds)
     }
 
-    /// Adopts the pacing of `view`, whose read took `read_time`, and returns how many elections
-    /// may follow before the next read.
-    fn next_wave_size(&mut self, view: &View, read_time: Duration) -> usize {
-        self.pacing = Pacing::of(view);
+    /// Adopts the pacing of `reading`, which took `read_time`, and sizes the waves.
+    fn adapt(&mut self, reading: &Reading, read_time: Duration) {
+        self.pacing = Pacing::of(&reading.view);
+        self.cluster_size = self
+            .cluster_size
+            .max(reading.view.cluster.partitions().count());
         // A fixed share of the cluster keeps the cost of the reads per election constant. A large
         // round takes long enough to deserve its own read.
         let share = match self.pacing.has_large_rounds() {
             true => 0,
-            false => (view.cluster.partitions().count() / 20).clamp(25, 250),
+            false => (self.cluster_size / 20).clamp(25, 250),
         };
         // A single slow read is a sign of trouble, which must not postpone the next check.
         let read_time = read_time.min(std::mem::replace(&mut self.last_read_time, read_time));
-        if self.elected == 0 {
-            return share;
-        }
         // Reads take at most a tenth of the time.
-        let elections = (9 * read_time).div_duration_f64(self.elapsed) * self.elected as f64;
-        (elections as usize).clamp(share, MAX_WAVE)
+        let elections = match self.elected {
+            0 => 0.0,
+            elected => (9 * read_time).div_duration_f64(self.elapsed) * elected as f64,
+        };
+        self.wave_size = (elections as usize).clamp(share, MAX_WAVE);
     }
 
     /// Fails if a broker that this run has elected no longer works.

@@ -7,18 +7,20 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, Plan, Step, View};
+use klamm_plan::{BrokerStatus, Cluster, Move, Obstacle, Operation, PartitionId, Plan, Step, View};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::batched::{Work, run_waves};
-use super::health::{Gate, HealthCheck, Stage, keep_unverified, leader_wait, without_evidence};
+use super::health::{
+    Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
+};
 use super::paced::{PacedWork, Pacer, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
 use crate::client::Route;
 use crate::leadership::read::metadata::read_metadata;
-use crate::leadership::read::view::reread_view;
+use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::{Event, LeadershipError, Poller, ViewOptions, read_view};
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
@@ -54,6 +56,9 @@ pub struct ExecuteOptions {
     /// partitions are skipped; see [`View::may_lead`]. Without a value, a paced or strict run waits
     /// for 30 s, and any other run elects these brokers.
     pub leader_wait: Option<Duration>,
+    /// How long a cluster that has got worse may take to recover, before the run fails with
+    /// [`LeadershipError::Degraded`]. The default is 15 s.
+    pub recovery_wait: Duration,
 }
 
 impl Default for ExecuteOptions {
@@ -65,6 +70,7 @@ impl Default for ExecuteOptions {
             strict: false,
             pace: false,
             leader_wait: None,
+            recovery_wait: RECOVERY_WAIT,
         }
     }
 }
@@ -100,6 +106,7 @@ pub struct Executor<'a> {
     view: View,
     /// When `view` was read, unless it has no evidence or a wave has used it.
     read_at: Option<Instant>,
+    refresher: Refresher,
     rejections: Rejections,
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
@@ -116,6 +123,7 @@ impl<'a> Executor<'a> {
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
         Self {
             read_at: None,
+            refresher: Refresher::default(),
             ..Self::with_view(
                 admin,
                 plan,
@@ -139,6 +147,7 @@ impl<'a> Executor<'a> {
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
+            refresher: Refresher::after(admin, &view, read_at.into()),
             view,
             read_at: Some(Instant::from_std(read_at)),
             is_verified: false,
@@ -207,6 +216,7 @@ impl<'a> Executor<'a> {
             baseline: self.view.clone(),
             ignored: self.drained(),
             strict: options.strict,
+            recovery_wait: options.recovery_wait,
         };
         let wait = leader_wait(options.leader_wait, options.pace, options.strict);
         let gate = Gate::new(Some(health), wait);
@@ -321,11 +331,16 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    async fn adopt(&mut self, view: View) -> Result<(), LeadershipError> {
-        let view = view.for_moves();
-        self.verify(&view.cluster).await?;
-        self.view = view;
-        Ok(())
+    /// Updates the view, and returns `reading` as it is used for moves.
+    async fn adopt(&mut self, mut reading: Reading) -> Result<Reading, LeadershipError> {
+        reading.view = reading.view.for_moves();
+        match reading.is_partial {
+            // Its topics were requested by name.
+            true => self.plan.verify_cluster(&reading.view.cluster)?,
+            false => self.verify(&reading.view.cluster).await?,
+        }
+        reading.clone().apply_to(&mut self.view);
+        Ok(reading)
     }
 
     async fn wait_for_replicas(
@@ -335,28 +350,29 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         if self.view.brokers.is_empty() && !timeout.is_zero() {
             // The caller's snapshot does not show faulty brokers.
-            self.adopt(read_view(self.admin, Default::default()).await?)
-                .await?;
+            let view = read_view(self.admin, Default::default()).await?;
+            self.adopt(Reading::complete(view)).await?;
         }
-        let mut poller = Poller::new(timeout);
+        let (mut poller, mut is_partial) = (Poller::new(timeout), false);
         loop {
-            // Use the forecast, because a drain can reorder a partition that it cannot yet move.
-            let expected = self.plan.forecast(&self.view.cluster);
-            let lags = |change: &&Move| {
-                matches!(
-                    self.plan.step(change, &expected),
-                    Step::Blocked(
-                        Obstacle::NotInSync(_) | Obstacle::Faulty(..) | Obstacle::Offline
-                    )
-                )
-            };
-            let lagging = self.plan.moves().iter().filter(lags).count();
-            if lagging == 0 || !poller.tick().await {
+            let lagging = self.plan.awaited(&self.view.cluster);
+            poller.postpone(self.refresher.pause);
+            let scope = if !lagging.is_empty() && poller.tick().await {
+                notify(Event::Waiting(lagging.len()));
+                Scope::Partitions(lagging)
+            } else if is_partial {
+                // The waves are chosen from this view, which is also the first baseline.
+                Scope::Everything
+            } else {
                 return Ok(());
-            }
-            notify(Event::Waiting(lagging));
-            self.adopt(read_view(self.admin, Default::default()).await?)
+            };
+            let mut focus = Focus::from(scope);
+            focus.retested.extend(self.view.brokers.keys());
+            let reading = self
+                .refresher
+                .read(self.admin, Default::default(), Some(&self.view), &focus)
                 .await?;
+            is_partial = self.adopt(reading).await?.is_partial;
         }
     }
 
@@ -487,10 +503,24 @@ impl<'a> Executor<'a> {
 impl Work for Executor<'_> {
     type Change = Move;
 
-    async fn observe(&mut self, stage: Stage) -> Result<View, LeadershipError> {
-        let age = self.read_at.take().map(|read_at| read_at.elapsed());
-        if stage == Stage::BeforeWave && age.is_some_and(|age| age < MAX_VIEW_AGE) {
-            return Ok(self.view.clone());
+    fn admin(&self) -> &Admin {
+        self.admin
+    }
+
+    fn partition(change: &Move) -> PartitionId {
+        (change.topic.clone(), change.partition)
+    }
+
+    async fn observe(&mut self, stage: Stage, focus: &Focus) -> Result<Reading, LeadershipError> {
+        let is_fresh = self
+            .read_at
+            .take()
+            .is_some_and(|it| it.elapsed() < MAX_VIEW_AGE);
+        // In a large cluster, the metadata is old by the time that all offsets have been read.
+        let took_long = self.refresher.allows_partial_read()
+            && self.view.brokers.values().any(|it| it.lag.is_some());
+        if stage == Stage::BeforeWave && is_fresh && !took_long {
+            return Ok(Reading::complete(self.view.clone()));
         }
         let options = ViewOptions {
             // In the end, only the goal of a drain depends on them: they show hidden partitions.
@@ -500,10 +530,12 @@ impl Work for Executor<'_> {
             only_failed_log_dirs: stage == Stage::BeforeWave && !self.view.brokers.is_empty(),
             ..Default::default()
         };
-        let mut view = reread_view(self.admin, options, Some(&self.view)).await?;
-        keep_unverified(&mut view, &self.view);
-        self.adopt(view).await?;
-        Ok(self.view.clone())
+        let mut reading = self
+            .refresher
+            .read(self.admin, options, Some(&self.view), focus)
+            .await?;
+        keep_unverified(&mut reading.view, &self.view);
+        self.adopt(reading).await
     }
 
     fn hold(&mut self, change: &Move) -> Option<Obstacle> {

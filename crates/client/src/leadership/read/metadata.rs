@@ -6,10 +6,7 @@ use klamm_protocol::ErrorCode;
 use crate::admin::metadata_from;
 use crate::client::Route;
 use crate::leadership::LeadershipError;
-use crate::{
-    Admin, ClientError, ClusterMetadata, DescribeTopicsOptions, PartitionDescription,
-    TopicSelection,
-};
+use crate::{Admin, ClientError, ClusterMetadata, PartitionDescription, TopicSelection};
 
 /// Reads the live brokers and `topics` with one Metadata request, which needs no permission.
 ///
@@ -17,11 +14,17 @@ use crate::{
 /// reassignments, and tolerates an incomplete response: see [`Cluster::topic_errors`]. The cluster
 /// id is empty if the broker reports none.
 pub async fn observe(admin: &Admin, topics: &TopicSelection) -> Result<Cluster, ClientError> {
-    let options = DescribeTopicsOptions {
-        include_internal: true,
-        ..Default::default()
-    };
-    Ok(cluster_from(admin.metadata(topics, options).await?))
+    observe_at(admin, Route::Discovery, topics).await
+}
+
+async fn observe_at(
+    admin: &Admin,
+    route: Route,
+    topics: &TopicSelection,
+) -> Result<Cluster, ClientError> {
+    let client = admin.client.clone().extending_timeouts();
+    let metadata = metadata_from(&client, route, topics, admin.deadline(None)).await?;
+    Ok(cluster_from(metadata))
 }
 
 /// Like [`observe`], but also reads the eligible leader replicas, if the broker supports the
@@ -47,8 +50,7 @@ pub(crate) async fn read_metadata(
     route: Route,
     topics: &TopicSelection,
 ) -> Result<Cluster, LeadershipError> {
-    let metadata = metadata_from(&admin.client, route, topics, admin.deadline(None)).await?;
-    let cluster = cluster_from(metadata);
+    let cluster = observe_at(admin, route, topics).await?;
     require_complete(&cluster)?;
     Ok(cluster)
 }

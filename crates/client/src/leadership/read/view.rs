@@ -1,5 +1,5 @@
 //! Reads the verified view. One broker's Metadata response may be stale or incomplete, and lists a
-//! failed broker until it is fenced, so the view asks every broker and compares.
+//! failed broker until it is fenced, so the view asks every broker for its state.
 //!
 //! Each step sends its requests to all brokers concurrently. The steps themselves are sequential,
 //! because a broker serves a connection in order: a forwarded request that waits for a controller
@@ -12,9 +12,15 @@ mod liveness;
 mod log_dirs;
 mod metadata;
 mod min_isr;
+mod poller;
 mod quorum;
+mod refresh;
 mod replication;
+mod round;
+mod scope;
 mod starting;
+
+use std::collections::BTreeSet;
 
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 
@@ -23,16 +29,19 @@ pub(crate) use identity::{Identity, identify, read_setting};
 pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
+pub use poller::ViewPoller;
 pub use quorum::confirm_quorum;
 pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
+pub(crate) use refresh::{Focus, Reading, Refresher};
 pub use replication::compare_followers;
 pub(crate) use replication::wait_for_followers;
+pub(crate) use scope::{Scope, partitions_where};
 pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;
 use crate::leadership::LeadershipError;
 use crate::leadership::read::metadata::require_complete;
-use crate::{Admin, ClientError, QuorumReplica};
+use crate::{Admin, BrokerId, ClientError, QuorumReplica};
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +60,8 @@ pub struct ViewOptions {
     /// Whether a broker lists its replicas only if one of its log directories has failed. The other
     /// brokers keep the hidden partitions of the previous view, and get no log directories.
     pub(crate) only_failed_log_dirs: bool,
+    /// Whether to omit the reassignments, and tolerate unreadable topics.
+    pub(crate) is_unprivileged: bool,
 }
 
 impl ViewOptions {
@@ -60,7 +71,25 @@ impl ViewOptions {
         replication: false,
         health: false,
         only_failed_log_dirs: false,
+        is_unprivileged: false,
     };
+
+    /// All evidence, for a health check.
+    pub const HEALTH: Self = Self {
+        log_dirs: true,
+        replication: true,
+        health: true,
+        ..Self::METADATA
+    };
+
+    /// Only the evidence that needs no permission.
+    pub(crate) fn unprivileged(replication: bool) -> Self {
+        Self {
+            replication,
+            is_unprivileged: true,
+            ..Self::METADATA
+        }
+    }
 }
 
 impl Default for ViewOptions {
@@ -80,17 +109,44 @@ impl Default for ViewOptions {
 /// least five seconds. Afterwards, `admin` prefers the brokers with current metadata for requests
 /// that any broker can serve.
 pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, LeadershipError> {
-    reread_view(admin, options, None).await
+    read_scope(admin, options, &Scope::Everything, None, &BTreeSet::new()).await
 }
 
-/// Like [`read_view`], but the faulty brokers of `previous` keep their status, so that a run of
-/// many waves waits for each of them only once.
-pub(crate) async fn reread_view(
+/// Like [`read_view`], but without log directories and reassignments. It needs no permission. The
+/// faulty brokers of `previous` keep their status.
+pub(crate) async fn read_broker_view(
     admin: &Admin,
-    options: ViewOptions,
+    replication: bool,
     previous: Option<&View>,
 ) -> Result<View, LeadershipError> {
-    let (mut view, reader) = read_brokers(admin, options.replication, previous).await?;
+    let options = ViewOptions::unprivileged(replication);
+    read_scope(
+        admin,
+        options,
+        &Scope::Everything,
+        previous,
+        &BTreeSet::new(),
+    )
+    .await
+}
+
+/// The evidence in `previous` is kept, except that about the `retested` brokers.
+async fn read_scope(
+    admin: &Admin,
+    options: ViewOptions,
+    scope: &Scope,
+    previous: Option<&View>,
+    retested: &BTreeSet<BrokerId>,
+) -> Result<View, LeadershipError> {
+    let known = previous.into_iter().flat_map(|view| &view.brokers);
+    let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
+    // Boxing keeps this large future out of those of all callers.
+    let (mut view, reader) =
+        Box::pin(read_brokers(admin, options.replication, scope, &known)).await?;
+    if options.is_unprivileged {
+        require_current(&mut view, &reader)?;
+        return Ok(view);
+    }
     if view.cluster.id.is_empty() || !options.health {
         require_complete(&view.cluster)?;
     }
@@ -120,29 +176,20 @@ pub(crate) async fn reread_view(
     Ok(view)
 }
 
-/// Like [`reread_view`], but without log directories and reassignments. It needs no permission.
-pub(crate) async fn read_broker_view(
-    admin: &Admin,
-    replication: bool,
-    previous: Option<&View>,
-) -> Result<View, LeadershipError> {
-    let (mut view, reader) = read_brokers(admin, replication, previous).await?;
-    require_current(&mut view, &reader)?;
-    Ok(view)
-}
-
 /// Reads the metadata and each broker's status.
 async fn read_brokers<'a>(
     admin: &'a Admin,
     replication: bool,
-    previous: Option<&View>,
+    scope: &Scope,
+    known: &[(&BrokerId, &BrokerState)],
 ) -> Result<(View, MetadataReader<'a>), ClientError> {
-    let mut reader = MetadataReader::new(admin);
-    for (id, broker) in previous.into_iter().flat_map(View::faulty_brokers) {
-        let state = BrokerState::new(broker.status, &broker.reason);
-        reader.faults.insert(id, state);
-    }
-    for (&id, broker) in previous.into_iter().flat_map(|view| &view.brokers) {
+    let mut reader = MetadataReader::new(admin, scope.topics());
+    for &(&id, broker) in known {
+        if !broker.status.is_usable() {
+            reader
+                .faults
+                .insert(id, BrokerState::new(broker.status, &broker.reason));
+        }
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
     }
     let mut view = reader.read().await?;
@@ -152,7 +199,8 @@ async fn read_brokers<'a>(
         view = reader.read().await?;
     }
     if replication {
-        let mut findings = replication::check(admin, &view).await;
+        let mut findings =
+            replication::check(Brokers::responding(admin, &view), &view, scope).await;
         if !findings.faults.is_empty() {
             // The metadata may have changed while the faults were established.
             reader.faults.extend(findings.faults);
@@ -168,7 +216,9 @@ async fn read_brokers<'a>(
     }
     for (id, broker) in &mut view.brokers {
         broker.fetch_backoff = identities.fetch_backoffs.get(id).copied();
-        if let Some(earlier) = previous.and_then(|view| view.brokers.get(id)) {
+    }
+    for &(id, earlier) in known {
+        if let Some(broker) = view.brokers.get_mut(id) {
             keep_evidence(broker, earlier);
         }
     }

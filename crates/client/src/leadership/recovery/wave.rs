@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, PartitionId, RecoveryJournal, RecoveryObstacle, View};
+use klamm_plan::{BrokerStatus, Cluster, PartitionId, RecoveryJournal, RecoveryObstacle};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::{PartitionRecovery, Recovery, RecoveryOutcome, find_all, topic_partition};
@@ -13,9 +13,10 @@ use crate::leadership::moves::health::Stage;
 use crate::leadership::moves::reorder::reorder;
 use crate::leadership::moves::request::{Outcome, elect};
 use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{LeadershipError, Poller};
 use crate::{
-    ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
+    Admin, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError, ReplicaOffsetKind,
     TopicSelection,
 };
 
@@ -27,8 +28,16 @@ type Orders = BTreeMap<PartitionId, Vec<BrokerId>>;
 impl Work for Recovery<'_> {
     type Change = PartitionId;
 
-    async fn observe(&mut self, _: Stage) -> Result<View, LeadershipError> {
-        Self::read_view(self.admin).await
+    fn admin(&self) -> &Admin {
+        self.admin
+    }
+
+    fn partition(id: &PartitionId) -> PartitionId {
+        id.clone()
+    }
+
+    async fn observe(&mut self, _: Stage, _: &Focus) -> Result<Reading, LeadershipError> {
+        Self::read_view(self.admin).await.map(Reading::complete)
     }
 
     async fn apply(&mut self, wave: &[&PartitionId]) -> Result<usize, LeadershipError> {

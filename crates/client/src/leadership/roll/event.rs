@@ -105,6 +105,8 @@ pub enum WaitReason {
     Trial,
     /// Leadership could not be moved away before a restart.
     Drain,
+    /// A large cluster is being read.
+    Reading,
 }
 
 impl WaitReason {

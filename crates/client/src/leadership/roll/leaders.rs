@@ -58,6 +58,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let mut executor = self.roll.executor(plan, view);
             let options = ExecuteOptions {
                 batch_size: NonZeroUsize::MAX,
+                recovery_wait: Duration::ZERO,
                 ..Default::default()
             };
             executor.run(options, |_| {}).await?;
@@ -173,7 +174,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         broker: BrokerId,
         (topic, index): &PartitionId,
     ) -> Result<(), Setback> {
-        let view = read_view(self.roll.admin, Default::default()).await?;
+        let view = self.roll.view_for_return().await?;
         let is_selected = |name: &str, it| name == topic.as_str() && it == *index;
         let plan = match self.roll.plan.plan_restore(&[broker].into(), is_selected) {
             Some(plan) if !plan.moves().is_empty() => plan,
@@ -188,8 +189,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
         if let Some(plan) = self.roll.plan.plan_restore(brokers, |_, _| true) {
-            // The roll's own views lack the excluded topics, which would look deleted.
-            let view = read_view(self.roll.admin, Default::default()).await?;
+            let view = self.roll.view_for_return().await?;
             self.execute(plan, view, self.roll.options.pace).await?;
             self.roll.plan.finish_restore(brokers);
             self.save()?;
@@ -215,6 +215,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let options = ExecuteOptions {
             pace,
             leader_wait: Some(Duration::ZERO),
+            recovery_wait: Duration::ZERO,
             ..Default::default()
         };
         let result = executor.run(options, |event| {
@@ -227,7 +228,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 (self.notify)(RollEvent::Electing { done, total });
             }
         });
-        match result.await {
+        match Box::pin(result).await {
             Err(error @ LeadershipError::NotServing { broker, .. })
                 if self
                     .roll
@@ -273,6 +274,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     ));
                     continue;
                 }
+                Outcome::Skipped(_) if execution.plan.is_unrelated(change, &execution.after) => {
+                    continue;
+                }
                 Outcome::Skipped(obstacle) => obstacle.to_string(),
                 Outcome::Failed(error) => error.to_string(),
                 Outcome::Unknown | Outcome::Pending => "the change was not observed".to_owned(),
@@ -288,6 +292,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl<'a> Roll<'a> {
+    /// Returns a view with the excluded topics, which would otherwise look deleted. The last poll
+    /// serves for a large cluster, where the executor reads the partitions of each wave again.
+    async fn view_for_return(&self) -> Result<View, LeadershipError> {
+        match self.views.view().filter(|_| self.views.is_partial()) {
+            Some(view) => Ok(view.clone()),
+            None => read_view(self.admin, Default::default()).await,
+        }
+    }
+
     fn executor(&self, plan: Plan, view: View) -> Executor<'a> {
         Executor::with_view(self.admin, plan, view, Instant::now().into_std())
     }

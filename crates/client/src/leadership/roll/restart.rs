@@ -24,11 +24,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Returns a node that is to be restarted again and is down. Other nodes may be unable to
     /// finish without it.
     pub(super) async fn find_repair(&mut self) -> Result<Option<Watch>, LeadershipError> {
-        let roll = &*self.roll;
-        if !roll.nodes().iter().any(RollNode::is_repeat_pending) {
+        if !self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
             return Ok(None);
         }
-        let view = roll.read(Topics::Checked).await?;
+        self.roll.views.reset();
+        let view = self.roll.read(Topics::Checked).await?;
+        let roll = &*self.roll;
         Ok(match roll.plan.next_repair(&view) {
             Some(node) => {
                 Some(Watch::start(roll.admin, node, roll.addresses.get(&node.id), &view).await)
@@ -47,6 +48,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .and_then(|it| it.first().copied());
         let first = first.expect("a node is pending or restarting");
         let mut drained = BTreeSet::new();
+        self.roll.views.reset();
         loop {
             let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
             let view = self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check);
@@ -55,6 +57,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 let left = klamm_net::seconds(left);
                 let detail = format!("no node may restart and no leader change for another {left}");
                 self.report(WaitReason::OtherRoll.at(first, detail));
+                poller.postpone(self.roll.views.pause());
                 if poller.tick().await {
                     continue;
                 }
@@ -64,6 +67,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     .wait_until(&mut poller, first, Topics::Checked, quiet, check)
                     .await?;
             }
+            let view = self
+                .confirm(view, &mut poller, first, Topics::Checked, check)
+                .await?;
             let wait = match self.choose_step(first, &view).await {
                 Ok((step, _)) if self.roll.options.drain && step != drained => {
                     match self.drain(&step).await {

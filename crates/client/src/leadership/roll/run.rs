@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
-use crate::leadership::{LeadershipError, Poller, RollFile};
+use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
 
 /// The pause between the checks of a cluster that is settling.
 pub(super) const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     ) -> Result<View, LeadershipError> {
         let mut passing_since = None;
         loop {
-            let view = self.roll.read(topics).await;
+            let view = self.read(node, topics).await;
             let view = view.map_err(|error| WaitReason::Unreadable.at(node, error));
             let checked = view.and_then(|view| {
                 self.assess(node, &view)?;
@@ -88,8 +88,36 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             let left_s = klamm_net::seconds(left);
             let detail = format!("the cluster must be stable for another {left_s}");
             self.report(WaitReason::Settling.at(node, detail));
-            sleep(left.min(SETTLE_INTERVAL)).await;
+            sleep(left.min(SETTLE_INTERVAL.max(self.roll.views.pause()))).await;
         }
+    }
+
+    /// Repeats a wait that has returned `view`, until it passes on a view of the whole cluster.
+    pub(super) async fn confirm(
+        &mut self,
+        mut view: View,
+        poller: &mut Poller,
+        node: BrokerId,
+        topics: Topics,
+        check: impl Fn(&Roll<'_>, &View) -> Result<(), RollWait> + Copy,
+    ) -> Result<View, LeadershipError> {
+        while self.roll.views.is_partial() {
+            self.roll.views.reset();
+            view = self
+                .wait_until(poller, node, topics, Duration::ZERO, check)
+                .await?;
+        }
+        Ok(view)
+    }
+
+    async fn read(&mut self, node: BrokerId, topics: Topics) -> Result<View, LeadershipError> {
+        let report = |event| {
+            if let Event::Reading { bytes } = event {
+                let detail = format!("reading the cluster: {} MB", bytes / 1_000_000);
+                (self.notify)(RollEvent::WaitingFor(WaitReason::Reading.at(node, detail)));
+            }
+        };
+        report_download(self.roll.admin, self.roll.read(topics), report).await
     }
 
     /// Returns the view once the restarted nodes are in sync, and the cluster is stable for `time`.
@@ -141,6 +169,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         wait: RollWait,
     ) -> Result<(), LeadershipError> {
         self.report(wait.clone());
+        poller.postpone(self.roll.views.pause());
         if poller.tick().await {
             return Ok(());
         }

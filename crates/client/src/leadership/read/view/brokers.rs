@@ -1,10 +1,12 @@
 //! Sends requests to several brokers at once, with timeouts that a failed broker cannot exhaust.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Cluster, View};
 use klamm_protocol::BrokerId;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::{Admin, ServerAddress};
@@ -12,6 +14,10 @@ use crate::{Admin, ServerAddress};
 /// Enough to replace a pooled connection that the broker has closed, without spending the whole
 /// timeout on a broker that refuses connections.
 const RETRIES: u32 = 2;
+
+/// The number of large responses that are read at once. They share the link, and each takes memory,
+/// and time to decode that counts against the timeouts of the others.
+const MAX_LARGE_READS: usize = 8;
 
 /// A set of brokers. Requests go to their addresses, whatever the client's cached metadata says.
 pub(crate) struct Brokers<'a> {
@@ -55,13 +61,7 @@ impl<'a> Brokers<'a> {
         F: Future<Output = T> + Send + 'static,
     {
         let requests = self.addresses.iter().map(|(&id, address)| {
-            let client = self.admin.client.configured(|config| {
-                config.default_api_timeout = self.timeout;
-                config.request_timeout = self.timeout;
-                config.retries = config.retries.min(RETRIES);
-            });
-            let client = client.pinned_to(address.clone());
-            let response = request(id, Admin { client });
+            let response = request(id, pinned(self.admin, address.clone(), self.timeout));
             async move { (id, response.await) }
         });
         requests.collect()
@@ -74,8 +74,27 @@ impl<'a> Brokers<'a> {
             config.default_api_timeout = config.default_api_timeout.min(2 * self.timeout);
             config.request_timeout = config.request_timeout.min(self.timeout);
         });
+        let client = client.extending_timeouts();
         Admin { client }
     }
+}
+
+/// Returns a client that sends everything to `address`. A request times out if no response is
+/// arriving after `timeout`.
+pub(super) fn pinned(admin: &Admin, address: ServerAddress, timeout: Duration) -> Admin {
+    let client = admin.client.configured(|config| {
+        config.default_api_timeout = timeout;
+        config.request_timeout = timeout;
+        config.retries = config.retries.min(RETRIES);
+    });
+    let client = client.pinned_to(address).extending_timeouts();
+    Admin { client }
+}
+
+/// Returns the permits for large responses. A small request must come first, so that the brokers
+/// that do not respond time out together instead of holding the permits.
+pub(super) fn large_read_permits() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(MAX_LARGE_READS))
 }
 
 /// Returns [`Brokers::forwarder`] for a caller that has no set of brokers.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerState, BrokerStatus, Cluster, Quorum};
 
-use super::{ViewOptions, confirm_voters, read_brokers, read_view};
+use super::{Scope, ViewOptions, confirm_voters, read_brokers, read_view};
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId};
 
@@ -33,7 +33,7 @@ pub async fn probe_brokers(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, BrokerState> {
-    let read = read_brokers(admin, false, None).await;
+    let read = read_brokers(admin, false, &Scope::Everything, &[]).await;
     let state = |id| match &read {
         Ok((view, _)) => match view.brokers.get(id) {
             Some(state) if cluster.brokers.contains_key(id) => state.clone(),

@@ -44,19 +44,6 @@ enum Symptom {
 }
 
 impl Failure {
-    /// Accepts a Metadata response only from the expected cluster. An advertised address such as
-    /// `localhost` can lead to another one.
-    pub(super) fn check(response: Result<Cluster, ClientError>, id: &str) -> Result<Cluster, Self> {
-        match response {
-            Ok(cluster) if cluster.id == id => Ok(cluster),
-            Ok(cluster) => Err(Self::misdirected(format!(
-                "its address leads to another cluster, {}",
-                cluster.id
-            ))),
-            Err(error) => Err(Self::new(&error)),
-        }
-    }
-
     pub(super) fn misdirected(reason: String) -> Self {
         let symptom = Symptom::Misdirected;
         Self { symptom, reason }

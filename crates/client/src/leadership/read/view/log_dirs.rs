@@ -2,14 +2,16 @@
 //! partitions that Metadata hides from this user.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use klamm_plan::{BrokerStatus, LogDir, PartitionId, Unverified, View};
 use klamm_protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
 use klamm_protocol::{ApiKey, ErrorCode, SmallString};
+use tokio::sync::Semaphore;
 
-use super::brokers::Brokers;
+use super::brokers::{Brokers, large_read_permits};
 use super::liveness::Failure;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
@@ -22,8 +24,9 @@ use crate::{Admin, ClientError, TopicSelection};
 /// Finding a failed or hung disk needs no list of replicas. With a `previous` view, a broker whose
 /// directories all work therefore lists none, and keeps its hidden partitions.
 pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Option<&View>) {
-    let only_if_failed = previous.is_some();
-    let responses = brokers.spawn(|_, broker| list_replicas(broker, only_if_failed));
+    let (only_if_failed, permits) = (previous.is_some(), large_read_permits());
+    let responses =
+        brokers.spawn(|_, broker| list_replicas(broker, only_if_failed, permits.clone()));
     let mut responses: BTreeMap<_, _> = responses.join_all().await.into_iter().collect();
     for (&id, broker) in &mut view.brokers {
         let reason = match responses.remove(&id) {
@@ -93,13 +96,13 @@ fn replicas<'a>(dirs: impl Iterator<Item = &'a LogDir>) -> impl Iterator<Item = 
 async fn list_replicas(
     broker: Admin,
     only_if_failed: bool,
+    permits: Arc<Semaphore>,
 ) -> Result<Option<Vec<LogDir>>, ClientError> {
-    if only_if_failed {
-        let dirs = describe_log_dirs(&broker, Some(Vec::new())).await?;
-        if dirs.iter().all(|dir| dir.error.is_none()) {
-            return Ok(None);
-        }
+    let dirs = describe_log_dirs(&broker, Some(Vec::new())).await?;
+    if only_if_failed && dirs.iter().all(|dir| dir.error.is_none()) {
+        return Ok(None);
     }
+    let _permit = permits.acquire().await;
     describe_log_dirs(&broker, None).await.map(Some)
 }
 

@@ -1,21 +1,20 @@
-//! Reads the metadata of every broker until transient disagreements are resolved.
+//! Finds the brokers with current metadata, in [rounds](Round) that are repeated until transient
+//! disagreements are resolved. The topics are then read once, from the most advanced broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Snapshots, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Unverified, View};
 use klamm_protocol::BrokerId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
 
-use super::brokers::{Brokers, addresses, evidence_timeout, forwarder};
-use super::liveness::{Failure, classify, list_brokers};
+use super::brokers::{Brokers, addresses, evidence_timeout, forwarder, pinned};
+use super::liveness::classify;
 use super::quorum::{describe, fetch_age, find_replica, is_lagging};
-use crate::client::Route;
+use super::round::{Method, Round};
 use crate::leadership::read::metadata::observe;
 use crate::retry::Deadline;
-use crate::{Admin, ClientError, QuorumDescription, ServerAddress, TopicSelection, admin};
+use crate::{Admin, ClientError, QuorumDescription, TopicSelection};
 
 /// How long [`observe_merged`] waits for a broker. Its result is only displayed.
 const DISPLAY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,11 +27,14 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// whole timeout, and an ISR that keeps changing can differ twice by chance.
 const MIN_ROUNDS: usize = 4;
 
-/// The number of full Metadata responses that are read at once. Each takes memory, and takes time
-/// to decode that counts against the timeouts of the others.
-const MAX_CONCURRENT_READS: usize = 8;
+/// How far a broker's offset may stay below the quorum's high watermark. Brokers learn of a commit
+/// late, and an idle controller writes this many records in ten seconds.
+const MAX_UNPUBLISHED: i64 = 20;
 
-/// Like [`observe`], but merges the metadata of all brokers, so that a stale one cannot distort the
+/// How often the topics are requested from the most advanced broker.
+const MAX_ATTEMPTS: u32 = 3;
+
+/// Like [`observe`], but asks all brokers, so that a stale one cannot distort the
 /// result. It needs no permission. The second value says what is missing from the result.
 ///
 /// Afterwards, `admin` prefers the brokers with current metadata.
@@ -41,16 +43,30 @@ pub async fn observe_merged(
     topics: &TopicSelection,
 ) -> Result<(Cluster, Vec<Unverified>), ClientError> {
     let timeout = evidence_timeout(admin).min(DISPLAY_TIMEOUT);
-    let round = Round::read(admin, topics, timeout, |_| true).await?;
-    let (mut cluster, differences) = round.merge(admin, &BTreeSet::new());
-    if !differences.is_empty() {
-        let mut brokers = Brokers::new(admin, BTreeMap::new());
-        brokers.timeout = timeout / 2;
-        if let Some(Ok(quorum)) = describe(&brokers.forwarder()).await {
-            let lagging = lagging(&cluster, &quorum, quorum.high_watermark);
-            (cluster, _) = round.merge(admin, &lagging);
+    let mut method = Method::Offsets;
+    let (cluster, round) = loop {
+        let round = Round::read(admin, topics, method, timeout, |_| true).await?;
+        let (mut cluster, differences) = round.merge(admin, &BTreeSet::new());
+        if let Some((source, _)) = round.source() {
+            // A broker that the majority contradicts may have the offsets of a lost metadata log.
+            if !cluster.brokers.contains_key(&source)
+                || differences.iter().any(|it| it.broker() == source)
+            {
+                method = Method::Comparison;
+                continue;
+            }
+            round.merge(admin, &round.below(round.highest_offset()));
+            cluster = observe(admin, topics).await?;
+        } else if !differences.is_empty() {
+            let mut brokers = Brokers::new(admin, BTreeMap::new());
+            brokers.timeout = timeout / 2;
+            if let Some(Ok(quorum)) = describe(&brokers.forwarder()).await {
+                let lagging = lagging(&cluster, &quorum, quorum.high_watermark);
+                (cluster, _) = round.merge(admin, &lagging);
+            }
         }
-    }
+        break (cluster, round);
+    };
     let failures = round.failures.into_iter();
     let mut unverified: Vec<_> = failures
         .filter(|(id, _)| cluster.brokers.contains_key(id))
@@ -73,6 +89,8 @@ pub async fn observe_merged(
 /// Reads the metadata, and finds the brokers that are stale or do not respond.
 pub(super) struct MetadataReader<'a> {
     admin: &'a Admin,
+    topics: TopicSelection,
+    method: Method,
     /// The brokers that are not asked again.
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     /// The brokers that an earlier view has shown to be unreachable rather than restarting.
@@ -82,9 +100,11 @@ pub(super) struct MetadataReader<'a> {
 }
 
 impl<'a> MetadataReader<'a> {
-    pub(super) fn new(admin: &'a Admin) -> Self {
+    pub(super) fn new(admin: &'a Admin, topics: TopicSelection) -> Self {
         Self {
             admin,
+            topics,
+            method: Method::Offsets,
             faults: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             quorum: None,
@@ -92,24 +112,58 @@ impl<'a> MetadataReader<'a> {
     }
 
     pub(super) async fn read(&mut self) -> Result<View, ClientError> {
+        let mut attempts = 0;
+        loop {
+            let Some((round, merged)) = self.settle().await? else {
+                self.method = Method::Comparison;
+                continue;
+            };
+            let Some((_, source)) = round.source() else {
+                return Ok(self.view(merged));
+            };
+            // A failure counts against no broker, because a large response takes time to build.
+            attempts += 1;
+            let source = pinned(self.admin, source, attempts * evidence_timeout(self.admin));
+            let was_asked = |id| round.responded.contains_key(&id) || self.faults.contains_key(&id);
+            match observe(&source, &self.topics).await {
+                Ok(cluster)
+                    if cluster.id == round.cluster_id
+                        && addresses(&cluster).all(|(id, _)| was_asked(id)) =>
+                {
+                    return Ok(self.view(cluster));
+                }
+                _ if attempts < MAX_ATTEMPTS => {}
+                Ok(_) => self.method = Method::Comparison,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Repeats rounds until every broker is current or has a fault. Returns the last round and its
+    /// merged responses, or `None` if the brokers' offsets are in doubt.
+    async fn settle(&mut self) -> Result<Option<(Round, Cluster)>, ClientError> {
         let (admin, timeout) = (self.admin, evidence_timeout(self.admin));
         let forwarder = forwarder(admin);
         let mut round = self.read_round().await?;
-        let (mut cluster, mut differences) = round.merge(admin, &BTreeSet::new());
+        let highest = round.highest_offset();
+        let (mut cluster, mut differences) = round.merge(admin, &round.below(highest));
         self.refresh_quorum(&forwarder).await;
-        // The target is fixed, so that a broker that keeps up with a growing log reaches it.
-        let committed = self.description().and_then(|quorum| quorum.high_watermark);
+        // The targets are fixed, so that a broker that keeps up with a growing log reaches them.
+        let committed = self.high_watermark();
+        let target = highest.max(committed.map(|it| it - MAX_UNPUBLISHED));
         let mut behind = self.lagging(&cluster, committed);
         let deadline = Deadline::after(timeout);
         let mut pause = FIRST_PAUSE;
+        let mut unpublished = round.below(target);
         for rounds in 1.. {
-            let mut failures = round.failures;
+            let mut failures = std::mem::take(&mut round.failures);
             failures.retain(|id, _| cluster.brokers.contains_key(id));
+            unpublished.retain(|id| cluster.brokers.contains_key(id));
+            let is_current = differences.is_empty()
+                && unpublished.is_empty()
+                && behind.iter().all(|id| self.is_faulty(*id));
             // A failure took time to establish, during which the broker may have been fenced.
-            let is_settled = failures.is_empty()
-                && (differences.is_empty() && behind.iter().all(|id| self.is_faulty(*id))
-                    || deadline.is_over() && rounds >= MIN_ROUNDS);
-            if is_settled {
+            if failures.is_empty() && (is_current || deadline.is_over() && rounds >= MIN_ROUNDS) {
                 break;
             }
             if !round.responded.is_empty() {
@@ -132,18 +186,28 @@ impl<'a> MetadataReader<'a> {
             self.refresh_quorum(&forwarder).await;
             behind = self.lagging(&cluster, committed);
             round = self.read_round().await?;
-            let (merged, latest) = round.merge(admin, &behind);
+            unpublished = round.below(target);
+            let (merged, latest) = round.merge(admin, &(&behind | &unpublished));
             differences.retain(|difference| latest.contains(difference));
             cluster = merged;
         }
-        self.record_stale(&behind, &differences, timeout);
-        Ok(self.view(cluster))
+        // A proxy may cache ApiVersions, and a broker may have the offsets of a lost metadata log.
+        // A missed target therefore counts only if it is committed, and a broker has reached it.
+        if !unpublished.is_empty() && target > self.high_watermark().min(round.highest_offset()) {
+            return Ok(None);
+        }
+        self.record_stale(&(&behind | &unpublished), &differences, timeout);
+        Ok(Some((round, cluster)))
     }
 
     async fn read_round(&self) -> Result<Round, ClientError> {
         let timeout = evidence_timeout(self.admin);
         let is_asked = |id| !self.faults.contains_key(&id);
-        Round::read(self.admin, &TopicSelection::All, timeout, is_asked).await
+        Round::read(self.admin, &self.topics, self.method, timeout, is_asked).await
+    }
+
+    fn high_watermark(&self) -> Option<i64> {
+        self.description()?.high_watermark
     }
 
     /// Does nothing after an error, because each attempt would take as long again.
@@ -231,113 +295,4 @@ fn lagging(
     brokers
         .filter(|&id| is_lagging(quorum, id, committed))
         .collect()
-}
-
-/// Reads a broker's metadata once one of the `slots`, if any, is free. A small request comes first,
-/// so that the brokers that do not respond time out together instead of occupying the slots.
-async fn observe_in_turn(
-    broker: Admin,
-    topics: TopicSelection,
-    slots: Option<Arc<Semaphore>>,
-) -> (Result<Cluster, ClientError>, Option<OwnedSemaphorePermit>) {
-    let mut slot = None;
-    if let Some(slots) = slots {
-        if let Err(error) = list_brokers(&broker).await {
-            return (Err(error), None);
-        }
-        slot = slots.acquire_owned().await.ok();
-    }
-    (observe(&broker, &topics).await, slot)
-}
-
-/// One Metadata response from each broker.
-struct Round {
-    /// The server that listed the brokers.
-    origin: ServerAddress,
-    /// At least one snapshot.
-    snapshots: Snapshots,
-    responded: BTreeSet<BrokerId>,
-    failures: BTreeMap<BrokerId, Failure>,
-}
-
-impl Round {
-    /// Asks every broker that any response lists, and for which `is_asked` returns true.
-    async fn read(
-        admin: &Admin,
-        topics: &TopicSelection,
-        timeout: Duration,
-        is_asked: impl Fn(BrokerId) -> bool,
-    ) -> Result<Self, ClientError> {
-        let deadline = admin.deadline(None);
-        let origin = match admin.client.discover(&deadline).await {
-            Ok(origin) => origin,
-            Err(error) if deadline.is_over() || !error.is_retriable() => return Err(error),
-            Err(_) => {
-                // Unlike discovery, this retries until the deadline.
-                let none = TopicSelection::Named(Vec::new());
-                admin::metadata_from(&admin.client, Route::Discovery, &none, deadline).await?;
-                admin.client.discover(&deadline).await?
-            }
-        };
-        let (cluster_id, mut listed) = (origin.id.clone(), origin.nodes.clone());
-        let mut round = Self {
-            origin: origin.server.clone(),
-            snapshots: Snapshots::default(),
-            responded: BTreeSet::new(),
-            failures: BTreeMap::new(),
-        };
-        loop {
-            listed.retain(|id, _| {
-                is_asked(*id) && !round.responded.contains(id) && !round.failures.contains_key(id)
-            });
-            if listed.is_empty() {
-                break;
-            }
-            let mut brokers = Brokers::new(admin, std::mem::take(&mut listed));
-            brokers.timeout = timeout;
-            let slots = (brokers.addresses.len() > MAX_CONCURRENT_READS)
-                .then(|| Arc::new(Semaphore::new(MAX_CONCURRENT_READS)));
-            let mut responses =
-                brokers.spawn(|_, broker| observe_in_turn(broker, topics.clone(), slots.clone()));
-            while let Some(joined) = responses.join_next().await {
-                let (id, (response, _slot)) = joined.map_err(|_| ClientError::Stopped)?;
-                match Failure::check(response, cluster_id.as_deref().unwrap_or_default()) {
-                    Ok(cluster) => {
-                        listed.extend(addresses(&cluster));
-                        round.responded.insert(id);
-                        round.snapshots.add(Some(id), cluster);
-                    }
-                    Err(failure) => drop(round.failures.insert(id, failure)),
-                }
-            }
-        }
-        if round.responded.is_empty() {
-            // The bootstrap address may be the only one that this client can reach.
-            admin.client.prefer(vec![round.origin.clone()]);
-            round.snapshots.add(None, observe(admin, topics).await?);
-        }
-        Ok(round)
-    }
-
-    /// Merges the responses, and makes `admin` prefer the brokers that agree with the result.
-    fn merge(
-        &self,
-        admin: &Admin,
-        lagging: &BTreeSet<BrokerId>,
-    ) -> (Cluster, BTreeSet<Difference>) {
-        let merged = self.snapshots.merge(lagging);
-        let (cluster, differences) = merged.expect("a round has at least one snapshot");
-        let mut current = &self.responded - lagging;
-        for difference in &differences {
-            current.remove(&difference.broker());
-        }
-        let preferred = addresses(&cluster).filter(|(id, _)| current.contains(id));
-        let mut preferred: Vec<_> = preferred.map(|(_, address)| address).collect();
-        if preferred.is_empty() {
-            // Another open connection may lead to the wrong cluster.
-            preferred.push(self.origin.clone());
-        }
-        admin.client.prefer(preferred);
-        (cluster, differences)
-    }
 }

@@ -10,7 +10,7 @@ mod throttles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, Cluster, PartitionId, Topic, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, PartitionId, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ use self::links::{Behind, Link, Links};
 use self::sampler::Sampler;
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
+use super::scope::Scope;
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, PartitionError, ReplicaOffset, TopicPartition};
 
@@ -43,15 +44,15 @@ pub(super) struct Findings {
 
 type EndOffset = Result<ReplicaOffset, PartitionError>;
 
-/// Reads the end offsets of all replicas, and then again those of the replicas that were behind,
-/// until they reach the offsets that their leaders had at first.
-pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
+/// Reads the end offsets of the replicas in `scope`, and then again those of the replicas that were
+/// behind, until they reach the offsets that their leaders had at first.
+pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> Findings {
     let mut sampler = Sampler {
-        brokers: Brokers::responding(admin, view),
+        brokers,
         failures: BTreeMap::new(),
     };
     let mut findings = Findings::default();
-    let mut links = find_behind(&mut sampler, view, &mut findings.lags).await;
+    let mut links = find_behind(&mut sampler, view, scope, &mut findings.lags).await;
     let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
     let forwarder = sampler.brokers.forwarder();
     findings.throttled = throttles::mark(&forwarder, &mut links, |it| !it.is_in_sync).await;
@@ -64,7 +65,7 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
         });
         let replicas = Vec::from_iter(BTreeSet::from_iter(replicas));
         let is_late = started.elapsed() > MAX_DELAY;
-        let sample = sampler.read(replicas).await;
+        let sample = sampler.read(&replicas).await;
         links.update(|broker, id| sample.get(&id.topic, id.partition.0, broker));
         links.drop_inconclusive();
         for (link, replica) in links.replicas().filter(|(_, it)| is_late && it.is_in_sync) {
@@ -97,42 +98,31 @@ pub(super) async fn check(admin: &Admin, view: &View) -> Findings {
     findings
 }
 
-/// Waits until the followers of the sorted `partitions` have the records that their leaders have
+/// Waits until the followers of `partitions` have the records that their leaders have
 /// now, or for the evidence timeout. The next view finds any fault.
 pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &[TopicPartition]) {
-    let mut cluster = Cluster::new(&view.cluster.id);
-    cluster.brokers.clone_from(&view.cluster.brokers);
-    cluster
-        .brokers
-        .retain(|&id, _| view.status(id) == Some(BrokerStatus::Responding));
-    cluster.addresses.clone_from(&view.cluster.addresses);
-    for ids in partitions.chunk_by(|a, b| a.topic == b.topic) {
-        let found = ids
-            .iter()
-            .filter_map(|id| view.cluster.partition(&id.topic, id.partition.0));
-        (cluster.topics).insert(
-            ids[0].topic.clone(),
-            Topic::new(None, found.cloned().collect()),
-        );
-    }
-    check(admin, &View::new(cluster)).await;
+    let works = |id| view.status(id) == Some(BrokerStatus::Responding);
+    let ids = partitions
+        .iter()
+        .map(|id| (id.topic.clone(), id.partition.0));
+    let scope = Scope::Partitions(ids.collect());
+    check(Brokers::of(admin, &view.cluster, works), view, &scope).await;
 }
 
 async fn find_behind(
     sampler: &mut Sampler<'_>,
     view: &View,
+    scope: &Scope,
     lags: &mut BTreeMap<BrokerId, u64>,
 ) -> Links {
-    let led = view
-        .cluster
-        .partitions()
-        .filter_map(|(name, _, partition)| Some((name, partition.leader?, partition)));
+    let led = (scope.select(&view.cluster).into_iter())
+        .filter_map(|(name, partition)| Some((name, partition.leader?, partition)));
     let led: Vec<_> = led.collect();
     let replicas = led.iter().flat_map(|&(name, _, partition)| {
         (partition.replicas.iter()).map(move |&broker| (name, partition.index, broker))
     });
-    let replicas = replicas.collect();
-    let sample = sampler.read(replicas).await;
+    let replicas = Vec::from_iter(replicas);
+    let sample = sampler.read(&replicas).await;
     lags.extend(sampler.brokers.addresses.keys().map(|&id| (id, 0)));
 
     let mut links = Links::default();

@@ -11,6 +11,7 @@ use klamm_plan::{Cluster, Partition, Unverified, View};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::time::{Instant, sleep};
 
+use super::sampler::BATCH_SIZE;
 use super::{Brokers, Sampler};
 use crate::Admin;
 
@@ -32,9 +33,11 @@ const MIN_RATIO: usize = 4;
 /// [`trails_on`](klamm_plan::BrokerState::trails_on) for a broker that slows down replication.
 /// [`View::risks`] then lists it.
 ///
-/// This takes 0.1 s in an idle cluster, 1 s in a busy one, and 6 s if a broker is suspected.
+/// This takes 0.1 s in an idle cluster, 1 s in a busy one, and 6 s if a broker is suspected. The
+/// offsets must be read within a moment, so a large cluster is represented by 6,000 partitions.
 pub async fn compare_followers(admin: &Admin, view: &mut View) {
-    let replicas = comparable(&view.cluster).flat_map(|(name, _, partition)| {
+    let partitions = choose_partitions(&view.cluster);
+    let replicas = partitions.iter().flat_map(|&(name, _, partition)| {
         followers(partition).map(move |id| (name, partition.index, id))
     });
     let replicas = Vec::from_iter(replicas);
@@ -46,12 +49,12 @@ pub async fn compare_followers(admin: &Admin, view: &mut View) {
         failures: BTreeMap::new(),
     };
     let mut comparison = Comparison::default();
-    let mut earlier = sampler.read(replicas.clone()).await;
+    let mut earlier = sampler.read(&replicas).await;
     let started = Instant::now();
     while !comparison.is_complete(started.elapsed()) {
         sleep(DELAY).await;
-        let later = sampler.read(replicas.clone()).await;
-        comparison.add(&view.cluster, |name, index, id| {
+        let later = sampler.read(&replicas).await;
+        comparison.add(&partitions, |name, index, id| {
             let earlier = earlier.get(name, index, id)?.as_ref().ok()?;
             let later = later.get(name, index, id)?.as_ref().ok()?;
             Some((earlier.offset.0, later.offset.0))
@@ -72,12 +75,20 @@ pub async fn compare_followers(admin: &Admin, view: &mut View) {
     }
 }
 
-/// Iterates over the partitions with at least two in-sync followers, each with its leader.
-fn comparable(cluster: &Cluster) -> impl Iterator<Item = (&SmallString, BrokerId, &Partition)> {
-    let partitions = cluster
+/// A topic, and one of its partitions with its leader.
+type Led<'a> = (&'a SmallString, BrokerId, &'a Partition);
+
+/// Returns about one batch of the partitions with at least two in-sync followers. The choice is
+/// random, because a fixed stride could coincide with the round-robin placement of replicas.
+fn choose_partitions(cluster: &Cluster) -> Vec<Led<'_>> {
+    let comparable = cluster
         .partitions()
         .filter(|(.., it)| followers(it).count() > 1);
-    partitions.filter_map(|(name, _, it)| Some((name, it.leader?, it)))
+    let mut led =
+        Vec::from_iter(comparable.filter_map(|(name, _, it)| Some((name, it.leader?, it))));
+    let total = led.len();
+    led.retain(|_| fastrand::usize(..total) < BATCH_SIZE / 2);
+    led
 }
 
 fn followers(partition: &Partition) -> impl Iterator<Item = BrokerId> {
@@ -103,11 +114,11 @@ impl Comparison {
     /// Adds a round. `ends` returns a replica's end offsets before and after [`DELAY`].
     fn add(
         &mut self,
-        cluster: &Cluster,
+        partitions: &[Led<'_>],
         ends: impl Fn(&SmallString, i32, BrokerId) -> Option<(i64, i64)>,
     ) {
         let (mut behind, mut ahead) = (BTreeSet::new(), BTreeSet::new());
-        for (name, leader, partition) in comparable(cluster) {
+        for &(name, leader, partition) in partitions {
             let read = |id| Some((id, ends(name, partition.index, id)?));
             let offsets = Vec::from_iter(followers(partition).filter_map(read));
             for &(slow, (_, later)) in &offsets {
@@ -174,7 +185,7 @@ mod tests {
         (cluster.topics).insert("t".into(), Topic::new(None, partitions.collect()));
         let mut comparison = Comparison::default();
         for round in 0..20 {
-            comparison.add(&cluster, |_, leader, follower| {
+            comparison.add(&choose_partitions(&cluster), |_, leader, follower| {
                 let end = if is_late(round, leader, follower.0) {
                     5
                 } else {

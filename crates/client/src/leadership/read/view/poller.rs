@@ -1,0 +1,84 @@
+//! Polls the view during a wait.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{Cluster, View};
+use klamm_protocol::BrokerId;
+
+use super::ViewOptions;
+use super::refresh::{Focus, Refresher};
+use super::scope::{Scope, partitions_where};
+use crate::Admin;
+use crate::leadership::LeadershipError;
+
+/// Repeats [`read_view`](super::read_view) for a caller that waits for a cluster to recover.
+///
+/// On a large cluster, most polls read only the brokers, the under-replicated partitions and those
+/// of the watched brokers. The other topics keep their earlier state. A verdict needs a view that
+/// is not [partial](Self::is_partial).
+#[derive(Debug)]
+pub struct ViewPoller {
+    options: ViewOptions,
+    refresher: Refresher,
+    view: Option<View>,
+    is_partial: bool,
+}
+
+impl ViewPoller {
+    /// Creates a poller whose first poll reads everything.
+    pub fn new(options: ViewOptions) -> Self {
+        Self {
+            options,
+            refresher: Refresher::default(),
+            view: None,
+            is_partial: false,
+        }
+    }
+
+    /// Updates the view, including every partition with a replica on a `watched` broker.
+    pub async fn poll(
+        &mut self,
+        admin: &Admin,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<&View, LeadershipError> {
+        let previous = self.view.as_ref();
+        let focus = previous.map_or(Scope::Everything.into(), |view| Focus {
+            scope: Scope::Partitions(partitions_where(&view.cluster, |name, it| {
+                it.isr.len() < it.replicas.len()
+                    || it.leader.is_none()
+                    || view.min_isr_errors.contains_key(name)
+            })),
+            watched: watched.clone(),
+            retested: view.brokers.keys().copied().collect(),
+        });
+        let reading = self
+            .refresher
+            .read(admin, self.options, previous, &focus)
+            .await?;
+        self.is_partial = reading.is_partial;
+        let view = self.view.get_or_insert_with(|| View::new(Cluster::new("")));
+        reading.apply_to(view);
+        Ok(view)
+    }
+
+    /// Whether the last poll left out any topics.
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
+    /// The result of the last poll.
+    pub(crate) fn view(&self) -> Option<&View> {
+        self.view.as_ref()
+    }
+
+    /// Makes the next poll read everything.
+    pub fn reset(&mut self) {
+        *self = Self::new(self.options);
+    }
+
+    /// The pause before the next poll that keeps the download below about 1 MB/s.
+    pub fn pause(&self) -> Duration {
+        self.refresher.pause
+    }
+}

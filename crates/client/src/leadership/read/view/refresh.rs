@@ -1,0 +1,196 @@
+//! Keeps the view of a large cluster current, at a cost that follows the work instead of the cluster.
+//!
+//! A *partial* read asks every broker for its state, but reads only the partitions that the next
+//! step depends on. Two rules bound what it can miss:
+//!
+//! - If it shows anything new about a broker, it is repeated for the whole cluster, because a few
+//!   partitions can put the blame on the wrong broker.
+//! - Everything is read again after a time that grows with the cluster. A small cluster is always
+//!   read completely.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::View;
+use klamm_protocol::BrokerId;
+use tokio::time::Instant;
+
+use super::scope::{Scope, partitions_where};
+use super::{ViewOptions, read_scope};
+use crate::Admin;
+use crate::leadership::LeadershipError;
+
+/// The number of partitions up to which every read is complete.
+const SMALL_CLUSTER: usize = 2_000;
+/// The time between two complete reads for each partition, of which they download about 300 bytes.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
+/// The download rate of the partial reads during a wait.
+const WAITING_BYTES_PER_SECOND: f64 = 500_000.0;
+
+/// What a step depends on.
+pub(crate) struct Focus {
+    pub(crate) scope: Scope,
+    /// The brokers whose replicas are all read, so that their state may change in a partial read.
+    pub(crate) watched: BTreeSet<BrokerId>,
+    /// The brokers whose earlier faults are tested again. The others keep their status, so that a
+    /// run of many waves waits for each of them only once.
+    pub(crate) retested: BTreeSet<BrokerId>,
+}
+
+impl From<Scope> for Focus {
+    fn from(scope: Scope) -> Self {
+        Self {
+            scope,
+            watched: BTreeSet::new(),
+            retested: BTreeSet::new(),
+        }
+    }
+}
+
+/// The result of a read.
+#[derive(Clone)]
+pub(crate) struct Reading {
+    pub(crate) view: View,
+    /// Whether the view lacks the topics that were not in focus.
+    pub(crate) is_partial: bool,
+}
+
+impl Reading {
+    pub(crate) fn complete(view: View) -> Self {
+        Self {
+            view,
+            is_partial: false,
+        }
+    }
+
+    /// Replaces `view`, apart from the topics that were not read.
+    pub(crate) fn apply_to(self, view: &mut View) {
+        let mut old = std::mem::replace(view, self.view);
+        if !self.is_partial {
+            return;
+        }
+        let new = &mut view.cluster;
+        for name in new.topics.keys().chain(new.topic_errors.keys()) {
+            old.cluster.topics.remove(name);
+            old.cluster.topic_errors.remove(name);
+            old.min_isr_errors.remove(name);
+        }
+        let read = std::mem::replace(&mut new.topics, old.cluster.topics);
+        new.topics.extend(read);
+        new.topic_errors.extend(old.cluster.topic_errors);
+        view.min_isr_errors.extend(old.min_isr_errors);
+    }
+}
+
+/// Decides whether a read is partial. By default, the first one is complete.
+#[derive(Debug, Default)]
+pub(crate) struct Refresher {
+    partial_until: Option<Instant>,
+    /// How long a waiting caller should pause after the last read.
+    pub(crate) pause: Duration,
+}
+
+impl Refresher {
+    /// Begins with a complete `view`.
+    pub(crate) fn after(admin: &Admin, view: &View, read_at: Instant) -> Self {
+        let partitions = view.cluster.partitions().count() * admin.client.scale;
+        let interval = INTERVAL_PER_PARTITION.mul_f64(partitions as f64);
+        Self {
+            partial_until: (partitions > SMALL_CLUSTER).then(|| read_at + interval),
+            pause: Duration::ZERO,
+        }
+    }
+
+    pub(crate) fn allows_partial_read(&self) -> bool {
+        self.partial_until > Some(Instant::now())
+    }
+
+    pub(crate) async fn read(
+        &mut self,
+        admin: &Admin,
+        options: ViewOptions,
+        previous: Option<&View>,
+        focus: &Focus,
+    ) -> Result<Reading, LeadershipError> {
+        if let Some(previous) = previous.filter(|_| self.allows_partial_read())
+            && let Some(view) = self.read_partial(admin, options, previous, focus).await?
+        {
+            return Ok(Reading {
+                view,
+                is_partial: true,
+            });
+        }
+        let view = read_scope(
+            admin,
+            options,
+            &Scope::Everything,
+            previous,
+            &focus.retested,
+        )
+        .await?;
+        *self = Self::after(admin, &view, Instant::now());
+        Ok(Reading::complete(view))
+    }
+
+    /// Returns `None` if everything must be read.
+    async fn read_partial(
+        &mut self,
+        admin: &Admin,
+        mut options: ViewOptions,
+        previous: &View,
+        focus: &Focus,
+    ) -> Result<Option<View>, LeadershipError> {
+        let Scope::Partitions(mut partitions) = focus.scope.clone() else {
+            return Ok(None);
+        };
+        let faulty = previous.faulty_brokers().map(|(id, _)| id);
+        let watched = &(&faulty.collect() & &focus.retested) | &focus.watched;
+        // A partition that a broker leads can prove its identity.
+        let mut leaders = BTreeSet::new();
+        partitions.extend(partitions_where(&previous.cluster, |_, it| {
+            leaders.insert(it.leader) || it.replicas.iter().any(|id| watched.contains(id))
+        }));
+        for broker in previous.brokers.values() {
+            partitions.extend(broker.lagging_replicas.keys().cloned());
+        }
+        // A request by name would fail for a topic that is hidden from this user.
+        partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));
+
+        options.only_failed_log_dirs = true;
+        let (scope, before) = (
+            Scope::Partitions(partitions),
+            admin.client.pool().received_bytes(),
+        );
+        let view = read_scope(admin, options, &scope, Some(previous), &focus.retested).await?;
+        let bytes = admin.client.pool().received_bytes().saturating_sub(before);
+        self.pause = Duration::from_secs_f64(bytes as f64 / WAITING_BYTES_PER_SECOND);
+        Ok(changed_brokers(previous, &view)
+            .is_subset(&watched)
+            .then_some(view))
+    }
+}
+
+/// Returns the brokers that have another status, or less evidence, than `before`.
+fn changed_brokers(before: &View, after: &View) -> BTreeSet<BrokerId> {
+    let ids = before.brokers.keys().chain(after.brokers.keys()).copied();
+    let changed = ids.filter(|&id| before.status(id) != after.status(id));
+    let known = BTreeSet::from_iter(before.unverified.iter().map(|it| &it.subject));
+    let unverified = after
+        .unverified
+        .iter()
+        .filter(|it| !known.contains(&it.subject));
+    changed
+        .chain(unverified.filter_map(|it| it.broker))
+        .collect()
+}
+
+impl Admin {
+    /// Makes the toolkit read a cluster as if it had `factor` times its partitions. This method is
+    /// only for simulations.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn simulating_scale(mut self, factor: usize) -> Self {
+        self.client.scale = factor;
+        self
+    }
+}
