@@ -10,6 +10,7 @@ mod fixture;
 mod outage;
 mod process;
 mod report;
+mod scale;
 mod toolkit;
 mod topics;
 mod usage;
@@ -53,6 +54,8 @@ enum Benchmark {
     Fixture(fixture::Options),
     /// The outage that producers and consumers see when a broker fails
     Outage(outage::Options),
+    /// The toolkit's downloads, CPU time and memory on a mock of a large cluster
+    Scale(scale::Options),
     /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
     Toolkit(toolkit::Options),
 }
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
         Benchmark::Elect(options) => elect::run(&options, &mut report),
         Benchmark::Fixture(options) => fixture::run(&options, &mut report),
         Benchmark::Outage(options) => outage::run(&options, &mut report),
+        Benchmark::Scale(options) => scale::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
     };
     let name = matches.subcommand_name().expect("clap requires one");

@@ -51,6 +51,10 @@ pub(crate) enum Unit {
     /// The share of one core, unless the row names the machine.
     Percent,
     Count,
+    Megabytes,
+    MegabytesPerSecond,
+    /// A multiple of another quantity, which the row names.
+    Factor,
 }
 
 /// The thresholds that `--check` enforces.
@@ -188,6 +192,9 @@ impl Unit {
             Self::Milliseconds => format!("{value:.1} ms"),
             Self::MiB => format!("{value:.1} MiB"),
             Self::Percent => format!("{value:.1} %"),
+            Self::Megabytes => format!("{value:.2} MB"),
+            Self::MegabytesPerSecond => format!("{value:.2} MB/s"),
+            Self::Factor => format!("{value:.1}x"),
             Self::Count => format!("{value:.0}"),
         }
     }

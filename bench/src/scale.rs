@@ -1,0 +1,211 @@
+//! The cost of the toolkit's commands on a mock of a large cluster.
+//!
+//! Each command runs as a child process against a new mock, which counts the bytes of its
+//! responses. The *state* of a cluster, for comparison, is one full Metadata response plus one full
+//! DescribeLogDirs response from every broker.
+
+mod apis;
+mod cluster;
+mod command;
+mod figures;
+mod mock;
+#[cfg(test)]
+mod tests;
+mod traffic;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{ValueEnum, value_parser};
+
+use crate::{Report, Result, Target, selected};
+use cluster::{DEFAULT_BACKOFF_MS, Load, Spec};
+use command::{Command, Cost, Wait};
+use figures::{Comparison, Limits};
+
+/// How many times more partitions the second cluster of a scenario has.
+const GROWTH: u32 = 10;
+const SHORT_BACKOFF_MS: u32 = 50;
+/// The start of a wait, whose one-time reads are reported apart from its rate.
+const LEAD_IN: Duration = Duration::from_secs(5);
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The scenarios to run [default: all]
+    scenarios: Vec<Scenario>,
+    /// Run only with this load [default: both]
+    #[arg(long)]
+    load: Option<Load>,
+    /// Also measure this binary as the peer, except in `million`
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// Replace the scenario's number of brokers
+    #[arg(long, value_parser = value_parser!(i32).range(3..=500))]
+    brokers: Option<i32>,
+    /// Replace the scenario's number of partitions, or the larger of its two
+    #[arg(long, value_parser = value_parser!(u32).range(200..=2_000_000))]
+    partitions: Option<u32>,
+    /// How long `waiting` measures each rate
+    #[arg(long, value_name = "SECONDS", default_value_t = 15)]
+    #[arg(value_parser = value_parser!(u64).range(1..=600))]
+    window: u64,
+    /// Further arguments for every klamm command
+    #[arg(last = true)]
+    arguments: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Scenario {
+    /// `check` at 30 brokers, with 9,000 and 90,000 partitions
+    Check,
+    /// `drain` of one broker, at the same sizes
+    Drain,
+    /// `elect --pace` of one broker's partitions, at the same sizes
+    Elect,
+    /// Like `elect`, with a fetch backoff of 50 ms, and 3,000 and 30,000 partitions
+    ElectShort,
+    /// `roll` of one broker, at the sizes of `check`
+    Roll,
+    /// The download rate of a waiting `roll`, at 100 brokers and 100,000 partitions
+    Waiting,
+    /// `check` at 100 brokers and 100,000 partitions
+    Large,
+    /// `check` at 200 brokers and a million partitions
+    Million,
+}
+
+/// Runs every selected scenario, even after a command has failed.
+pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
+    let mut runner = Runner {
+        options,
+        failures: 0,
+    };
+    for load in selected(options.load.as_slice()) {
+        for scenario in selected(&options.scenarios) {
+            runner.run(scenario, load, report);
+        }
+    }
+    match runner.failures {
+        0 => Ok(()),
+        count => Err(format!("{count} of the measurements failed").into()),
+    }
+}
+
+struct Runner<'a> {
+    options: &'a Options,
+    failures: usize,
+}
+
+impl Runner<'_> {
+    fn run(&mut self, scenario: Scenario, load: Load, report: &mut Report) {
+        let spec = scenario.spec(load, self.options);
+        let limits = match load {
+            Load::Idle => scenario.limits(),
+            Load::Busy => Limits::default(),
+        };
+        match scenario {
+            Scenario::Waiting => report.extend(self.compare(scenario, spec).rates(&limits)),
+            Scenario::Large | Scenario::Million => {
+                report.extend(self.compare(scenario, spec).costs(&limits));
+            }
+            _ => {
+                let [small, large] =
+                    [spec.partitions / GROWTH, spec.partitions].map(|partitions| {
+                        let comparison = self.compare(scenario, Spec { partitions, ..spec });
+                        report.extend(comparison.costs(&limits));
+                        comparison
+                    });
+                report.extend(large.growth_from(&small, &limits));
+            }
+        }
+    }
+
+    fn compare(&mut self, scenario: Scenario, spec: Spec) -> Comparison {
+        let command = scenario.command(self.options);
+        // Release 0.4.0 holds the full metadata of every broker in memory.
+        let baseline = self
+            .options
+            .baseline
+            .as_ref()
+            .filter(|_| scenario != Scenario::Million);
+        Comparison {
+            name: format!("`{}`, {spec}", command.name()),
+            klamm: self.measure(klamm_harness::binary(), command, spec),
+            baseline: baseline.and_then(|binary| self.measure(binary, command, spec)),
+        }
+    }
+
+    fn measure(&mut self, binary: &Path, command: Command, spec: Spec) -> Option<Cost> {
+        let result = command.measure(binary, spec, &self.options.arguments);
+        if let Err(error) = &result {
+            eprintln!(
+                "error: {} {}, {spec}: {error}",
+                binary.display(),
+                command.name()
+            );
+            self.failures += 1;
+        }
+        result.ok()
+    }
+}
+
+impl Scenario {
+    fn spec(self, load: Load, options: &Options) -> Spec {
+        let (brokers, partitions) = match self {
+            Self::Waiting | Self::Large => (100, 100_000),
+            Self::Million => (200, 1_000_000),
+            // These elections run one at a time, with a pause after each.
+            Self::ElectShort => (30, 30_000),
+            _ => (30, 90_000),
+        };
+        Spec {
+            brokers: options.brokers.unwrap_or(brokers),
+            partitions: options.partitions.unwrap_or(partitions),
+            load,
+            backoff_ms: match self {
+                Self::ElectShort => SHORT_BACKOFF_MS,
+                _ => DEFAULT_BACKOFF_MS,
+            },
+        }
+    }
+
+    fn command(self, options: &Options) -> Command {
+        match self {
+            Self::Check | Self::Large | Self::Million => Command::Check,
+            Self::Drain => Command::Drain,
+            Self::Elect | Self::ElectShort => Command::Elect,
+            Self::Roll => Command::Roll(Wait {
+                lead_in: Duration::ZERO,
+                window: Duration::from_secs(1),
+            }),
+            Self::Waiting => Command::Roll(Wait {
+                lead_in: LEAD_IN,
+                window: Duration::from_secs(options.window),
+            }),
+        }
+    }
+
+    /// The limits on an idle cluster.
+    fn limits(self) -> Limits {
+        match self {
+            Self::Waiting => Limits {
+                rate: Target::most(1.0),
+                ..Limits::default()
+            },
+            Self::Large => Limits {
+                states: Target::most(5.0),
+                cpu: Target::ratio(4.0),
+                memory: Target::most(250.0),
+                ..Limits::default()
+            },
+            Self::Million => Limits {
+                memory: Target::most(2.5 * 1024.0),
+                ..Limits::default()
+            },
+            _ => Limits {
+                growth: Target::most(15.0),
+                ..Limits::default()
+            },
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Describes the configuration keys that the toolkit reads. No topic overrides a value, and the
+//! min ISR is a cluster-wide default, as Kafka requires with eligible leader replicas.
+
+use klamm_protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
+    DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use klamm_protocol::{ErrorCode, SmallString};
+
+use super::{Handler, error_code};
+use crate::Result;
+use crate::scale::cluster::{Cluster, DEFAULT_BACKOFF_MS, HOST, SharedCluster};
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+/// Kafka's `ConfigSource`.
+#[derive(Clone, Copy)]
+enum Source {
+    DynamicDefaultBroker = 3,
+    StaticBroker = 4,
+    Default = 5,
+}
+
+struct Config {
+    key: &'static str,
+    value: SmallString,
+    source: Source,
+}
+
+impl Handler for DescribeConfigsRequest {
+    fn handle(self, cluster: &SharedCluster, broker: i32) -> Result<DescribeConfigsResponse> {
+        let cluster = cluster.read();
+        let (of_cluster, of_topic) = ([min_isr()], topic_configs());
+        let of_broker = broker_configs(&cluster, broker);
+        let mut results = Vec::with_capacity(self.resources.len());
+        for resource in self.resources {
+            let name = resource.resource_name;
+            let keys = resource.configuration_keys.unwrap_or_default();
+            let found = match resource.resource_type {
+                BROKER if name.is_empty() => Ok(&of_cluster[..]),
+                _ if keys.is_empty() => return Err("describing all keys is not modelled".into()),
+                BROKER if name.parse() == Ok(broker) => Ok(&of_broker[..]),
+                BROKER => Err(ErrorCode::INVALID_REQUEST),
+                TOPIC if cluster.topic(&name).is_some() => Ok(&of_topic[..]),
+                TOPIC => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                other => return Err(format!("resource type {other} is not modelled").into()),
+            };
+            let is_requested =
+                |it: &&Config| keys.is_empty() || keys.iter().any(|key| *key == it.key);
+            let requested = found.unwrap_or_default().iter().filter(is_requested);
+            let mut configs = Vec::with_capacity(keys.len());
+            configs.extend(requested.map(|it| it.describe(self.include_synonyms)));
+            results.push(DescribeConfigsResult {
+                error_code: error_code(&found),
+                resource_type: resource.resource_type,
+                resource_name: name,
+                configs,
+                ..Default::default()
+            });
+        }
+        Ok(DescribeConfigsResponse {
+            results,
+            ..Default::default()
+        })
+    }
+}
+
+impl Config {
+    fn new(key: &'static str, value: &str, source: Source) -> Self {
+        Self {
+            key,
+            value: value.into(),
+            source,
+        }
+    }
+
+    /// The only synonym is the value in effect.
+    fn describe(&self, include_synonyms: bool) -> DescribeConfigsResourceResult {
+        let synonym = include_synonyms.then(|| DescribeConfigsSynonym {
+            name: self.key.into(),
+            value: Some(self.value.clone()),
+            source: self.source as i8,
+            ..Default::default()
+        });
+        DescribeConfigsResourceResult {
+            name: self.key.into(),
+            value: Some(self.value.clone()),
+            config_source: self.source as i8,
+            synonyms: synonym.into_iter().collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn min_isr() -> Config {
+    Config::new("min.insync.replicas", "2", Source::DynamicDefaultBroker)
+}
+
+fn topic_configs() -> [Config; 4] {
+    let default = |key, value| Config::new(key, value, Source::Default);
+    [
+        min_isr(),
+        default("follower.replication.throttled.replicas", ""),
+        default("leader.replication.throttled.replicas", ""),
+        default("unclean.leader.election.enable", "false"),
+    ]
+}
+
+fn broker_configs(cluster: &Cluster, id: i32) -> Vec<Config> {
+    let own = |key, value: &str| Config::new(key, value, Source::StaticBroker);
+    let listener = format!("PLAINTEXT://{HOST}:{}", cluster.broker(id).port);
+    let backoff = cluster.spec.backoff_ms;
+    let backoff_source = match backoff {
+        DEFAULT_BACKOFF_MS => Source::Default,
+        _ => Source::StaticBroker,
+    };
+    vec![
+        min_isr(),
+        own("advertised.listeners", &listener),
+        own("broker.id", &id.to_string()),
+        own("controller.listener.names", "CONTROLLER"),
+        own(
+            "listener.security.protocol.map",
+            "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        ),
+        own("listeners", &listener),
+        own("node.id", &id.to_string()),
+        own("process.roles", "broker"),
+        Config::new(
+            "replica.fetch.backoff.ms",
+            &backoff.to_string(),
+            backoff_source,
+        ),
+        Config::new("replica.lag.time.max.ms", "30000", Source::Default),
+    ]
+}

@@ -1,0 +1,181 @@
+//! Serves the requests about a broker's logs: offsets, sizes and fetch sessions.
+
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::describe_log_dirs::{
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use klamm_protocol::messages::fetch::{
+    FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
+};
+use klamm_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+};
+
+use super::{Handler, error_code};
+use crate::scale::cluster::{SharedCluster, Topic};
+
+const DEBUGGING_REPLICA: i32 = -2;
+const LATEST_TIMESTAMP: i64 = -1;
+const NO_LEADER_EPOCH: i32 = -1;
+/// The fetch session epochs that open and close a session (KIP-227).
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
+
+const REPLICA_BYTES: i64 = 100 << 20;
+const DISK_BYTES: i64 = 10 << 40;
+const FREE_BYTES: i64 = 8 << 40;
+
+impl Handler for ListOffsetsRequest {
+    fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<ListOffsetsResponse> {
+        let cluster = cluster.read();
+        let lookup = OffsetLookup {
+            broker,
+            needs_leader: self.replica_id != DEBUGGING_REPLICA,
+            log_end: cluster.log_end(broker),
+        };
+        let topics = self.topics.into_iter().map(|requested| {
+            let topic = cluster.topic(&requested.name);
+            let partitions = requested.partitions.iter().map(|requested| {
+                let found = lookup.find(topic, requested);
+                let (offset, leader_epoch) = found.unwrap_or((-1, NO_LEADER_EPOCH));
+                ListOffsetsPartitionResponse {
+                    partition_index: requested.partition_index,
+                    error_code: error_code(&found),
+                    offset,
+                    leader_epoch,
+                    ..Default::default()
+                }
+            });
+            ListOffsetsTopicResponse {
+                partitions: partitions.collect(),
+                name: requested.name,
+                ..Default::default()
+            }
+        });
+        Ok(ListOffsetsResponse {
+            topics: topics.collect(),
+            ..Default::default()
+        })
+    }
+}
+
+struct OffsetLookup {
+    broker: i32,
+    needs_leader: bool,
+    /// Also the high watermark, because in-sync followers have no lag.
+    log_end: i64,
+}
+
+impl OffsetLookup {
+    /// Returns an offset and its leader epoch. Any timestamp but the latest finds the log's start.
+    fn find(
+        &self,
+        topic: Option<&Topic>,
+        requested: &ListOffsetsPartition,
+    ) -> Result<(i64, i32), ErrorCode> {
+        let partition = topic
+            .and_then(|it| it.partitions.get(requested.partition_index as usize))
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let epoch = requested.current_leader_epoch;
+        if !partition.replicas.contains(&self.broker) {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else if epoch != NO_LEADER_EPOCH && epoch < partition.leader_epoch {
+            Err(ErrorCode::FENCED_LEADER_EPOCH)
+        } else if epoch > partition.leader_epoch {
+            Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
+        } else if self.needs_leader && partition.leader != self.broker {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else if requested.timestamp == LATEST_TIMESTAMP {
+            partition.mark_read(self.broker);
+            Ok((self.log_end, partition.leader_epoch))
+        } else {
+            Ok((0, 0))
+        }
+    }
+}
+
+impl Handler for DescribeLogDirsRequest {
+    fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<Self::Response> {
+        let cluster = cluster.read();
+        let hosted = &cluster.broker(broker).hosted;
+        let named: Option<Vec<_>> = self.topics.map(|topics| {
+            topics
+                .into_iter()
+                .filter_map(|it| Some((cluster.position(&it.topic)?, it.partitions)))
+                .flat_map(|(topic, indexes)| indexes.into_iter().map(move |index| (topic, index)))
+                .filter(|replica| hosted.binary_search(replica).is_ok())
+                .collect()
+        });
+        let by_topic = named.as_ref().unwrap_or(hosted).chunk_by(|a, b| a.0 == b.0);
+        let topics = by_topic.map(|replicas| {
+            let partitions = replicas.iter().map(|&(_, index)| DescribeLogDirsPartition {
+                partition_index: index,
+                partition_size: REPLICA_BYTES,
+                ..Default::default()
+            });
+            DescribeLogDirsTopic {
+                name: cluster.topics[replicas[0].0].name.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
+        Ok(DescribeLogDirsResponse {
+            results: vec![DescribeLogDirsResult {
+                log_dir: "/var/lib/kafka".into(),
+                topics: topics.collect(),
+                total_bytes: DISK_BYTES,
+                usable_bytes: FREE_BYTES,
+                ..Default::default()
+            }],
+            ..Default::default()
+        })
+    }
+}
+
+/// Keeps sessions for topics that do not exist, by which `roll` recognizes a broker's process.
+impl Handler for FetchRequest {
+    fn handle(self, cluster: &SharedCluster, broker: i32) -> crate::Result<FetchResponse> {
+        let mut cluster = cluster.write();
+        let may_exist =
+            |it: &FetchTopic| !it.topic_id.is_zero() || cluster.topic(&it.topic).is_some();
+        if self.topics.iter().any(may_exist) {
+            return Err("fetching records is not modelled".into());
+        }
+        let sessions = &mut cluster.broker_mut(broker).sessions;
+        let mut response = FetchResponse::default();
+        if let INITIAL_EPOCH | FINAL_EPOCH = self.session_epoch {
+            sessions.remove(&self.session_id);
+            if self.session_epoch == INITIAL_EPOCH && !self.topics.is_empty() {
+                response.session_id = fastrand::i32(1..);
+                sessions.insert(response.session_id, 1);
+            }
+            response.responses = self.topics.into_iter().map(unknown_topic).collect();
+            return Ok(response);
+        }
+        match sessions.get_mut(&self.session_id) {
+            Some(next) if *next == self.session_epoch => {
+                *next += 1;
+                response.session_id = self.session_id;
+            }
+            Some(_) => response.error_code = ErrorCode::INVALID_FETCH_SESSION_EPOCH.0,
+            None => response.error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0,
+        }
+        Ok(response)
+    }
+}
+
+fn unknown_topic(requested: FetchTopic) -> FetchableTopicResponse {
+    let partitions = requested.partitions.iter().map(|it| PartitionData {
+        partition_index: it.partition,
+        error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+        high_watermark: -1,
+        ..Default::default()
+    });
+    FetchableTopicResponse {
+        topic: requested.topic,
+        partitions: partitions.collect(),
+        ..Default::default()
+    }
+}
