@@ -458,6 +458,7 @@ async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
         topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
         --- stderr
         wave 1 of 2: 1 partition, 0 failed
+        waiting for the cluster to recover: broker_down
         NOT_ASKED: 1 partition
           a-1
           What to do: The command stopped before requesting these elections. Run it again; completed

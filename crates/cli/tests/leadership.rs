@@ -442,6 +442,32 @@ async fn drain_and_restore_skip_concurrently_reassigned_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deleted_topic_fails_elect_only_if_named() {
+    for (scope, status) in [("--all-topic-partitions", 0), ("--topic t --topic u", 1)] {
+        let mut f = Fixture::new(&[&[1, 2, 3]]).await;
+        f.create("u", &[&[1, 2, 3]]).await;
+        f.kill(1).await;
+        f.revive(1).await;
+        let command = format!("elect --election-type preferred {scope} --batch-size 1 --pause 2s");
+        let child = f.start_until(&command, "wave 1 of").await;
+        signal(&child, Signal::STOP);
+        f.admin
+            .delete_topics(&["u".into()], Default::default())
+            .await
+            .unwrap();
+        signal(&child, Signal::CONT);
+        let finished = finish(child).await;
+        assert_eq!(finished.code, Some(status), "{finished}");
+        assert_eq!(
+            finished.stderr.contains("1 deleted topic"),
+            status == 0,
+            "{finished}"
+        );
+        assert_eq!(f.partitions().await[0].leader, Some(BrokerId(1)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_plan_files_and_arguments_leave_leaders_and_replica_order_unchanged() {
     let f = Fixture::new(EVEN).await;
     f.run("drain 1 --plan @p").await;

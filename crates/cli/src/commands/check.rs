@@ -154,10 +154,14 @@ async fn read<'a>(
         None => admin.insert(target.connect().await?),
     };
     let view = async {
-        match args.wait {
-            Some(_) => views.poll(admin, &BTreeSet::new()).await.cloned(),
-            None => read_view(admin, ViewOptions::HEALTH).await,
+        if args.wait.is_none() && args.stop.is_empty() {
+            // This saves the poller's copy of the view.
+            return read_view(admin, ViewOptions::HEALTH).await;
         }
+        views
+            .poll(admin, &args.stop.iter().copied().collect())
+            .await
+            .cloned()
     };
     let view = reading(admin, out, view).await.map_err(read_problem)?;
     Ok((admin, view))

@@ -173,6 +173,9 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
     })
 }
 
+/// Keeps the download of a wait near 400 kB/s.
+const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
+
 /// Waits until no selected reassignment is running, or `timeout` expires.
 async fn wait(
     admin: &Admin,
@@ -184,6 +187,7 @@ async fn wait(
     while poller.tick().await {
         let running = admin.list_partition_reassignments(None, Default::default());
         let running = running.await.map_err(|error| read_problem(error.into()))?;
+        poller.postpone(PAUSE_PER_REASSIGNMENT.mul_f64(running.len() as f64));
         let selected = running
             .keys()
             .filter(|id| args.selects(&id.topic, id.partition.0));

@@ -358,14 +358,13 @@ impl<'a> Roll<'a> {
         unverified
     }
 
-    /// On a large cluster, this may read little more than the partitions of the restarted brokers.
-    async fn read(&mut self, topics: Topics) -> Result<View, LeadershipError> {
-        let restarted = self
-            .plan
-            .in_state(RollState::Restarted)
-            .map(|it| it.id)
-            .collect();
-        let mut view = self.views.poll(self.admin, &restarted).await?.clone();
+    /// On a large cluster, this may read little more than the partitions of the `watched` brokers.
+    async fn read(
+        &mut self,
+        topics: Topics,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<View, LeadershipError> {
+        let mut view = self.views.poll(self.admin, watched).await?.clone();
         recall_roles(&mut view, Some(&self.plan));
         self.plan.verify_cluster(&view)?;
         // A continued roll can begin with a node that an earlier run left down. A replica that

@@ -342,20 +342,18 @@ async fn tcp_connector_reports_refused_connections_and_unknown_hosts() {
 #[tokio::test(start_paused = true)]
 async fn deadline_is_extended_only_while_a_response_arrives() {
     const SIZE: usize = 200_000;
-    let second = Duration::from_secs(1);
     for (case, extension, bytes_per_second, sent, succeeds) in [
-        ("slow link", 5 * second, 4_000, SIZE, true),
+        ("slow link", 5 * SECOND, 4_000, SIZE, true),
         ("no extension", Duration::ZERO, 4_000, SIZE, false),
-        ("trickle", 5 * second, 100, SIZE, false),
-        ("stall", 5 * second, 4_000, SIZE / 2, false),
+        ("trickle", 5 * SECOND, 100, SIZE, false),
+        ("stall", 5 * SECOND, 4_000, SIZE / 2, false),
     ] {
-        let (client, mut server) = tokio::io::duplex(SIZE);
-        let address = ServerAddress::new("broker", 9092);
-        let connection = Connection::on(Box::new(client), address, Default::default());
+        let (client, mut server) = duplex(SIZE);
+        let connection = Connection::on(Box::new(client), address(), Default::default());
         tokio::spawn(async move {
             server.write_u32(SIZE as u32).await?;
             for chunk in vec![0; sent].chunks(bytes_per_second) {
-                sleep(second).await;
+                sleep(SECOND).await;
                 server.write_all(chunk).await?;
             }
             std::future::pending::<std::io::Result<()>>().await
@@ -365,9 +363,9 @@ async fn deadline_is_extended_only_while_a_response_arrives() {
             Ok((it.len(), Duration::ZERO))
         });
         let result = connection
-            .call_decoding(12, &request, start + 5 * second, decode)
+            .call_decoding(12, &request, start + 5 * SECOND, decode)
             .await;
         assert_eq!(result.ok(), succeeds.then_some(SIZE), "{case}");
-        assert!(start.elapsed() <= 50 * second, "{case}");
+        assert!(start.elapsed() <= 50 * SECOND, "{case}");
     }
 }

@@ -16,6 +16,7 @@ mod released_roll;
 mod risks;
 mod roll;
 mod roll_listeners;
+mod unrelated;
 mod verdict;
 
 use std::collections::BTreeSet;

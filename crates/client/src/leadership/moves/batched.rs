@@ -135,7 +135,9 @@ pub(crate) async fn run_waves<W: Work>(
             let ready = if gate.is_open() {
                 std::mem::take(&mut open)
             } else {
-                let reading = gate.read(work, &open, &mut waves.notify).await?;
+                let reading = gate
+                    .read(work, &open, &[].into(), &mut waves.notify)
+                    .await?;
                 gate.admit(work, reading, &mut open, &mut waves.notify)
                     .await?
             };

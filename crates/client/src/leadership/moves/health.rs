@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, Obstacle, PartitionId, View};
+use klamm_plan::{BrokerStatus, Cluster, FindingKind, Obstacle, PartitionId, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use super::batched::Work;
-use crate::leadership::read::view::{Focus, Reading, Scope, partitions_where};
+use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_where};
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
 use crate::retry::Deadline;
 
@@ -71,6 +71,7 @@ impl HealthCheck {
             });
             partitions.extend(wave.iter().copied().map(W::partition));
             let mut focus = Focus::from(Scope::Partitions(partitions));
+            focus.watched.clone_from(&self.ignored);
             let faulty = reading.view.faulty_brokers().map(|(id, _)| id);
             focus.retested = faulty.filter(|&id| self.baseline.is_usable(id)).collect();
             reading = observe(work, stage, &focus, notify).await?;
@@ -114,6 +115,8 @@ pub(crate) struct Gate {
     /// When the pause began that preceded the current view, if there was one.
     paused_at: Option<Instant>,
     last_wave: BTreeSet<PartitionId>,
+    /// Whether the last view was too old to act on.
+    was_outdated: bool,
 }
 
 impl Gate {
@@ -123,6 +126,7 @@ impl Gate {
             wait,
             paused_at: None,
             last_wave: BTreeSet::new(),
+            was_outdated: false,
         }
     }
 
@@ -133,10 +137,14 @@ impl Gate {
 
     /// Reads what `wave` depends on, and the effect of the last wave. Without a next wave, this
     /// reads everything.
+    ///
+    /// A broker is stale for as long as it applies a large change, such as another tool's new topic.
+    /// The `leaders` that the run has elected get time to finish that.
     pub(super) async fn read<W: Work>(
         &self,
         work: &mut W,
         wave: &[&W::Change],
+        leaders: &BTreeSet<BrokerId>,
         notify: &mut impl FnMut(Event),
     ) -> Result<Reading, LeadershipError> {
         let partitions = wave.iter().copied().map(W::partition);
@@ -144,7 +152,21 @@ impl Gate {
             [] => Scope::Everything,
             _ => Scope::Partitions(&partitions.collect() | &self.last_wave),
         };
-        observe(work, Stage::BeforeWave, &scope.into(), notify).await
+        let (mut focus, deadline) = (Focus::from(scope), Deadline::after(RECOVERY_WAIT));
+        loop {
+            let reading = observe(work, Stage::BeforeWave, &focus, notify).await?;
+            focus.retested.clone_from(leaders);
+            focus
+                .retested
+                .retain(|&id| reading.view.status(id) == Some(BrokerStatus::Stale));
+            if focus.retested.is_empty() || deadline.is_over() {
+                return Ok(reading);
+            }
+            notify(Event::Degraded {
+                kind: FindingKind::BrokerStale,
+            });
+            sleep(RECOVERY_INTERVAL).await;
+        }
     }
 
     /// Records the changes that are made next.
@@ -168,6 +190,15 @@ impl Gate {
             let recovered =
                 health.wait_for_recovery(work, Stage::BeforeWave, reading, open, notify);
             reading = recovered.await?;
+        }
+        // A reorder from an old view could revert a reassignment that has completed since. A second
+        // lengthy view in a row is accepted, so that the run always advances.
+        self.was_outdated = reading.coverage == Coverage::Lengthy && !self.was_outdated;
+        if self.was_outdated {
+            if let Some(health) = &mut self.health {
+                reading.apply_to(&mut health.baseline);
+            }
+            return Ok(Vec::new());
         }
         let paused_for = self.paused_at.take().map(|it| it.elapsed());
         self.wait = (self.wait).map(|it| it.saturating_sub(paused_for.unwrap_or_default()));
@@ -219,9 +250,12 @@ impl Gate {
         reading = health
             .wait_for_recovery(work, Stage::Final, reading, &[], notify)
             .await?;
-        if reading.is_partial {
-            // The cluster has recovered, but the caller judges its goal by the last view.
+        if reading.is_partial() {
+            // Another topic may have got worse during the wait.
             reading = observe(work, Stage::Final, &everything, notify).await?;
+            reading = health
+                .wait_for_recovery(work, Stage::Final, reading, &[], notify)
+                .await?;
         }
         health.accept(reading)
     }

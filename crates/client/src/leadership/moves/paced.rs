@@ -70,11 +70,16 @@ pub(super) async fn run_paced<W: PacedWork>(
         let expected = pacer.choose_wave(work, &mut remaining, batch_size);
         let started = Instant::now();
         let reading = gate
-            .read(work, &remaining[..expected], &mut pacer.notify)
+            .read(
+                work,
+                &remaining[..expected],
+                &pacer.leaders,
+                &mut pacer.notify,
+            )
             .await?;
         pacer.adapt(&reading, started.elapsed());
         pacer.verify_leaders(&reading.view)?;
-        let mut unread = match reading.is_partial {
+        let mut unread = match reading.is_partial() {
             true => remaining.split_off(expected),
             false => Vec::new(),
         };

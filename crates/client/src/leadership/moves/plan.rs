@@ -334,7 +334,7 @@ impl<'a> Executor<'a> {
     /// Updates the view, and returns `reading` as it is used for moves.
     async fn adopt(&mut self, mut reading: Reading) -> Result<Reading, LeadershipError> {
         reading.view = reading.view.for_moves();
-        match reading.is_partial {
+        match reading.is_partial() {
             // Its topics were requested by name.
             true => self.plan.verify_cluster(&reading.view.cluster)?,
             false => self.verify(&reading.view.cluster).await?,
@@ -372,7 +372,7 @@ impl<'a> Executor<'a> {
                 .refresher
                 .read(self.admin, Default::default(), Some(&self.view), &focus)
                 .await?;
-            is_partial = self.adopt(reading).await?.is_partial;
+            is_partial = self.adopt(reading).await?.is_partial();
         }
     }
 
@@ -517,8 +517,8 @@ impl Work for Executor<'_> {
             .take()
             .is_some_and(|it| it.elapsed() < MAX_VIEW_AGE);
         // In a large cluster, the metadata is old by the time that all offsets have been read.
-        let took_long = self.refresher.allows_partial_read()
-            && self.view.brokers.values().any(|it| it.lag.is_some());
+        let took_long =
+            self.refresher.is_large() && self.view.brokers.values().any(|it| it.lag.is_some());
         if stage == Stage::BeforeWave && is_fresh && !took_long {
             return Ok(Reading::complete(self.view.clone()));
         }

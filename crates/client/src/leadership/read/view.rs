@@ -32,7 +32,7 @@ pub use min_isr::read_min_isr;
 pub use poller::ViewPoller;
 pub use quorum::confirm_quorum;
 pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
-pub(crate) use refresh::{Focus, Reading, Refresher};
+pub(crate) use refresh::{Coverage, Focus, Reading, Refresher};
 pub use replication::compare_followers;
 pub(crate) use replication::wait_for_followers;
 pub(crate) use scope::{Scope, partitions_where};

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::exit_proof::{Mark, Probe, connect};
 use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
-use super::{Roll, RollEvent, StopCause, Topics, WaitReason, listeners};
+use super::{Roll, RollEvent, StopCause, WaitReason, listeners};
 use crate::leadership::{LeadershipError, Poller};
 use crate::retry::Deadline;
 
@@ -60,14 +60,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let verification = verify(self.node_mut(node.id));
             self.verify(node.id, verification).await?;
         }
-        if settled_at.elapsed() >= SETTLE_INTERVAL {
-            self.settle(first, Duration::ZERO).await?;
+        // After any other step, the check of the next stop reads the whole cluster.
+        let is_last = self.roll.plan.in_state(RollState::Pending).next().is_none();
+        let reads_all = is_last && self.roll.views.is_partial();
+        if reads_all {
+            self.roll.views.reset();
         }
-        // Otherwise, the check of the next stop reads the whole cluster.
-        if self.roll.plan.in_state(RollState::Pending).next().is_none() {
-            let mut poller = Poller::new(self.roll.options.wait);
-            self.confirm(view, &mut poller, first, Topics::Awaited, |_, _| Ok(()))
-                .await?;
+        if reads_all || settled_at.elapsed() >= SETTLE_INTERVAL {
+            self.settle(first, Duration::ZERO).await?;
         }
         let now = self.unix_time_ms();
         for node in &nodes {

@@ -240,7 +240,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     .fail(broker, StopCause::NodeFailed, error.to_string())
                     .into());
             }
-            result => result?,
+            // The executor may have seen a problem that the roll's partial views lack.
+            result => result.inspect_err(|_| self.roll.views.reset())?,
         }
         let execution = executor.finish();
         let mut unverified = execution.view.unverified;

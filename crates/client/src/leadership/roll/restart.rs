@@ -28,7 +28,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(None);
         }
         self.roll.views.reset();
-        let view = self.roll.read(Topics::Checked).await?;
+        let view = self.roll.read(Topics::Checked, &[].into()).await?;
         let roll = &*self.roll;
         Ok(match roll.plan.next_repair(&view) {
             Some(node) => {
@@ -67,9 +67,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     .wait_until(&mut poller, first, Topics::Checked, quiet, check)
                     .await?;
             }
-            let view = self
-                .confirm(view, &mut poller, first, Topics::Checked, check)
-                .await?;
             let wait = match self.choose_step(first, &view).await {
                 Ok((step, _)) if self.roll.options.drain && step != drained => {
                     match self.drain(&step).await {
@@ -128,7 +125,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         if let Err(wait) = self
             .roll
-            .confirm_stop(first, &step, &unverified, view)
+            .confirm_stop(first, &step, &mut unverified, view)
             .await
         {
             JoinSet::from_iter(watches.into_iter().map(Watch::close))
@@ -222,11 +219,20 @@ impl Roll<'_> {
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
     fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
         let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
-        if let Some((node, detail)) = self.plan.obstacle(&step, view, &self.view) {
+        self.check_step(&step, view)
+            .map(|unverified| (step, unverified))
+    }
+
+    fn check_step(
+        &self,
+        step: &BTreeSet<BrokerId>,
+        view: &View,
+    ) -> Result<Vec<Unverified>, RollWait> {
+        if let Some((node, detail)) = self.plan.obstacle(step, view, &self.view) {
             return Err(WaitReason::UnsafeStop.at(node, detail));
         }
         let first = *step.first().expect("a node is pending or restarting");
-        let assessment = view.check_stop(&step);
+        let assessment = view.check_stop(step);
         if let Some((_, finding)) = assessment.problems.first() {
             if let Some(partition) = &finding.partition
                 && self
@@ -242,21 +248,25 @@ impl Roll<'_> {
             return Err(cannot_stop(first, finding));
         }
         self.require_evidence(first, &assessment.unverified)?;
-        Ok((step, assessment.unverified))
+        Ok(assessment.unverified)
     }
 
     /// The last check before a stop. Another node may have failed since `view` was read.
     async fn confirm_stop(
-        &self,
+        &mut self,
         first: BrokerId,
         step: &BTreeSet<BrokerId>,
-        unverified: &[Unverified],
+        unverified: &mut Vec<Unverified>,
         view: &View,
     ) -> Result<(), RollWait> {
         self.require_evidence(first, unverified)?;
         let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
-        let latest = read_broker_view(self.admin, false, Some(view)).await;
-        let latest = latest.map_err(|error| unreadable(&error))?;
+        let latest = if self.views.is_large() {
+            self.recheck_large(first, step, unverified).await?
+        } else {
+            let latest = read_broker_view(self.admin, false, Some(view)).await;
+            latest.map_err(|error| unreadable(&error))?
+        };
         if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
             return Err(WaitReason::Degraded.at(first, finding));
         }
@@ -273,6 +283,31 @@ impl Roll<'_> {
         quorum
             .require_majority()
             .map_err(|it| cannot_stop(first, &it))
+    }
+
+    /// Checks a stop again, because the view of a large cluster is old or partial. Returns the
+    /// partitions that are on the step's nodes or unavailable. Some other ISR is always changing,
+    /// and the next wait covers that.
+    async fn recheck_large(
+        &mut self,
+        first: BrokerId,
+        step: &BTreeSet<BrokerId>,
+        unverified: &mut Vec<Unverified>,
+    ) -> Result<View, RollWait> {
+        if self.views.is_partial() {
+            self.views.reset();
+        }
+        let latest = self.read(Topics::Checked, step).await;
+        let mut latest = latest.map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        let mut missing = self.check_step(step, &latest)?;
+        missing.retain(|item| !unverified.contains(item));
+        unverified.append(&mut missing);
+        for topic in latest.cluster.topics.values_mut() {
+            (topic.partitions).retain(|it| {
+                it.isr.len() < topic.min_isr || it.replicas.iter().any(|id| step.contains(id))
+            });
+        }
+        Ok(latest)
     }
 
     /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is

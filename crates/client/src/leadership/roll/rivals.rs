@@ -19,6 +19,8 @@ pub(super) struct Rivals {
     down: BTreeSet<BrokerId>,
     /// The time of the latest foreign restart, or of a leader change after it.
     active_at: Option<Instant>,
+    /// The nodes that another roll may have restarted, and whose leadership it would return.
+    pub(super) restarted: BTreeSet<BrokerId>,
 }
 
 impl Rivals {
@@ -56,6 +58,7 @@ impl Rivals {
             self.active_at = Some(Instant::now());
         }
         self.down = down;
+        self.restarted.extend(&returned);
         returned
     }
 
@@ -63,7 +66,9 @@ impl Rivals {
     pub(super) fn remaining(&mut self, settle: Duration) -> Option<Duration> {
         let quiet = settle.saturating_mul(QUIET_PERIODS);
         let left = quiet.checked_sub(self.active_at?.elapsed());
-        self.active_at.take_if(|_| left.is_none());
+        if left.is_none() {
+            (self.active_at, self.restarted) = (None, BTreeSet::new());
+        }
         left
     }
 }

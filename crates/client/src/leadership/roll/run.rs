@@ -92,24 +92,6 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         }
     }
 
-    /// Repeats a wait that has returned `view`, until it passes on a view of the whole cluster.
-    pub(super) async fn confirm(
-        &mut self,
-        mut view: View,
-        poller: &mut Poller,
-        node: BrokerId,
-        topics: Topics,
-        check: impl Fn(&Roll<'_>, &View) -> Result<(), RollWait> + Copy,
-    ) -> Result<View, LeadershipError> {
-        while self.roll.views.is_partial() {
-            self.roll.views.reset();
-            view = self
-                .wait_until(poller, node, topics, Duration::ZERO, check)
-                .await?;
-        }
-        Ok(view)
-    }
-
     async fn read(&mut self, node: BrokerId, topics: Topics) -> Result<View, LeadershipError> {
         let report = |event| {
             if let Event::Reading { bytes } = event {
@@ -117,7 +99,14 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
                 (self.notify)(RollEvent::WaitingFor(WaitReason::Reading.at(node, detail)));
             }
         };
-        report_download(self.roll.admin, self.roll.read(topics), report).await
+        let mut watched = self.rivals.restarted.clone();
+        watched.extend(
+            self.roll
+                .plan
+                .in_state(RollState::Restarted)
+                .map(|it| it.id),
+        );
+        report_download(self.roll.admin, self.roll.read(topics, &watched), report).await
     }
 
     /// Returns the view once the restarted nodes are in sync, and the cluster is stable for `time`.

@@ -185,3 +185,54 @@ async fn broker_default_applies_to_inheriting_topics() {
     // Each broker is asked about itself, and about three topics.
     assert_eq!(*described.lock().unwrap(), TOPICS + 3 * 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn shrink_during_the_final_wait_is_found() {
+    let (cluster, admin) = displaced(100_000).await;
+    let shrink = async {
+        tokio::time::sleep(SECOND / 2).await;
+        set_isr(&cluster, 5, &[1]);
+        tokio::time::sleep(8 * SECOND).await;
+        set_isr(&cluster, 5, &[1, 2]);
+        set_isr(&cluster, 6, &[1]);
+    };
+    let (result, ()) = tokio::join!(elect(&admin, false), shrink);
+    assert_eq!(result, (Some(FindingKind::UnderReplicated), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_topic_outside_the_plan_is_ignored() {
+    let (cluster, admin) = displaced(100_000).await;
+    let delete = async {
+        tokio::time::sleep(SECOND / 2).await;
+        // Partial reads name this topic, because broker 3 leads no other. That now fails.
+        cluster.metadata().topics.remove(5);
+    };
+    cluster.metadata().topics[5].partitions[0].leader_id = 3;
+    assert_eq!(tokio::join!(elect(&admin, false), delete).0, (None, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_new_leader_gets_time() {
+    for (seconds, expected) in [(15, (None, 0)), (600, (Some(FindingKind::BrokerStale), 4))] {
+        let (cluster, admin) = displaced(1).await;
+        set_offset(&cluster, 1, move |time| {
+            LATEST - i64::from((SECOND / 2..seconds * SECOND).contains(&time))
+        });
+        assert_eq!(elect(&admin, true).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_is_judged_at_the_end_of_a_long_read() {
+    let (cluster, admin) = displaced(100_000).await;
+    let shared = cluster.clone();
+    // The offsets are read after the metadata.
+    set_end_offset(&cluster, 2, move || {
+        set_isr(&shared, 5, &[1]);
+        10
+    });
+    let mut views = ViewPoller::new(ViewOptions::HEALTH);
+    let view = views.poll(&admin, &[BrokerId(1)].into()).await.unwrap();
+    assert_eq!(stop(view, 1), Verdict::Unsafe);
+}

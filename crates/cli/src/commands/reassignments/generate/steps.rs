@@ -72,7 +72,12 @@ impl Procedure<'_> {
             None => execute += &format!(" --throttle {throttle}"),
         }
         step(
-            "Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:",
+            if self.view.reassignments.is_empty() {
+                "Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:"
+            } else {
+                "Start copying. The throttle, in bytes per second, replaces that of the running \
+                 reassignments, so it must exceed the write rate of their partitions and these:"
+            },
             vec![execute],
         );
         step(

@@ -7,7 +7,7 @@ use klamm_plan::{Cluster, View};
 use klamm_protocol::BrokerId;
 
 use super::ViewOptions;
-use super::refresh::{Focus, Refresher};
+use super::refresh::{Coverage, Focus, Refresher};
 use super::scope::{Scope, partitions_where};
 use crate::Admin;
 use crate::leadership::LeadershipError;
@@ -36,12 +36,26 @@ impl ViewPoller {
         }
     }
 
-    /// Updates the view, including every partition with a replica on a `watched` broker.
+    /// Updates the view, including every partition with a replica on a `watched` broker. A complete
+    /// read of a large cluster takes long, so those partitions are read again at its end.
     pub async fn poll(
         &mut self,
         admin: &Admin,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<&View, LeadershipError> {
+        let coverage = self.read(admin, watched).await?;
+        self.is_partial = coverage == Coverage::Partial;
+        if coverage == Coverage::Lengthy && !watched.is_empty() {
+            self.read(admin, watched).await?;
+        }
+        Ok(self.view.as_ref().expect("a read has succeeded"))
+    }
+
+    async fn read(
+        &mut self,
+        admin: &Admin,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<Coverage, LeadershipError> {
         let previous = self.view.as_ref();
         let focus = previous.map_or(Scope::Everything.into(), |view| Focus {
             scope: Scope::Partitions(partitions_where(&view.cluster, |name, it| {
@@ -56,15 +70,19 @@ impl ViewPoller {
             .refresher
             .read(admin, self.options, previous, &focus)
             .await?;
-        self.is_partial = reading.is_partial;
+        let coverage = reading.coverage;
         let view = self.view.get_or_insert_with(|| View::new(Cluster::new("")));
         reading.apply_to(view);
-        Ok(view)
+        Ok(coverage)
     }
 
     /// Whether the last poll left out any topics.
     pub fn is_partial(&self) -> bool {
         self.is_partial
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.refresher.is_large()
     }
 
     /// The result of the last poll.

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_plan::View;
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use super::scope::{Scope, partitions_where};
@@ -25,7 +25,7 @@ const SMALL_CLUSTER: usize = 2_000;
 /// The time between two complete reads for each partition, of which they download about 300 bytes.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
 /// The download rate of the partial reads during a wait.
-const WAITING_BYTES_PER_SECOND: f64 = 500_000.0;
+const WAITING_BYTES_PER_SECOND: f64 = 400_000.0;
 
 /// What a step depends on.
 pub(crate) struct Focus {
@@ -51,22 +51,35 @@ impl From<Scope> for Focus {
 #[derive(Clone)]
 pub(crate) struct Reading {
     pub(crate) view: View,
-    /// Whether the view lacks the topics that were not in focus.
-    pub(crate) is_partial: bool,
+    pub(crate) coverage: Coverage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    Complete,
+    /// All of a large cluster. Its first evidence is old by the end of the read, so a partial read
+    /// must precede a change.
+    Lengthy,
+    /// Only the topics that were in focus.
+    Partial,
 }
 
 impl Reading {
     pub(crate) fn complete(view: View) -> Self {
         Self {
             view,
-            is_partial: false,
+            coverage: Coverage::Complete,
         }
+    }
+
+    pub(crate) fn is_partial(&self) -> bool {
+        self.coverage == Coverage::Partial
     }
 
     /// Replaces `view`, apart from the topics that were not read.
     pub(crate) fn apply_to(self, view: &mut View) {
         let mut old = std::mem::replace(view, self.view);
-        if !self.is_partial {
+        if self.coverage != Coverage::Partial {
             return;
         }
         let new = &mut view.cluster;
@@ -101,8 +114,8 @@ impl Refresher {
         }
     }
 
-    pub(crate) fn allows_partial_read(&self) -> bool {
-        self.partial_until > Some(Instant::now())
+    pub(crate) fn is_large(&self) -> bool {
+        self.partial_until.is_some()
     }
 
     pub(crate) async fn read(
@@ -112,12 +125,12 @@ impl Refresher {
         previous: Option<&View>,
         focus: &Focus,
     ) -> Result<Reading, LeadershipError> {
-        if let Some(previous) = previous.filter(|_| self.allows_partial_read())
+        if let Some(previous) = previous.filter(|_| self.partial_until > Some(Instant::now()))
             && let Some(view) = self.read_partial(admin, options, previous, focus).await?
         {
             return Ok(Reading {
                 view,
-                is_partial: true,
+                coverage: Coverage::Partial,
             });
         }
         let view = read_scope(
@@ -129,7 +142,12 @@ impl Refresher {
         )
         .await?;
         *self = Self::after(admin, &view, Instant::now());
-        Ok(Reading::complete(view))
+        let coverage = if self.is_large() {
+            Coverage::Lengthy
+        } else {
+            Coverage::Complete
+        };
+        Ok(Reading { view, coverage })
     }
 
     /// Returns `None` if everything must be read.
@@ -161,7 +179,14 @@ impl Refresher {
             Scope::Partitions(partitions),
             admin.client.pool().received_bytes(),
         );
-        let view = read_scope(admin, options, &scope, Some(previous), &focus.retested).await?;
+        // Kafka denies access to a topic that was deleted together with its ACLs. A listing of all
+        // topics omits it instead.
+        let is_deleted = |&code: &ErrorCode| code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let view = match read_scope(admin, options, &scope, Some(previous), &focus.retested).await {
+            Ok(view) if view.cluster.topic_errors.values().all(is_deleted) => view,
+            Ok(_) | Err(LeadershipError::Unreadable { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
         let bytes = admin.client.pool().received_bytes().saturating_sub(before);
         self.pause = Duration::from_secs_f64(bytes as f64 / WAITING_BYTES_PER_SECOND);
         Ok(changed_brokers(previous, &view)

@@ -23,6 +23,8 @@ use crate::{Admin, ServerAddress, TopicSelection};
 const SAMPLED_TOPICS: usize = 8;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// Lengthens that interval in a large cluster, so that all watches poll 20 times a second together.
+const INTERVAL_PER_BROKER: Duration = Duration::from_millis(50);
 
 /// Waits until the process that `probe` has marked ends.
 pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
@@ -119,7 +121,8 @@ impl Presence {
 
     /// The pause grows with time, because a roll watches every broker that it has restarted.
     async fn tick(&mut self) {
-        sleep((self.started.elapsed() / 100).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
+        let longest = INTERVAL_PER_BROKER.mul_f64(self.latest.brokers.len() as f64);
+        sleep((self.started.elapsed() / 100).clamp(MIN_INTERVAL, longest.max(MAX_INTERVAL))).await;
         self.refresh().await;
     }
 
