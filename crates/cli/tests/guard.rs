@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -12,7 +13,7 @@ use klamm_testkit::{call, eventually};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 
 use crate::support::{Signal, klamm, signal, start};
@@ -168,6 +169,23 @@ async fn format(dir: &TempDir, name: &str, text: &str, flags: &str) -> String {
     let finished = klamm(&words).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     config
+}
+
+/// Waits until `--check` can assess the broker, and returns why the guard would not pause it.
+async fn pause_error(config: &str) -> Option<String> {
+    let report = eventually("a covered exit", async || {
+        let report = klamm(&format!("guard --config {config} --check"))
+            .await
+            .stdout;
+        let is_covered = |line: &str| line.split_whitespace().eq(["exit", "covered"]);
+        match report.lines().any(is_covered) {
+            true => Ok(report),
+            false => Err(report),
+        }
+    })
+    .await;
+    let (_, rest) = report.split_once("the guard cannot pause the broker: ")?;
+    rest.lines().next().map(String::from)
 }
 
 async fn create_topic(broker: &Running, replication_factor: i16) {
@@ -388,4 +406,68 @@ async fn topic_without_a_spare_replica_is_named() {
         .await;
     let check = klamm(&format!("guard --config {} --check", cluster.config)).await;
     assert!(check.stdout.contains("including orders"), "{check}");
+}
+
+#[tokio::test]
+async fn stopping_parent_prevents_a_pause() {
+    for (name, stops) in [
+        ("runuser", true),
+        ("su", true),
+        ("sudo", true),
+        ("supervise", false),
+    ] {
+        let cluster = Cluster::start().await;
+        // The real programs need root. This shell has their name, and exits when its input closes.
+        let shell = cluster.dir.path().join(name);
+        std::os::unix::fs::symlink("/bin/sh", &shell).unwrap();
+        let mut parent = Command::new(shell)
+            .args([
+                "-c",
+                r#""$0" broker --config "$1" & read -r _; kill -9 $!; wait"#,
+            ])
+            .args([env!("CARGO_BIN_EXE_klamm"), &cluster.config])
+            .stdin(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let error = pause_error(&cluster.config).await.unwrap_or_default();
+        assert_eq!(
+            error.contains("would stay stopped"),
+            stops,
+            "{name}: {error}"
+        );
+        parent.wait().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn long_fetch_timeout_protects_only_the_active_controller() {
+    let dir = tempfile::tempdir().unwrap();
+    // These sockets reserve the ports on which the controllers listen.
+    let sockets = [1, 2, 3].map(|id| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        (id, socket.local_addr().unwrap(), socket)
+    });
+    let voters = sockets
+        .each_ref()
+        .map(|(id, at, _)| format!("{id}@{at}"))
+        .join(",");
+    let mut nodes = Vec::new();
+    for (id, address, _) in &sockets {
+        let text = format!(
+            "node.id={id}\nprocess.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
+             listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{address}\n\
+             controller.quorum.fetch.timeout.ms=10000\n"
+        );
+        let config = format(&dir, &id.to_string(), &text, "").await;
+        nodes.push((Running::start(&format!("server --config {config}")), config));
+    }
+    let mut protected = 0;
+    for (_, config) in &nodes {
+        let error = pause_error(config).await.unwrap_or_default();
+        protected += usize::from(error.contains("lower controller.quorum.fetch.timeout.ms"));
+    }
+    assert_eq!(protected, 1);
 }

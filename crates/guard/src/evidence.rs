@@ -5,6 +5,8 @@
 //!
 //! Under XFS, appends to a hung device reach the page cache for minutes, so no request thread
 //! blocks. The first thread to block is often the one that applies or replicates the metadata log.
+//! A controller syncs that log, so a combined node stalls at the next no-op record even though it
+//! serves every request. Its stall counts only once it holds up a metadata change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +38,17 @@ pub(crate) struct Detector {
     threads: Unchanged<BlockedThread>,
     /// The broker's metadata offset, while the guard knows a later one.
     lagging_offset: Unchanged<Offset>,
+    progress: Option<MetadataProgress>,
     writes: Unchanged<PendingWrite>,
+}
+
+/// The broker's position in the metadata log. Apache Kafka reports an offset before it applies the
+/// records up to it, so only the next offset proves that it has applied them.
+#[derive(Clone, Copy, Debug)]
+struct MetadataProgress {
+    reported: Offset,
+    /// The previous reported offset, or at first the one just before `reported`.
+    applied: Offset,
 }
 
 /// A probe write, and the state of its device.
@@ -63,12 +75,20 @@ impl Detector {
             sampled_at: now,
             threads: Unchanged(BTreeMap::new()),
             lagging_offset: Unchanged(BTreeMap::new()),
+            progress: None,
             writes: Unchanged(BTreeMap::new()),
         }
     }
 
     /// Records new samples, and requests the next ones. A healthy broker is not sampled.
     pub(crate) fn observe(&mut self, seen: &Observation, decision: &mut Decision) {
+        let previous = self.progress.map(|it| it.reported);
+        if let Some(reported) = seen.process.metadata_offset
+            && previous != Some(reported)
+        {
+            let applied = previous.unwrap_or(Offset(reported.0.saturating_sub(1)));
+            self.progress = Some(MetadataProgress { reported, applied });
+        }
         let pending = seen.directories.iter().filter_map(|it| it.pending_since);
         let is_suspect = pending.min().is_some_and(|at| seen.age(at) >= SUSPICION);
         let sample = seen.process.io.as_ref();
@@ -122,10 +142,12 @@ impl Detector {
     }
 
     /// The evidence of a hung disk, and the index of its log directory. `is_online` selects the
-    /// directories that the broker still uses.
+    /// directories that the broker still uses. Stalled metadata is no evidence if the broker has
+    /// applied `last_change`.
     pub(crate) fn hung_disk(
         &self,
         seen: &Observation,
+        last_change: Option<Offset>,
         is_online: impl Fn(usize) -> bool,
     ) -> Option<(usize, Evidence)> {
         if seen.age(self.sampled_at) > MAX_AGE {
@@ -143,6 +165,8 @@ impl Detector {
         let is_fresh = seen.process.responded_at >= Some(seen.ago(MAX_AGE));
         let offset = self.lagging_offset.since(start).next();
         let offset = offset.filter(|_| is_fresh || write.device_writes.is_some());
+        let applied = self.progress.map(|it| it.applied);
+        let offset = offset.filter(|_| last_change.is_none() || applied < last_change);
         let evidence = Evidence::HungDisk {
             directory: seen.directories[write.directory].path.clone(),
             pending: seen.age(write.since),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_metadata::{Broker, BrokerEpoch};
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 
 use crate::context::Context;
 use crate::evidence::Detector;
@@ -28,6 +28,7 @@ pub struct Guard {
     arming: Arming,
     /// The controller quorum's leader epoch, and when the guard first saw it.
     controller: Option<(i32, Duration)>,
+    last_change: Option<Offset>,
     detector: Detector,
     peers: PeerHealth,
     /// When the other voters were last known to form a caught-up majority.
@@ -71,6 +72,7 @@ impl Guard {
                 was_replaced: false,
             },
             controller: None,
+            last_change: None,
             detector: Detector::new(&settings, now),
             peers: PeerHealth::new(settings.timeout),
             majority_at: None,
@@ -89,6 +91,12 @@ impl Guard {
             Arming::Armed(epoch) => Some(epoch),
             Arming::Unarmed { .. } => None,
         }
+    }
+
+    /// Sets the offset of the latest record in the metadata log that is not a no-op. Control records
+    /// count. While this is unknown, every record counts as a change.
+    pub fn set_last_change(&mut self, offset: Option<Offset>) {
+        self.last_change = offset;
     }
 
     /// Decides what to do. The driver must call this several times per [`LEASE`].
@@ -275,8 +283,10 @@ impl Guard {
         }
         let membership = cx.membership_since(Duration::ZERO);
         let is_online = |index| membership.is_none_or(|it| it.is_online(&seen.directories[index]));
+        // A broker-only node does not sync no-op records, so its stall shows that appends block.
+        let last_change = self.last_change.filter(|_| self.settings.is_controller);
+        let hung_disk = self.detector.hung_disk(seen, last_change, is_online);
         // A frozen broker needs no pause, because it cannot unfence itself.
-        let hung_disk = self.detector.hung_disk(seen, is_online);
         let hung_disk = hung_disk.filter(|_| self.freeze.is_none());
         if self.hung_disk.is_none() {
             self.hung_disk = hung_disk.clone().map(|(directory, evidence)| HungDisk {

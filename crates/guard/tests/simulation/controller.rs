@@ -20,6 +20,8 @@ pub(crate) struct Controller {
     pub(crate) down_until: Duration,
     pub(crate) epoch: i32,
     pub(crate) has_elr: bool,
+    /// When the log last got a record that is not a no-op.
+    pub(crate) changed_at: Duration,
     image: Option<(Vec<Record>, Arc<Image>)>,
 }
 
@@ -58,6 +60,7 @@ impl Controller {
             down_until: Duration::ZERO,
             epoch: 1,
             has_elr: true,
+            changed_at: Duration::ZERO,
             image: None,
         }
     }
@@ -74,6 +77,7 @@ impl Controller {
     pub(crate) fn fail(&mut self, now: Duration, duration: Duration) {
         self.down_until = self.down_until.max(now + duration);
         self.epoch += 1;
+        self.changed_at = self.down_until;
         for broker in &mut self.brokers {
             broker.heard_at = self.down_until;
         }
@@ -99,9 +103,11 @@ impl Controller {
         now.div_duration_f64(secs(1) / 2) as i64
     }
 
-    pub(crate) fn image(&mut self) -> Arc<Image> {
+    pub(crate) fn image(&mut self, now: Duration) -> Arc<Image> {
         let records = self.records();
-        self.image.take_if(|(known, _)| *known != records);
+        if self.image.take_if(|(known, _)| *known != records).is_some() {
+            self.changed_at = now;
+        }
         let (_, image) = self.image.get_or_insert_with(|| {
             let mut image = Image::new();
             for record in &records {

@@ -109,6 +109,9 @@ fn guard_promptly_fences_a_broker_after_a_crash_process_freeze_or_disk_hang() {
             _ => {
                 host.hung_until[0] = until;
                 host.buffers_appends = world.rng.bool();
+                if host.buffers_appends && host.settings.is_controller {
+                    world.controller.changed_at = world.now;
+                }
                 // The metadata log must first get a record that the broker lacks.
                 let detection = TIMEOUT + secs(host.buffers_appends.into());
                 (detection + secs(2), &Action::ALL[..])

@@ -219,6 +219,54 @@ fn hung_device_is_only_reported_until_it_blocks_the_broker() {
 }
 
 #[test]
+fn stalled_voter_is_paused_only_after_a_change() {
+    let changes: [fn(&mut World); 2] = [
+        |world| world.controller.add_partition(&[0, 1, 2], 0),
+        |world| world.controller.fail(world.now, ms(100)),
+    ];
+    for change in changes {
+        let mut world = combined(3);
+        world.hosts[0].buffers_appends = true;
+        world.hosts[0].hung_until = [NEVER; 2];
+        world.run(secs(10));
+        world.restart_guard(0);
+        world.run(secs(10));
+        assert_eq!(world.hosts[0].decision.fault, Some(Fault::HungDisk));
+        assert_eq!(world.actions(0), []);
+        change(&mut world);
+        world.run(secs(2));
+        assert_eq!(world.actions(0), Action::ALL);
+    }
+}
+
+#[test]
+fn reported_change_may_still_block_a_voter() {
+    // The broker loads the change alone, or together with later no-op records.
+    for delay in [ms(0), secs(1)] {
+        let mut world = combined(3);
+        world.controller.changed_at = world.now + ms(500);
+        world.hosts[0].metadata_stalled_until = world.controller.changed_at + delay;
+        world.run(ms(500) + delay);
+        world.hosts[0].buffers_appends = true;
+        world.hosts[0].hung_until = [NEVER; 2];
+        world.run(secs(5));
+        assert_eq!(world.actions(0), Action::ALL, "{delay:?}");
+    }
+}
+
+#[test]
+fn pause_error_prevents_only_a_pause() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].seen.process.pause_error = Some("denied".into());
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.run(secs(10));
+    assert_eq!(world.refusals(0), [Refusal::CannotPause("denied".into())]);
+    world.hosts[0].has_exited = true;
+    world.run(secs(1));
+    assert_eq!(world.actions(0), [Action::Fence]);
+}
+
+#[test]
 fn stalled_metadata_on_a_slow_device_is_no_fault() {
     let mut world = cluster(|_| {});
     world.hosts[0].slow_disk = (NEVER, Progress::Device);

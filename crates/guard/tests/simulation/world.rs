@@ -27,7 +27,8 @@ pub(crate) struct World {
 }
 
 enum Message {
-    Metadata(Metadata),
+    /// The metadata, and the offset of its last change.
+    Metadata(Metadata, Offset),
     Peer(BrokerId, PeerResponse),
     Voter(BrokerId, Duration),
     Fence(i64),
@@ -238,12 +239,14 @@ impl World {
         let mut messages = Vec::from_iter(decision.fence.map(|epoch| Message::Fence(epoch.0)));
         let is_due = now.as_millis().is_multiple_of(500);
         if self.has_controller() && (decision.read_metadata || is_due) {
-            messages.push(Message::Metadata(Metadata {
-                image: self.controller.image(),
+            let metadata = Metadata {
+                image: self.controller.image(now),
                 as_of: now,
                 offset: Some(Offset(Controller::offset(now))),
                 controller_epoch: self.controller.epoch,
-            }));
+            };
+            let last_change = Offset(Controller::offset(self.controller.changed_at));
+            messages.push(Message::Metadata(metadata, last_change));
             let voters = self.hosts.iter().filter(|it| it.settings.is_controller);
             messages.extend(voters.map(|it| Message::Voter(it.settings.broker, it.appended_at)));
         }
@@ -268,11 +271,17 @@ impl World {
         let arrived: Vec<_> = self.messages.extract_if(.., |it| it.0 <= now).collect();
         for (_, id, message) in arrived {
             let has_controller = self.has_controller();
-            let seen = &mut self.hosts[id].seen;
+            let Host { seen, guard, .. } = &mut self.hosts[id];
             match message {
-                Message::Metadata(metadata) => {
-                    seen.metadata.take_if(|known| known.as_of < metadata.as_of);
-                    seen.metadata.get_or_insert(metadata);
+                Message::Metadata(metadata, last_change) => {
+                    if seen
+                        .metadata
+                        .as_ref()
+                        .is_none_or(|it| it.as_of < metadata.as_of)
+                    {
+                        seen.metadata = Some(metadata);
+                        guard.set_last_change(Some(last_change));
+                    }
                 }
                 Message::Peer(peer, response) => _ = seen.peers.insert(peer, response),
                 Message::Voter(voter, at) => _ = seen.quorum.voters.insert(voter, Some(at)),

@@ -155,7 +155,8 @@ impl Broker {
     }
 
     fn observe(&mut self, disks: &[Disk], controllers: &Controllers) {
-        let metadata = controllers.metadata();
+        let (metadata, quorum) = (controllers.metadata(), controllers.quorum());
+        self.guard.set_last_change(controllers.last_change());
         let state = self.state();
         if state == ProcessState::Exited && self.seen.process.state != state {
             tracing::info!(pid = self.process.pid, "the process has exited");
@@ -180,7 +181,7 @@ impl Broker {
             io: self.io.take().or(previous.io.take()),
             reset_at: progress.clone().ok().flatten(),
             reset_error: progress.err().or(self.setup.reset_error()),
-            pause_error: self.setup.pause_error(),
+            pause_error: self.setup.pause_error(&quorum),
         };
         self.seen = Observation {
             now: now(),
@@ -188,7 +189,7 @@ impl Broker {
             directories: disks.iter().map(Disk::observe).collect(),
             metadata,
             peers: peers.collect(),
-            quorum: controllers.quorum(),
+            quorum,
         };
     }
 

@@ -10,7 +10,7 @@ use klamm_guard::{Metadata, Quorum};
 use klamm_metadata::BrokerEpoch;
 use klamm_net::{SecureConnector, ServerAddress, TcpConnector};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
-use klamm_protocol::{BrokerId, ErrorCode};
+use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use klamm_server::settings::NodeSettings;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -50,6 +50,7 @@ pub(super) struct Controllers {
 #[derive(Default)]
 struct State {
     metadata: Option<Metadata>,
+    last_change: Option<Offset>,
     /// The controller that served the metadata.
     active: Option<ServerAddress>,
     quorum: Quorum,
@@ -132,6 +133,11 @@ impl Controllers {
 
     pub(super) fn metadata(&self) -> Option<Metadata> {
         self.task.state.borrow().metadata.clone()
+    }
+
+    /// The offset after which the metadata log has only no-op records.
+    pub(super) fn last_change(&self) -> Option<Offset> {
+        self.task.state.borrow().last_change
     }
 
     /// Only the guard of a combined node describes the quorum.
@@ -264,6 +270,7 @@ impl Follower {
             if let Some(metadata) = metadata {
                 self.finder.state.send_modify(|state| {
                     (state.metadata, state.active) = (Some(metadata), Some(server.clone()));
+                    state.last_change = self.replica.last_change();
                     state.errors.clear();
                 });
             }

@@ -1,7 +1,5 @@
 //! Lists everything that would keep the guard from handling a fault now, each with its remedy.
 
-use std::time::Duration;
-
 use klamm_guard::{Fault, Refusal};
 
 use super::Driver;
@@ -14,9 +12,6 @@ use crate::ui::table::plural;
 const MAX_REFUSALS: usize = 10;
 /// The most topics that a warning names.
 const MAX_TOPICS: usize = 10;
-/// With a longer fetch timeout, the guard resumes a paused active controller before the other
-/// voters have replaced it.
-const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_CONNECTION: &str = "check that node, the network and the broker's credentials";
 
 /// The obstacles for each fault. A fault that has none is covered.
@@ -54,7 +49,7 @@ pub(super) fn topic_warning(topics: &[String]) -> Option<String> {
 }
 
 fn on_host(driver: &Driver, fault: Fault) -> Vec<String> {
-    let (broker, node) = (driver.broker.as_ref(), &driver.config.broker.node);
+    let broker = driver.broker.as_ref();
     let mut obstacles = Vec::new();
     if fault == Fault::Exit && broker.is_some_and(|it| it.sustains_namespace) {
         let text = "the broker's exit would end its PID namespace, and kill the guard; \
@@ -70,13 +65,6 @@ fn on_host(driver: &Driver, fault: Fault) -> Vec<String> {
         obstacles.extend(driver.config.memory_lock.clone().err());
         let errors = driver.disks.iter().filter_map(Disk::write_error);
         obstacles.extend(errors.map(|it| format!("{it}; check the disk and the guard's user")));
-        if node.is_controller() && node.quorum.fetch_timeout > MAX_FETCH_TIMEOUT {
-            obstacles.push(format!(
-                "the other controllers would replace a paused active controller too late; \
-                 lower controller.quorum.fetch.timeout.ms to {}",
-                MAX_FETCH_TIMEOUT.as_millis()
-            ));
-        }
     }
     obstacles
 }

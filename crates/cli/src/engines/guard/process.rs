@@ -29,6 +29,9 @@ const WRAPPERS: [&str; 13] = [
     "tini",
     "tini-static",
 ];
+/// Programs that stop themselves when their child stops, and do not continue with it. They run as
+/// root, so the guard may not resume them.
+const STOPPING_PARENTS: [&str; 3] = ["runuser", "su", "sudo"];
 
 /// A process. Signals go through the pidfd, so they cannot reach a later process with the same id.
 #[derive(Debug)]
@@ -89,6 +92,13 @@ impl Process {
         };
         let parent = |child: &Stat| stat(child.ppid).filter(is_wrapper);
         std::iter::successors(stat(self.pid), parent).any(|it| it.pid == 1)
+    }
+
+    /// The name of the parent, if a pause of this process would leave it stopped.
+    pub(super) fn stopping_parent(&self) -> Option<&'static str> {
+        let own: Stat = read(self.path("stat")).ok()?;
+        let parent: Stat = read(format!("/proc/{}/stat", own.ppid)).ok()?;
+        STOPPING_PARENTS.into_iter().find(|it| *it == parent.comm)
     }
 
     /// The process's descriptors of sockets, by inode.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_guard::Metadata;
+use klamm_guard::{Metadata, Quorum};
 use klamm_metadata::Endpoint;
 use klamm_net::ServerAddress;
 use klamm_server::settings;
@@ -25,6 +25,9 @@ use crate::engines::guard::wait::Wait;
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval after which a failed search or proof is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// With a longer fetch timeout, the guard resumes a paused active controller before the other
+/// voters have replaced it.
+const MAX_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The guard's access to a broker process.
 pub(in crate::engines::guard) struct Setup {
@@ -89,9 +92,23 @@ impl Setup {
         self.abilities.as_ref()?.reset.clone().err()
     }
 
-    pub(in crate::engines::guard) fn pause_error(&self) -> Option<String> {
+    /// Why a pause would fail or do harm. Both the decisions and the coverage follow from this.
+    pub(super) fn pause_error(&self, quorum: &Quorum) -> Option<String> {
         let denied = self.abilities.as_ref()?.pause.as_ref().err();
-        denied.or(self.pauser.as_ref().err()).cloned()
+        let error = denied.or(self.pauser.as_ref().err()).cloned();
+        let node = &self.config.broker.node;
+        let is_active = quorum.leader == Some(node.id);
+        let too_late = (is_active && node.quorum.fetch_timeout > MAX_FETCH_TIMEOUT).then(|| {
+            format!(
+                "the other controllers would replace a paused active controller too late; \
+                 lower controller.quorum.fetch.timeout.ms to {}",
+                MAX_FETCH_TIMEOUT.as_millis()
+            )
+        });
+        error
+            .into_iter()
+            .chain(too_late)
+            .reduce(|first, second| format!("{first}; also, {second}"))
     }
 
     /// Begins, renews or ends a pause.
@@ -245,11 +262,17 @@ fn prove(process: &Process, listener: &Listener) -> Abilities {
         )),
         Ok(()) => Ok(()),
     };
+    let parent = process.stopping_parent().map_or(Ok(()), |name| {
+        Err(format!(
+            "its parent, {name}, would stay stopped and miss the broker's exit; \
+             start the broker with systemd's User= or with setpriv"
+        ))
+    });
     let threads = process.check_threads();
     let threads = threads.map_err(|error| format!("failed to inspect the threads: {error}"));
     Abilities {
         reset,
         drain,
-        pause: signal.and(threads),
+        pause: signal.and(parent).and(threads),
     }
 }

@@ -24,6 +24,7 @@ pub(super) struct Replica {
     last_epoch: i32,
     /// The offset of the last record that a broker's image includes.
     published: Option<Offset>,
+    last_change: Option<Offset>,
     high_watermark: Option<i64>,
     /// When the oldest fetch that does not count yet was sent, and the log end offset that it saw.
     uncommitted: Option<(Duration, i64)>,
@@ -35,12 +36,18 @@ impl Replica {
             loader: Loader::new(image),
             next_offset: end_offset,
             last_epoch: epoch,
+            last_change: Some(Offset(end_offset - 1)),
             ..Self::default()
         }
     }
 
     pub(super) fn image(&self) -> &Image {
         self.loader.image()
+    }
+
+    /// The offset after which the log has only no-op records.
+    pub(super) fn last_change(&self) -> Option<Offset> {
+        self.last_change
     }
 
     /// The offset to fetch, and the epoch of the record before it.
@@ -113,12 +120,15 @@ impl Replica {
             return Err(ReplayError::Gap { expected, found });
         }
         batch.verify_crc()?;
+        // The election of its successor may be the only change that a hung controller misses.
+        let mut has_change = header.attributes.is_control();
         if !header.attributes.is_control() {
             let records = batch.records(DecompressLimit::DEFAULT)?;
             // A snapshot may end within the batch.
             for record in records.iter().skip((expected - found) as usize) {
                 let record = Record::decode(&record?.value_bytes().unwrap_or_default())?;
                 if !matches!(record, Record::NoOp(_)) {
+                    has_change = true;
                     self.shared = None;
                     self.loader.apply(record)?;
                 }
@@ -127,8 +137,53 @@ impl Replica {
                 self.published = Some(header.last_offset());
             }
         }
+        if has_change {
+            self.last_change = Some(header.last_offset());
+        }
         self.next_offset = header.last_offset().0 + 1;
         self.last_epoch = header.partition_leader_epoch.0;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_protocol::Uuid;
+    use klamm_protocol::data::metadata::{NoOpRecord, TopicRecord};
+    use klamm_protocol::records::{BatchBuilder, BatchOptions, ControlType, NewRecord};
+
+    use super::*;
+
+    #[test]
+    fn only_no_op_records_are_no_change() {
+        let no_op = Record::from(NoOpRecord::default());
+        let topic = Record::from(TopicRecord {
+            name: "t".into(),
+            topic_id: Uuid::from_bytes([7; 16]),
+            ..Default::default()
+        });
+        let mut replica = Replica::from_snapshot(Image::new(), 10, 1);
+        for (record, last_change) in [
+            (Some(&no_op), 9),
+            (Some(&topic), 11),
+            (Some(&no_op), 11),
+            (None, 13),
+        ] {
+            let mut batch = BatchBuilder::new(BatchOptions {
+                base_offset: Offset(replica.next_offset),
+                control: record.is_none(),
+                ..Default::default()
+            });
+            let appended = match record {
+                Some(record) => batch.append(&NewRecord {
+                    value: Some(&record.encode(0).unwrap()[..]),
+                    ..Default::default()
+                }),
+                None => batch.append_control(ControlType::LeaderChange, 0, &[]),
+            };
+            appended.unwrap();
+            replica.apply(&batch.finish().unwrap()).unwrap();
+            assert_eq!(replica.last_change(), Some(Offset(last_change)));
+        }
     }
 }
