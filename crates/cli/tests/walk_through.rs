@@ -1,134 +1,104 @@
-//! Runs the commands of the manual's walk-through, and checks their effects.
+//! Runs the commands of the manual's walk-through in a shell, and compares their output with the
+//! page. Only the ports differ.
 
 use std::path::Path;
+use std::process::Stdio;
+use std::{env, fs};
 
 use klamm_testkit::eventually;
 use serde_json::Value;
-use tokio::process::Child;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
 
-use crate::support::{finish, interrupt, start_with_env};
-use crate::up::ready;
+use crate::support::{finish, interrupt};
 
 const PAGE: &str = include_str!("../../../docs/guides/walk-through.md");
 
-/// A user's working directory and exported variables.
-struct Shell<'a> {
-    directory: &'a Path,
-    variables: Vec<String>,
+/// A user's working directory, and the `export` commands so far.
+struct Shell {
+    directory: TempDir,
+    exports: String,
 }
 
-impl Shell<'_> {
+impl Shell {
     fn start(&self, command: &str) -> Child {
-        let arguments = command
-            .strip_prefix("klamm ")
-            .expect("tutorial command should start with `klamm`");
-        start_with_env(arguments, self.directory, &self.variables)
+        let binaries = Path::new(env!("CARGO_BIN_EXE_klamm")).with_file_name("");
+        let path = env::var("PATH").expect("PATH should be set");
+        Command::new("sh")
+            .args(["-c", &format!("{}\nexec 2>&1 {command}", self.exports)])
+            .current_dir(&self.directory)
+            .env_remove("KLAMM_COMMAND_CONFIG")
+            .env("PATH", format!("{}:{path}", binaries.display()))
+            .env("TMPDIR", self.directory.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .expect("failed to start sh")
     }
+}
 
-    /// Runs a command that must succeed, and returns its standard output.
-    async fn run(&self, command: &str) -> String {
-        let finished = finish(self.start(command)).await;
-        assert_eq!(finished.code, Some(0), "{command}\n{finished}");
-        finished.stdout
-    }
+/// The contents of the page's code blocks in `language`.
+fn blocks<'a>(page: &'a str, language: &str) -> impl Iterator<Item = &'a str> {
+    let blocks = page.split("```").skip(1).step_by(2);
+    blocks.filter_map(move |it| it.strip_prefix(language))
+}
 
-    /// Runs a command of the page. Its output must start as the page shows, except for padding.
-    async fn follow(&self, (command, shown): (&str, &str)) -> String {
-        let output = self.run(command).await;
-        let first = output.lines().next().unwrap_or_default();
-        let is_as_shown = first.split_whitespace().eq(shown.split_whitespace());
-        assert!(is_as_shown, "{command}\n{output}");
-        output
-    }
+/// Each command, with the output that the page shows for it.
+fn steps(page: &str) -> Vec<(String, String)> {
+    let text = String::from_iter(blocks(page, "console")).replace("\\\n", "");
+    let steps = text.split("\n$ ").skip(1).map(|step| {
+        let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
+        (command.to_owned(), shown.to_owned())
+    });
+    steps.collect()
+}
 
-    /// Waits until each of the six partitions satisfies `holds`, and returns them.
-    async fn partitions(&self, what: &str, holds: impl Fn(usize, &Value) -> bool) -> Vec<Value> {
-        eventually(what, async || {
-            let report = self.run("klamm leaders --partitions --output json").await;
-            let report: Value =
-                serde_json::from_str(&report).expect("leaders output should be JSON");
-            let partitions = report["partitions"]
-                .as_array()
-                .expect("`partitions` in the leaders output should be a JSON array")
-                .clone();
-            let matching = partitions.iter().enumerate().filter(|(i, p)| holds(*i, p));
-            if matching.count() == 6 {
-                Ok(partitions)
-            } else {
-                Err(report)
-            }
-        })
-        .await
-    }
+/// Whether `output` has the parts of `shown` in order. `...` separates them, and padding is ignored.
+fn is_as_shown(output: &str, shown: &str) -> bool {
+    let unpadded = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let (output, mut parts) = (unpadded(output), shown.split("...").map(unpadded));
+    let rest = parts.try_fold(&*output, |rest, part| Some(rest.split_once(&part)?.1));
+    rest.is_some()
 }
 
 #[tokio::test]
-async fn tutorial_commands_move_leaders_off_a_broker_and_back_as_documented() {
-    let lines = PAGE.lines().zip(PAGE.lines().skip(1));
-    let steps: Vec<_> = lines
-        .filter_map(|(line, next)| Some((line.strip_prefix("$ ")?, next)))
-        .collect();
-    let [
-        (up, _),
-        (export, _),
-        leaders,
-        drain,
-        check,
-        restore,
-        history,
-    ] = steps[..]
-    else {
-        panic!("the tutorial's commands do not match this test: {steps:?}");
-    };
-    let directory = tempfile::tempdir().expect("failed to create a temporary directory");
+async fn commands_work_as_printed() {
     let mut shell = Shell {
-        directory: directory.path(),
-        variables: Vec::new(),
+        directory: tempfile::tempdir().unwrap(),
+        exports: String::new(),
     };
+    let script = blocks(PAGE, "sh").next().unwrap();
+    fs::write(shell.directory.path().join("broker.sh"), script).unwrap();
 
-    // Free ports replace the default ones.
-    let (cluster, started) = ready(shell.start(&format!("{up} --port 0 --output json"))).await;
-    let address = started["brokers"][0]["address"].as_str();
-    let variable = export
-        .strip_prefix("export ")
-        .expect("the tutorial's second command should be a shell `export`");
-    assert!(variable.ends_with("=127.0.0.1:9092"), "{variable}");
-    let variable = variable.replace(
-        "127.0.0.1:9092",
-        address.expect("broker address should be a string"),
-    );
-    shell.variables.push(variable);
+    let cluster = shell.start(&format!("{} --port 0", steps(PAGE)[0].0));
+    let ready: Value = eventually("the ready line", async || {
+        let text = fs::read(shell.directory.path().join("ready.json")).ok()?;
+        serde_json::from_slice::<Value>(&text).ok()
+    })
+    .await;
+    let mut page = PAGE.to_owned();
+    for (port, broker) in (9092..).zip(ready["brokers"].as_array().unwrap()) {
+        let address = broker["address"].as_str().unwrap();
+        page = page.replace(&format!("127.0.0.1:{port}"), address);
+    }
 
-    let is_preferred = |_, p: &Value| p["leader"] == p["replicas"][0];
-    let original = shell.partitions("preferred leaders", is_preferred).await;
-    let summary = shell.follow(leaders).await;
-    assert!(
-        PAGE.contains(
-            summary
-                .lines()
-                .last()
-                .expect("leaders output should end with a summary line")
-        )
-    );
-
-    shell.follow(drain).await;
-    let is_drained = |_, p: &Value| p["leader"] == p["replicas"][0] && p["replicas"][2] == 1;
-    shell.partitions("the drain", is_drained).await;
-    shell.follow(check).await;
-
-    shell.follow(restore).await;
-    let is_restored = |index: usize, p: &Value| {
-        p["leader"] == original[index]["leader"] && p["replicas"] == original[index]["replicas"]
-    };
-    shell.partitions("the restore", is_restored).await;
-
-    let changes = shell.follow(history).await;
-    assert_eq!(changes.matches("created").count(), 2, "{changes}");
-    assert_eq!(
-        changes.matches("preferred election").count(),
-        4,
-        "{changes}"
-    );
+    let mut failures = 0;
+    for (command, shown) in &steps(&page)[1..] {
+        if command.starts_with("export ") {
+            shell.exports += &format!("{command}\n");
+            continue;
+        }
+        let finished = finish(shell.start(command)).await;
+        let code = i32::from(command.ends_with("# exits with 1"));
+        assert_eq!(finished.code, Some(code), "{command}\n{finished}");
+        assert!(
+            is_as_shown(&finished.stdout, shown),
+            "{command}\n{finished}"
+        );
+        failures += code;
+    }
+    assert_eq!(failures, 3, "two checks and the bad roll must fail");
 
     interrupt(&cluster);
     assert_eq!(finish(cluster).await.code, Some(0));
