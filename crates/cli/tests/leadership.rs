@@ -4,6 +4,7 @@
 
 mod check;
 mod degraded;
+mod flags;
 mod pace;
 mod reassignments;
 mod recover;

@@ -55,7 +55,7 @@ pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use merge::{Difference, Snapshots};
 pub use placement::{Assignment, DiskSpace, PlacementObstacle, PlacementOptions, place_replicas};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
-pub use planners::{BalanceOptions, Goal, balance, elect, transfer};
+pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,

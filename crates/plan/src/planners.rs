@@ -93,18 +93,28 @@ pub fn transfer(
     partition: i32,
     leader: BrokerId,
 ) -> Result<Plan, PlanError> {
-    let change = find(cluster, topic, partition)?;
-    if !change.original.contains(&leader) {
-        return Err(PlanError::NotAReplica {
-            broker: leader,
-            replicas: change.original,
-        });
+    transfer_partitions(cluster, topic, [partition], leader)
+}
+
+/// Like [`transfer`], for several partitions of a topic. `leader` must be a replica of each.
+pub fn transfer_partitions(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: impl IntoIterator<Item = i32>,
+    leader: BrokerId,
+) -> Result<Plan, PlanError> {
+    let mut moves = Vec::new();
+    for partition in BTreeSet::from_iter(partitions) {
+        let change = find(cluster, topic, partition)?;
+        if !change.original.contains(&leader) {
+            return Err(PlanError::NotAReplica {
+                broker: leader,
+                replicas: change.original,
+            });
+        }
+        moves.push(change.led_by(leader));
     }
-    Ok(Plan::new(
-        cluster,
-        Operation::Transfer,
-        vec![change.led_by(leader)],
-    ))
+    Ok(Plan::new(cluster, Operation::Transfer, moves))
 }
 
 /// Plans preferred leader elections for partitions given by topic name and index.

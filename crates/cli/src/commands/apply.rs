@@ -1,10 +1,8 @@
 //! `klamm apply`: executes a saved plan.
 
-use std::path::PathBuf;
-
 use clap::Args;
 
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue};
+use crate::engines::leadership::{CommonArgs, Session, Source, StoredPlanArgs, epilogue};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -16,13 +14,13 @@ use crate::ui::output::Output;
 #[derive(Debug, Args)]
 #[command(after_long_help = epilogue("apply balance.json"))]
 pub(crate) struct ApplyArgs {
-    /// The file that was saved with --plan.
-    file: PathBuf,
+    #[command(flatten)]
+    plan: StoredPlanArgs,
 
     #[command(flatten)]
     common: CommonArgs,
 }
 
 pub(crate) fn run(args: &ApplyArgs, out: &Output) -> Result<Exit, Problem> {
-    Session::new(Source::Stored, Some(&args.file), &args.common, out)?.run_stored()
+    Session::new(Source::Stored, args.plan.path(), &args.common, out)?.run_stored()
 }

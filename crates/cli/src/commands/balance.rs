@@ -9,13 +9,15 @@ use klamm_client::{Admin, BrokerId};
 use klamm_plan::{BalanceOptions, Cluster, Goal, Move, Plan, State};
 
 use crate::connect::read_problem;
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue, select};
+use crate::engines::leadership::{
+    CommonArgs, Session, Source, epilogue, select, warn_if_unmatched,
+};
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
-use crate::ui::patterns::TopicArg;
+use crate::ui::patterns::{TopicArg, none_matches};
 
 const DEFAULT_RATE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -29,6 +31,10 @@ pub(crate) struct BalanceArgs {
     /// Consider only topics that match this name or pattern (* and ?); may be repeated.
     #[arg(long, value_name = "PATTERN")]
     topic: Vec<TopicArg>,
+
+    /// Leave out topics that match this name or pattern; may be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    exclude_topic: Vec<TopicArg>,
 
     /// Even out only the brokers' totals, which takes fewer leader changes.
     #[arg(long)]
@@ -92,6 +98,10 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
         options.max_moves = args.max_moves.map(|limit| limit.saturating_sub(spent));
         let mut selected = select(cluster, &args.topic)?;
+        warn_if_unmatched(view, &args.exclude_topic, out);
+        selected
+            .topics
+            .retain(|name, _| none_matches(&args.exclude_topic, name));
         weigh(admin, &mut selected, args, out).await?;
         klamm_plan::balance(&selected, &options).map_err(plan_problem)
     })

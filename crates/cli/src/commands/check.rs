@@ -16,13 +16,14 @@ use klamm_plan::View;
 use report::Report;
 
 use crate::connect::{ConnectionArgs, Target, broker_target, connection_flags, read_problem};
+use crate::engines::leadership::require_matches;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::patterns::TopicArg;
+use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 use crate::ui::unverified::{self, StrictArgs};
 
 /// The pause between the checks of a cluster that is settling.
@@ -53,6 +54,12 @@ pub(crate) struct CheckArgs {
     /// does not work, or if the controller quorum would have no majority.
     #[arg(long, value_name = "NODE", num_args = 1.., value_delimiter = ',', value_parser = node_id)]
     stop: Vec<BrokerId>,
+
+    /// Check only topics that match this name or pattern (* and ?); may be repeated.
+    ///
+    /// Brokers and controllers are still checked. Not with --stop, because a stop affects all topics.
+    #[arg(long, value_name = "PATTERN", conflicts_with = "stop")]
+    topic: Vec<TopicArg>,
 
     /// Ignore topics that match this name or pattern (* and ?); may be repeated.
     #[arg(long, value_name = "PATTERN")]
@@ -155,12 +162,16 @@ async fn assess(
     // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
     let stop: BTreeSet<_> = args.stop.iter().copied().collect();
     view.require_nodes(&stop).map_err(plan_problem)?;
+    require_matches(&view, &args.topic)?;
     let names: BTreeSet<_> = view.topic_names().cloned().collect();
     let is_unmatched = |pattern: &&TopicArg| !names.iter().any(|name| pattern.matches(name));
     let unmatched = args.exclude_topic.iter().filter(is_unmatched);
     let warnings = unmatched.map(|pattern| format!("--exclude-topic {pattern} matches no topic"));
-    let unfiltered = (!args.exclude_topic.is_empty()).then(|| view.clone());
-    view.retain_topics(|name| !args.exclude_topic.iter().any(|topic| topic.matches(name)));
+    let unfiltered =
+        (!args.topic.is_empty() || !args.exclude_topic.is_empty()).then(|| view.clone());
+    view.retain_topics(|name| {
+        any_matches(&args.topic, name) && none_matches(&args.exclude_topic, name)
+    });
     let assessment = if stop.is_empty() {
         compare_followers(admin, &mut view).await;
         view.check_health()

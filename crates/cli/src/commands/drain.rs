@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
-use klamm_client::{Admin, BrokerId, DescribeClusterOptions};
-use klamm_plan::{Cluster, Plan, PlanError, drain_selected, drained_brokers};
+use klamm_client::BrokerId;
+use klamm_plan::{Cluster, Plan, drain_selected, drained_brokers};
 
-use crate::connect::read_problem;
-use crate::engines::leadership::{CommonArgs, Planned, Scope, Session, Source, epilogue};
+use crate::engines::leadership::{
+    CommonArgs, Planned, Scope, Session, Source, brokers_in_rack, epilogue,
+};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
@@ -63,8 +64,10 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
     }
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |admin, view, stored| {
-        let mut brokers = brokers_in_racks(admin, &args.rack).await?;
-        brokers.extend(&args.brokers);
+        let mut brokers = BTreeSet::from_iter(args.brokers.iter().copied());
+        for rack in &args.rack {
+            brokers.extend(brokers_in_rack(admin, rack, []).await?);
+        }
         let avoided = args.exclude_broker.iter().copied().collect();
         let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
         if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
@@ -95,27 +98,4 @@ fn warn_about_refills(cluster: &Cluster, plan: &Plan, stored: Option<&Plan>, out
             ));
         }
     }
-}
-
-/// Returns the IDs of the brokers in `racks`, and fails if a rack has none. Fenced brokers are
-/// included, so that a rack has the same members after one of them fails.
-async fn brokers_in_racks(admin: &Admin, racks: &[String]) -> Result<BTreeSet<BrokerId>, Problem> {
-    let mut members = BTreeSet::new();
-    for rack in racks {
-        let options = DescribeClusterOptions {
-            include_fenced: true,
-            ..Default::default()
-        };
-        let mut brokers = admin
-            .describe_cluster(options)
-            .await
-            .map_err(|error| read_problem(error.into()))?
-            .brokers;
-        brokers.retain(|broker| broker.rack.as_deref() == Some(rack));
-        if brokers.is_empty() {
-            return Err(plan_problem(PlanError::UnknownRack(rack.clone())));
-        }
-        members.extend(brokers.iter().map(|broker| broker.id));
-    }
-    Ok(members)
 }

@@ -1,10 +1,8 @@
 //! `klamm restore`: reverts a saved plan.
 
-use std::path::PathBuf;
-
 use clap::Args;
 
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue};
+use crate::engines::leadership::{CommonArgs, Session, Source, StoredPlanArgs, epilogue};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -17,13 +15,13 @@ use crate::ui::output::Output;
 #[derive(Debug, Args)]
 #[command(after_long_help = epilogue("restore drain-1.json"))]
 pub(crate) struct RestoreArgs {
-    /// The file that was saved with --plan.
-    file: PathBuf,
+    #[command(flatten)]
+    plan: StoredPlanArgs,
 
     #[command(flatten)]
     common: CommonArgs,
 }
 
 pub(crate) fn run(args: &RestoreArgs, out: &Output) -> Result<Exit, Problem> {
-    Session::new(Source::Reversed, Some(&args.file), &args.common, out)?.run_stored()
+    Session::new(Source::Reversed, args.plan.path(), &args.common, out)?.run_stored()
 }

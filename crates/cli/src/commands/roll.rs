@@ -50,6 +50,8 @@ async fn roll(
     let interrupted = |by| Problem::interrupted(by, UNCHANGED);
     let admin = interrupt.race(target.connect()).await;
     let admin = admin.map_err(interrupted)??;
+    let resolved = args.resolve_racks(&admin, file.as_ref());
+    let args = &interrupt.race(resolved).await.map_err(interrupted)??;
     let mut advisor = Advisor {
         args,
         admin: &admin,

@@ -1,15 +1,18 @@
-//! `klamm transfer`: moves the leadership of one partition.
+//! `klamm transfer`: moves the leadership of partitions to a chosen replica.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use klamm_client::BrokerId;
+use klamm_plan::{Cluster, Plan, PlanError, transfer_partitions};
 
-use crate::engines::leadership::{CommonArgs, Session, Source, epilogue};
+use crate::engines::leadership::{CommonArgs, Session, Source, epilogue, no_topic_matches};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
-use crate::ui::number::{self, node_id};
+use crate::ui::number::node_id;
 use crate::ui::output::Output;
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::TopicArg;
 
 /// Make an in-sync replica the leader of a partition.
 ///
@@ -21,9 +24,9 @@ pub(crate) struct TransferArgs {
     #[arg(long)]
     topic: String,
 
-    /// The partition index.
-    #[arg(long, value_parser = number::between(0, i32::MAX))]
-    partition: i32,
+    /// The partitions: 3, 0,2,5-7 or all.
+    #[arg(long)]
+    partition: PartitionSet,
 
     /// Id of the new leader.
     #[arg(long, value_name = "BROKER", value_parser = node_id)]
@@ -39,8 +42,25 @@ pub(crate) struct TransferArgs {
 
 pub(crate) fn run(args: &TransferArgs, out: &Output) -> Result<Exit, Problem> {
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
-    session.run(async |_, view, _| {
-        klamm_plan::transfer(&view.cluster, &args.topic, args.partition, args.to)
-            .map_err(plan_problem)
+    session.run(async |_, view, _| plan(args, &view.cluster))
+}
+
+fn plan(args: &TransferArgs, cluster: &Cluster) -> Result<Plan, Problem> {
+    let (topic, to) = (&*args.topic, args.to);
+    let indexes = match (&args.partition, cluster.topics.get(topic)) {
+        (PartitionSet::Numbers(numbers), _) => numbers.clone(),
+        (PartitionSet::All, Some(it)) => it.partitions.iter().map(|it| it.index).collect(),
+        (PartitionSet::All, None) => return Err(no_topic_matches(&TopicArg::Name(topic.into()))),
+    };
+    transfer_partitions(cluster, topic, indexes.iter().copied(), to).map_err(|error| {
+        let mut partitions = indexes
+            .iter()
+            .filter_map(|it| cluster.partition(topic, *it));
+        match (&error, partitions.find(|it| !it.replicas.contains(&to))) {
+            (PlanError::NotAReplica { .. }, Some(it)) if indexes.len() > 1 => {
+                plan_problem(error).next(format!("remove {} from --partition", it.index))
+            }
+            _ => plan_problem(error),
+        }
     })
 }

@@ -12,10 +12,10 @@ use klamm_client::leadership::LeadershipError;
 use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
-pub(crate) use args::{CommonArgs, ExecutionArgs, epilogue};
+pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{PaceArgs, not_serving_advice, note_backoff, warn_about_lag};
-pub(crate) use scope::{Scope, warn_if_unmatched};
+pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 
 use crate::ui::errors::Problem;

@@ -115,6 +115,11 @@ pub(crate) fn any_matches(topics: &[TopicArg], topic: &str) -> bool {
     topics.is_empty() || topics.iter().any(|arg| arg.matches(topic))
 }
 
+/// Whether no `--exclude-topic` argument matches `topic`.
+pub(crate) fn none_matches(excluded: &[TopicArg], topic: &str) -> bool {
+    !excluded.iter().any(|arg| arg.matches(topic))
+}
+
 /// Whether all of `text` matches the glob `pattern`. Backtracks only to the last `*`, so the time
 /// is at most proportional to the product of their lengths.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {

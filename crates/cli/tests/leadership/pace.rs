@@ -142,6 +142,16 @@ async fn ctrl_c_ends_a_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn batch_size_limits_a_round() {
+    // With this backoff, the rest after the first round outlasts the test.
+    let f = Fixture::with(MANY, &[("replica.fetch.backoff.ms", "3600000")]).await;
+    let _drain = start(&f.line("drain 1 --plan @p --pace --batch-size 6"));
+    f.wait(|cluster| cluster.leader_counts()[&BrokerId(1)] < 60)
+        .await;
+    assert_eq!(f.counts().await, [54, 3, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn strict_needs_no_other_flag() {
     let f = Fixture::displaced().await;
     f.run(&format!("{ELECT} --strict")).await;
@@ -152,11 +162,11 @@ async fn strict_needs_no_other_flag() {
 async fn conflicting_flags_are_explained() {
     let unclean = ELECT.replace("preferred", "unclean");
     for (command, flags, cause) in [
-        (ELECT, "--batch-size 5 --bootstrap-server", "fixed waves"),
+        (ELECT, "--no-pace --bootstrap-server", "--no-pace"),
         (
             "balance",
-            "--batch-size 5 --bootstrap-server",
-            "fixed waves",
+            "--batch-size 5 --pause 1s --bootstrap-server",
+            "--pause",
         ),
         (&unclean, "--bootstrap-server", "prolong their outage"),
         (

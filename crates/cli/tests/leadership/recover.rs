@@ -224,6 +224,7 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
         ("--yes --to 7", 1, "unknown node 7"),
         ("--yes --to 1", 1, "broker 1 has no online replica"),
         ("--yes --remove-replica 2", 1, "broker 2 is live"),
+        ("--yes --remove-replica 7,2", 1, "broker 2 is live"),
         ("--dry-run --remove-replica 7", 0, "has no effect"),
     ] {
         f.expect(&format!("{RECOVER} {flags}"), status, text).await;

@@ -63,7 +63,7 @@ struct BrokerRow {
 }
 
 impl Report {
-    /// `unfiltered` also has the topics that `--exclude-topic` has removed from `view`.
+    /// `unfiltered` also has the topics that the flags have removed from `view`.
     pub(super) fn new(
         view: &View,
         unfiltered: &View,

@@ -67,6 +67,10 @@ pub(crate) struct ElectArgs {
     #[arg(long, value_name = "FILE", help_heading = "Partitions")]
     pub(crate) path_to_json_file: Option<PathBuf>,
 
+    /// Leave out topics that match this name or pattern. May be repeated.
+    #[arg(long, value_name = "PATTERN", help_heading = "Partitions")]
+    pub(crate) exclude_topic: Vec<TopicArg>,
+
     /// Save the plan of a preferred election here, for 'klamm apply'.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,

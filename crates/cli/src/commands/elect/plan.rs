@@ -4,6 +4,8 @@ use klamm_plan::{Cluster, Partition};
 use super::args::ElectionType;
 use super::request::{Request, Scope, Selection};
 use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+use crate::ui::patterns::none_matches;
 
 /// The partitions that need an election of this type.
 fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<TopicPartition> {
@@ -23,11 +25,23 @@ pub(crate) fn resolve(
     request: &Request,
     cluster: Option<&Cluster>,
 ) -> Result<Vec<TopicPartition>, Problem> {
-    match (&request.scope, cluster) {
-        (Scope::Listed(partitions), _) => Ok(partitions.clone()),
-        (Scope::Selected(selection), Some(cluster)) => selected(selection, cluster),
-        (Scope::All, Some(cluster)) => Ok(candidates(request.election, cluster)),
-        _ => Ok(Vec::new()),
+    let mut partitions = match (&request.scope, cluster) {
+        (Scope::Listed(partitions), _) => partitions.clone(),
+        (Scope::Selected(selection), Some(cluster)) => selected(selection, cluster)?,
+        (Scope::All, Some(cluster)) => candidates(request.election, cluster),
+        _ => Vec::new(),
+    };
+    partitions.retain(|it| none_matches(&request.excluded, &it.topic));
+    Ok(partitions)
+}
+
+/// Warns of each `--exclude-topic` argument that matches none of the `selected` topics.
+pub(crate) fn warn_if_unmatched(request: &Request, selected: &Cluster, out: &Output) {
+    for arg in &request.excluded {
+        let mut names = selected.topics.keys().chain(selected.topic_errors.keys());
+        if !names.any(|name| arg.matches(name)) {
+            out.warn(&format!("--exclude-topic {arg} matches no selected topic"));
+        }
     }
 }
 

@@ -231,7 +231,9 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
     } = report.counts();
     let election = report.election.name();
     let mut text = if report.rows.is_empty() {
-        let reason = if report.visible_only {
+        let reason = if report.has_exclusions {
+            "no selected partition needs one"
+        } else if report.visible_only {
             "no visible partition needs one"
         } else if report.is_all {
             "no partition needs one"

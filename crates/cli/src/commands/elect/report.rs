@@ -22,6 +22,8 @@ pub(crate) struct Report {
     pub(crate) is_all: bool,
     /// Whether a cluster-wide election was limited to the topics that the user may describe.
     pub(crate) visible_only: bool,
+    /// Whether `--exclude-topic` was given.
+    pub(crate) has_exclusions: bool,
     /// Whether the election was paced or strict.
     pub(crate) checks_leaders: bool,
     pub(crate) rows: Vec<Row>,
@@ -143,6 +145,7 @@ pub(crate) fn report(
         interrupted,
         is_all: request.scope == Scope::All,
         visible_only: request.scope == Scope::All && !request.uses_null_list(),
+        has_exclusions: !request.excluded.is_empty(),
         checks_leaders: request.checks_leaders(),
         rows: results.into_iter().map(row).collect(),
         brokers: before

@@ -17,6 +17,7 @@ use super::args::{ElectArgs, ElectionType};
 pub(crate) struct Request {
     pub(crate) election: ElectionType,
     pub(crate) scope: Scope,
+    pub(crate) excluded: Vec<TopicArg>,
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
@@ -55,10 +56,11 @@ impl Request {
         let request = Self {
             election: args.election_type,
             scope,
+            excluded: args.exclude_topic.clone(),
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
-            pace: args.pace.validate(&args.execution)?.pace,
+            pace: args.pace.pace,
             stop_if_degraded: args.stop_if_degraded,
             strict: args.strict,
             wait: args.execution.wait,
@@ -85,7 +87,10 @@ impl Request {
 
     /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
     pub(crate) fn uses_null_list(&self) -> bool {
-        self.scope == Scope::All && self.batch_size.is_none() && !self.checks_leaders()
+        self.scope == Scope::All
+            && self.excluded.is_empty()
+            && self.batch_size.is_none()
+            && !self.checks_leaders()
     }
 
     /// Whether only the brokers that may lead are elected.
@@ -103,6 +108,7 @@ impl Request {
             _ if self.stop_if_degraded => ("--stop-if-degraded", broker.to_owned()),
             _ if self.strict => ("--strict", broker.to_owned()),
             _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),
+            _ if !self.excluded.is_empty() => ("--exclude-topic", broker.to_owned()),
             Scope::Selected(_) => (
                 "a topic pattern, or --topic without partition numbers,",
                 format!("{broker}, or name topics and partitions"),

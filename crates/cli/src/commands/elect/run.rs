@@ -23,7 +23,7 @@ use super::advice::election_problem;
 use super::args::{ElectArgs, ElectionType};
 use super::better_replicas;
 use super::file;
-use super::plan::{count_lagging, resolve};
+use super::plan::{count_lagging, resolve, warn_if_unmatched};
 use super::render;
 use super::report::{Report, dry_run, report};
 use super::request::{Request, Scope};
@@ -126,6 +126,9 @@ async fn elect(
         Some(interrupt.race(observed).await.map_err(interrupted)??)
     };
     let planned = resolve(request, before.as_ref())?;
+    if let Some(before) = &before {
+        warn_if_unmatched(request, before, out);
+    }
     if let Some(path) = &request.plan_file {
         interrupt
             .race(save_plan(&admin, &planned, path))
@@ -240,6 +243,7 @@ async fn show_dry_run(
     }
     let waves = request
         .batch_size
+        .filter(|_| !request.pace)
         .map(|size| planned.len().div_ceil(size.get()));
     if let Some(waves @ 2..) = waves {
         out.talk(&format!("It would take {waves} waves."));
@@ -376,6 +380,8 @@ fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
     }
     if report.visible_only && report.checks_leaders {
         out.talk("A paced or strict election covers only the topics that this user may describe.");
+    } else if report.visible_only && report.has_exclusions {
+        out.talk("With --exclude-topic, only the topics that this user may describe are covered.");
     } else if report.visible_only {
         out.talk("Waves and dry runs cover only the topics that this user may describe.");
     }

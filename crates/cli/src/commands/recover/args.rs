@@ -55,7 +55,7 @@ pub(crate) struct RecoverArgs {
     ///
     /// This lowers the replication factor. It is needed only if the broker has been unregistered,
     /// because Kafka then rejects every list that contains it. May be repeated.
-    #[arg(long, value_name = "BROKER", value_parser = node_id)]
+    #[arg(long, value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
     pub(super) remove_replica: Vec<BrokerId>,
 
     /// Keep the original replica orders in this file until they are restored.

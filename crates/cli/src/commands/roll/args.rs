@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use klamm_client::BrokerId;
-use klamm_client::leadership::RollOptions;
+use klamm_client::leadership::{RollFile, RollOptions};
+use klamm_client::{Admin, BrokerId};
 
 use crate::connect::ConnectionArgs;
+use crate::engines::leadership::brokers_in_rack;
 use crate::ui::duration::{self, Shown};
+use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
 use crate::ui::number::{between, node_id};
 use crate::ui::output::Format;
@@ -23,7 +25,7 @@ use crate::ui::unverified::StrictArgs;
 /// Each step waits until its nodes can stop, and runs the restart command. Once the new process is
 /// in sync and its listeners work, klamm returns its leadership, and waits until the cluster is
 /// stable. The roll stops if a node that it has restarted fails. The active controller goes last.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     after_long_help = "\
@@ -43,6 +45,10 @@ pub(crate) struct RollArgs {
     /// Ids of the nodes to restart. The default is all brokers.
     #[arg(value_name = "NODE", value_delimiter = ',', value_parser = node_id)]
     pub(super) nodes: Vec<BrokerId>,
+
+    /// Restart the brokers in this rack; may be repeated.
+    #[arg(long)]
+    rack: Vec<String>,
 
     /// Shell command that restarts one node; required unless this is a dry run.
     ///
@@ -129,6 +135,25 @@ pub(crate) struct RollArgs {
 }
 
 impl RollArgs {
+    /// Replaces the racks with their brokers. Kafka before 4.0 does not report the rack of a broker
+    /// that is down, so the members in the plan `file` count too.
+    pub(super) async fn resolve_racks(
+        &self,
+        admin: &Admin,
+        file: Option<&RollFile>,
+    ) -> Result<Self, Problem> {
+        let mut resolved = self.clone();
+        let stored = file
+            .and_then(RollFile::plan)
+            .map_or(&[][..], |it| &it.nodes);
+        for rack in std::mem::take(&mut resolved.rack) {
+            let known = stored.iter().filter(|it| it.rack.as_ref() == Some(&rack));
+            let members = brokers_in_rack(admin, &rack, known.map(|it| it.id)).await?;
+            resolved.nodes.extend(members);
+        }
+        Ok(resolved)
+    }
+
     pub(super) fn options(&self) -> RollOptions {
         let mut options = RollOptions::default();
         options.nodes.extend(&self.nodes);

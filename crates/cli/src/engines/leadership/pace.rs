@@ -6,8 +6,6 @@ use clap::Args;
 use klamm_client::BrokerId;
 use klamm_client::leadership::Pacing;
 
-use super::ExecutionArgs;
-use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 
 /// The number of leader changes from which an unpaced election is likely to stall applications.
@@ -18,29 +16,24 @@ pub(crate) struct PaceArgs {
     /// Move leaders gradually, so that applications stall less.
     ///
     /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one leadership at a
-    /// time, at about 10 per second. Otherwise leaders move in a few large rounds. Partitions
-    /// without a working leader do not wait. --wait and --timeout do not limit the total time.
+    /// time, at about 10 per second. Otherwise leaders move in a few large rounds, which
+    /// --batch-size limits. Partitions without a working leader do not wait.
+    /// --wait and --timeout do not limit the total time.
     ///
     /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
     /// finds that all followers do. The command stops if a new leader fails.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
+
+    /// Move leaders without pacing. This is the default.
+    #[arg(long, conflicts_with = "pace", help_heading = "Execution")]
+    no_pace: bool,
 }
 
 impl PaceArgs {
-    /// Rejects `--pace` together with fixed waves.
-    pub(crate) fn validate(self, execution: &ExecutionArgs) -> Result<Self, Problem> {
-        if self.pace && execution.batch_size.is_some() {
-            return Err(Problem::misuse("--pace cannot be used with --batch-size")
-                .because("--pace waits for each new leader instead of electing fixed waves")
-                .next("remove --batch-size"));
-        }
-        Ok(self)
-    }
-
     /// Suggests `--pace` on a terminal, for a forecast that replaces this many working `leaders`.
     pub(crate) fn suggest(self, leaders: usize, out: &Output) {
-        if !self.pace && leaders >= MANY_LEADERS && out.talks_to_terminal() {
+        if !self.pace && !self.no_pace && leaders >= MANY_LEADERS && out.talks_to_terminal() {
             out.talk(&format!(
                 "Moving {leaders} leaders can stall applications for seconds. Use --pace to move \
                  them gradually."

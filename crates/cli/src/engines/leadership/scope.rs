@@ -1,14 +1,16 @@
-//! The partitions that a drain selects.
+//! The partitions and brokers that a command's flags select.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use klamm_plan::{BrokerId, PartitionId, View};
+use klamm_client::{Admin, DescribeClusterOptions};
+use klamm_plan::{BrokerId, PartitionId, PlanError, View};
 
 use super::no_topic_matches;
-use crate::ui::errors::Problem;
+use crate::connect::read_problem;
+use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::output::Output;
-use crate::ui::patterns::{TopicArg, any_matches};
+use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 
 /// The partitions that a drain selects, including hidden ones and those created later.
 pub(crate) struct Scope {
@@ -33,9 +35,7 @@ impl Scope {
         excluded: &[TopicArg],
         out: &Output,
     ) -> Result<Self, Problem> {
-        if let Some(arg) = topics.iter().find(|arg| is_unmatched(view, arg)) {
-            return Err(no_topic_matches(arg));
-        }
+        require_matches(view, topics)?;
         warn_if_unmatched(view, excluded, out);
         Ok(Self {
             topics: topics.to_vec(),
@@ -101,9 +101,36 @@ impl Scope {
     pub(crate) fn contains(&self, topic: &str, index: i32) -> bool {
         let is_in = |dirs: &LogDirs| dirs.partitions.contains(&(topic.into(), index));
         any_matches(&self.topics, topic)
-            && !self.excluded.iter().any(|arg| arg.matches(topic))
+            && none_matches(&self.excluded, topic)
             && self.log_dirs.as_ref().is_none_or(is_in)
     }
+}
+
+/// Returns the brokers in `rack`, including those that are already `known`, and fails if it has
+/// none. Fenced brokers count, so that a rack has the same members after one of them fails.
+pub(crate) async fn brokers_in_rack(
+    admin: &Admin,
+    rack: &str,
+    known: impl IntoIterator<Item = BrokerId>,
+) -> Result<BTreeSet<BrokerId>, Problem> {
+    let options = DescribeClusterOptions {
+        include_fenced: true,
+        ..Default::default()
+    };
+    let cluster = admin.describe_cluster(options).await;
+    let brokers = cluster.map_err(|error| read_problem(error.into()))?.brokers;
+    let listed = brokers.iter().filter(|it| it.rack.as_deref() == Some(rack));
+    let members = BTreeSet::from_iter(listed.map(|it| it.id).chain(known));
+    if members.is_empty() {
+        return Err(plan_problem(PlanError::UnknownRack(rack.to_owned())));
+    }
+    Ok(members)
+}
+
+/// Fails if a `--topic` argument matches no topic.
+pub(crate) fn require_matches(view: &View, topics: &[TopicArg]) -> Result<(), Problem> {
+    let unmatched = topics.iter().find(|arg| is_unmatched(view, arg));
+    unmatched.map_or(Ok(()), |arg| Err(no_topic_matches(arg)))
 }
 
 /// Warns of each `--exclude-topic` argument that matches no topic.

@@ -73,7 +73,7 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Problem> {
         Ok(Self {
             source,
-            pace: args.pace.validate(&args.execution)?,
+            pace: args.pace,
             target: broker_target(&args.connection, out)?,
             journal: path.map(Journal::open).transpose()?,
             args: &args.execution,

@@ -41,6 +41,7 @@ fn report(rows: Vec<Row>) -> Report {
         interrupted: false,
         is_all: false,
         visible_only: false,
+        has_exclusions: false,
         checks_leaders: false,
         rows,
         brokers: Some(vec![row(1, 10, 12), row(2, 4, 2), row(3, 0, 0)]),
