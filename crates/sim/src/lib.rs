@@ -44,6 +44,20 @@
 //!
 //! [`run_groups`] drives the production group coordinator through failovers that lose uncommitted
 //! records, and checks committed offsets, partition ownership and convergence.
+//!
+//! # Seeds and allowed races
+//!
+//! `cargo test` runs seeds 0 to 249, and `bash .ci/full tests` 10,000 others.
+//!
+//! The checks allow two races that follow from Kafka's protocol. A delayed heartbeat can unfence a
+//! broker that has stopped, which then leads its offline partitions until it is fenced again. A
+//! leader that has not yet applied an increase of `min.insync.replicas` can commit records that the
+//! ELR lacks, and a later election from the ELR loses them. The checker forgives only those
+//! records, and counts the milestone `IncompleteElrElected`.
+//!
+//! A test that pins a seed asserts that the run reaches its `Milestone`. If a change to the random
+//! draws breaks such a test, run `--seeds` on a wide range, which prints the first seed that
+//! reaches each milestone.
 
 mod broker;
 mod checker;

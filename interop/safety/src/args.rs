@@ -1,4 +1,19 @@
 //! The command line.
+//!
+//! A seed determines a plan: the configuration, the workload and the faults. Process scheduling
+//! still varies. A failed run keeps its directory, with the violations in `report.txt` and every
+//! node's logs and data.
+//!
+//! - `--scenario NAME`: Selects the scenario; the default is `faults`.
+//! - `--seeds N`, `--first-seed N`: Runs N plans, and exits with 1 if any fails.
+//! - `--jobs N`: Runs N plans concurrently.
+//! - `--seed N`, `--times N`: Runs or repeats one plan, and prints each step.
+//! - `--cases N`: The number of schedules, states or histories in a plan; the default is 10.
+//! - `--nodes NAME`: `klamm` or `apache`; for `recover` also `zookeeper`, which is Apache Kafka
+//!   3.6.2.
+//! - `--faults LIST`: `compare` runs this schedule instead of seeded ones. Give the option once for
+//!   each schedule.
+//! - `--tool PATH`: `stop` and `recover` test this binary's commands. The nodes still run `KLAMM`.
 
 use crate::compare::Schedule;
 use crate::toolkit::{Implementation, Options};
@@ -28,7 +43,7 @@ pub(crate) enum Scenario {
 }
 
 impl Args {
-    /// Parses the options that docs/development/fault-injection.md lists.
+    /// Parses the options that the module docs list.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
         let mut scenario = Scenario::Faults;
@@ -64,7 +79,7 @@ impl Args {
                 ("--jobs", _) => jobs = number?,
                 _ => {
                     return Err(format!(
-                        "unknown option {flag}; see docs/development/fault-injection.md"
+                        "unknown option {flag}; see the list in interop/safety/src/args.rs"
                     ));
                 }
             }

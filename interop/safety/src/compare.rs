@@ -3,6 +3,29 @@
 //! Two clusters with default timeouts run side by side, so that the machine's load affects both.
 //! Timing still differs between them, so a schedule in which klamm does worse is repeated, and the
 //! majority of three runs decides. Timing never excuses a lost `acks=all` record.
+//!
+//! A schedule has one fault, three of a kind, or faults of two nodes. A broker is killed, stopped,
+//! paused or cut off from the controller, its disk stalls, or the controller restarts. A fault
+//! lasts 3 to 6 s or 12 to 17 s.
+//!
+//! klamm is *worse* if a producer loses more records, has more failed sends, or is unwritable for
+//! over 2 s longer.
+//!
+//! Two differences are reported, but do not fail: the cost of the second or third trade that the
+//! controller's log shows, and lost `acks=1` records when faults overlap or begin within one
+//! session. docs/reference/failure-detection.md lists the trades.
+//!
+//! `--seed N --cases 1` runs schedule N alone, and lists its lost records.
+//!
+//! `--faults kill:1:0-14000,stop:2:500-12000` gives each fault's kind, node and period in
+//! milliseconds. The kinds for brokers 1 to 3 are `kill`, `stop`, `pause`, `cut` and `diskstall`;
+//! node 101 has only `controllerrestart`. At the end of a `stop`, the broker is killed if it still
+//! runs, and restarted. A node's fault must not overlap a kill, or another fault of its kind.
+//!
+//! `bash .ci/full compare` runs 30 schedules on klamm's brokers and 5 on Apache Kafka's, and prints
+//! each side's sums over their first runs. A graceful stop, or a pause beyond the session timeout,
+//! loses a varying number of `acks=1` records under either controller. Repeat such a schedule with
+//! `--times` before you treat a difference as noise.
 
 mod cluster;
 mod producers;

@@ -2,6 +2,10 @@
 //!
 //! `KLAMM_FULL=1` selects the long forms. `KLAMM_BUSY_THREADS` sets the number of threads that
 //! saturate the CPU; the default is two per core.
+//!
+//! No broker may be fenced during saturated CPU, replication throttles, rejected credentials, slow
+//! or jointly stalled disks, slow log creation, a 4 s pause, proxy outages, or controller pauses
+//! and restarts. `bash .ci/full detection` takes about 25 minutes.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 

@@ -1,5 +1,18 @@
-//! Three klamm controllers and three Apache Kafka brokers under load and random faults, followed by
-//! a rollback to Apache Kafka's controllers. docs/development/fault-injection.md has the method.
+//! The soak test: random faults under load, followed by a rollback to Apache Kafka's controllers.
+//!
+//! Three klamm controllers and three Apache Kafka brokers run with mutual TLS, each in its own
+//! network namespace, on links with 5 ms of delay and 0.5% loss. Each round kills, stops, freezes
+//! or partitions a broker, a controller or both, or hangs a disk. Finally, Apache Kafka replaces
+//! the controllers one at a time. The test needs root.
+//!
+//! ```text
+//! $ bash .ci/full install soak                                # 60 minutes of faults
+//! $ KLAMM_SOAK_MINUTES=3 KLAMM_SEED=17 bash .ci/full soak
+//! ```
+//!
+//! No acknowledged `acks=all` record or metadata change may be lost, and the cluster must recover
+//! after each round. Each controller must stay within 64 MiB of memory, 128 file descriptors and
+//! 512 KiB of disk.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 #![allow(clippy::print_stdout, reason = "the test reports its steps")]

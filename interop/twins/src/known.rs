@@ -19,7 +19,7 @@ pub(crate) struct KnownDifference {
     pub(crate) topic: Option<String>,
 }
 
-/// The known differences that histories reach. docs/development/differential-tests.md explains
+/// The known differences that histories reach. The crate's README.md explains
 /// each.
 pub(crate) const ROWS: [&str; 10] = [
     FENCED_STOPS,
@@ -188,10 +188,8 @@ mod tests {
 
     #[test]
     fn documentation_lists_the_known_differences() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../../docs/development/differential-tests.md");
-        let text = std::fs::read_to_string(path)
-            .expect("docs/development/differential-tests.md should be readable");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
+        let text = std::fs::read_to_string(path).expect("README.md should be readable");
         let table = text.lines().skip_while(|line| *line != "| --- | --- |");
         let rows = table.skip(1).take_while(|line| line.starts_with('|'));
         let rows: Vec<&str> = rows.filter_map(|line| line.split(" | ").next()).collect();

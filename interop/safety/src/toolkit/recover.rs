@@ -1,5 +1,9 @@
-//! The recover scenario: `klamm recover` must elect the replica whose segment files have the best
-//! log. Each history is written twice, and the twin gets a plain unclean election.
+//! The recover scenario, which tests the choice of `klamm recover`.
+//!
+//! Each history is a partition whose replicas fail in turn while it is written, so that their logs
+//! diverge. Logs are plain, compacted, transactional or emptied. `klamm recover` must elect the
+//! replica whose segment files have the highest last epoch and end offset, keep the replica order,
+//! and leave the partition writable. A twin partition gets Kafka's plain unclean election.
 
 mod log;
 mod outages;

@@ -1,5 +1,13 @@
-//! The stop scenario: `klamm check --stop` is asked about a degraded cluster, and then the node is
-//! really stopped. `klamm drain` runs too. In other states, the advice of `klamm check` is followed.
+//! The stop scenario, which tests the verdicts and the advice of `klamm check`.
+//!
+//! Three controllers and four brokers pass through degraded states. The scenario runs `klamm check
+//! --stop` for a node, **stops that node whatever the answer**, and then writes to every partition
+//! with `acks=all`. An approval must not be followed by an outage, and after `klamm drain` exits
+//! with 0, the broker must lead no selected partition. In a third of the states, the scenario
+//! follows the next steps that `klamm check` prints instead. They must not make a working partition
+//! unwritable, or lose an `acks=all` record.
+//!
+//! `bash .ci/full toolkit` runs 300 states on klamm's nodes and 20 on Apache Kafka's.
 
 mod advice;
 mod plan;
