@@ -11,7 +11,9 @@ use std::time::Duration;
 use klamm_client::leadership::LeadershipError;
 use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
 use klamm_config::Properties;
+use klamm_net::{Cause, FrameError, OtherProtocol};
 use klamm_protocol::ApiKey;
+use klamm_security::SecurityError;
 
 pub(crate) use args::ConnectionArgs;
 
@@ -22,6 +24,10 @@ use crate::ui::properties;
 
 const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
 pub(crate) const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
+
+/// The library names the properties to set, but cannot know how this program is configured.
+pub(crate) const SECURITY_ADVICE: &str =
+    "pass a client properties file with this listener's security settings to --command-config";
 
 /// The default call timeout, as in `kafka-leader-election.sh`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -144,14 +150,9 @@ impl Target {
 /// Converts a client error into a user-facing error with the headline `what`. Adds a next step for
 /// secured listeners, timeouts and unsupported APIs.
 pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
-    let cause = error.to_string();
-    // The library names the missing property, but cannot know how this program is configured.
-    let needs_security = cause.contains("set security.protocol");
-    let problem = Problem::failure(what).because(cause);
+    let problem = Problem::failure(what).because(error.to_string());
     match error {
-        _ if needs_security => {
-            problem.next("pass a client properties file with these settings to --command-config")
-        }
+        _ if has_cause(error, is_security_mismatch) => problem.next(SECURITY_ADVICE),
         // Brokers forward this request, so they do not respond while no controller is active.
         ClientError::GaveUp {
             api: ApiKey::LIST_PARTITION_REASSIGNMENTS,
@@ -168,6 +169,27 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
             problem.next("connect to a Kafka broker, version 2.4 or later")
         }
         _ => problem,
+    }
+}
+
+/// Whether a listener requires TLS, or other SASL settings than the client has.
+pub(crate) fn is_security_mismatch(cause: &Cause) -> bool {
+    match cause {
+        Cause::Frame(FrameError::Length { looks_like, .. }) => {
+            *looks_like == Some(OtherProtocol::Tls)
+        }
+        cause => matches!(cause, Cause::Security(SecurityError::Authentication(_))),
+    }
+}
+
+fn has_cause(error: &ClientError, is_match: fn(&Cause) -> bool) -> bool {
+    match error {
+        ClientError::Net(error) => is_match(&error.cause),
+        ClientError::NoServer { failures } => failures.iter().any(|it| has_cause(it, is_match)),
+        ClientError::GaveUp {
+            last: Some(last), ..
+        } => has_cause(last, is_match),
+        _ => false,
     }
 }
 

@@ -58,6 +58,8 @@ pub struct RecoveryReplica {
     /// The most offsets that another readable replica would truncate if this one were elected.
     /// `None` if the logs could not be compared.
     pub discards: Option<u64>,
+    /// Whether the replica is unreadable because of a client quota. The reader of the logs sets it.
+    pub is_throttled: bool,
 }
 
 /// What is known of a replica.
@@ -182,6 +184,7 @@ fn describe(
         is_last_known_leader: clean_candidates.is_empty()
             && partition.last_known_elr.as_deref() == Some(&[broker]),
         discards,
+        is_throttled: false,
     }
 }
 

@@ -293,11 +293,14 @@ async fn plan_all(
 ) -> BTreeMap<PartitionId, RecoveryPlan> {
     let partitions = find_all(&view.cluster, ids);
     let offline: Vec<_> = partitions.clone().filter(|it| it.1.is_offline()).collect();
-    let mut logs = logs::read_logs(admin, view, &offline).await;
+    let (mut logs, throttled) = logs::read_logs(admin, view, &offline).await;
     let plans = partitions.map(|(id, partition)| {
         let logs = logs.remove(id).unwrap_or_default();
         let entry = journal.entry(&view.cluster, id);
-        let plan = plan_recovery(view, partition, &logs, options, entry);
+        let mut plan = plan_recovery(view, partition, &logs, options, entry);
+        for replica in &mut plan.replicas {
+            replica.is_throttled = throttled.contains(&(id.clone(), replica.broker));
+        }
         (id.clone(), plan)
     });
     plans.collect()

@@ -180,7 +180,7 @@ impl Row {
             }
             RecoveryOutcome::Skipped(obstacle) => {
                 (row.reason, row.detail) = (Some(obstacle.name()), Some(obstacle.to_string()));
-                row.advice = advice(obstacle);
+                row.advice = advice(obstacle, &plan.replicas);
                 (RowResult::Skipped, None)
             }
             RecoveryOutcome::Failed(error) => {
@@ -282,7 +282,8 @@ impl Replica {
     }
 }
 
-fn advice(obstacle: &RecoveryObstacle) -> &'static str {
+fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static str {
+    let is_throttled = |id| replicas.iter().any(|it| it.broker == id && it.is_throttled);
     match obstacle {
         RecoveryObstacle::NoLiveReplica => {
             "start a broker that hosts a replica, or repair its disk. If every replica is lost, \
@@ -293,7 +294,7 @@ fn advice(obstacle: &RecoveryObstacle) -> &'static str {
         RecoveryObstacle::Starting(_) => {
             "repeat this command with --wait, or choose among the other replicas with --to"
         }
-        RecoveryObstacle::Unreadable { reason, .. } if reason.contains("throttl") => {
+        RecoveryObstacle::Unreadable { broker, .. } if is_throttled(*broker) => {
             "raise this user's quota with kafka-configs.sh, run as another user, or repeat this \
              command with a longer --timeout"
         }

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::filter::Filter;
 use super::replay::{History, Replay};
-use crate::connect::Target;
 use crate::connect::metadata_log::{FetchError, Session, read_committed};
+use crate::connect::{SECURITY_ADVICE, Target, is_security_mismatch};
 use crate::ui::errors::Problem;
 
 const LISTENER_HINT: &str = "use --bootstrap-controller with the controller listener, or --dir";
@@ -54,9 +54,7 @@ fn next_step(error: &FetchError) -> &'static str {
         FetchError::Server(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             "grant this principal CLUSTER_ACTION on the cluster, or use --dir"
         }
-        FetchError::Net(error) if error.to_string().contains("set security.protocol") => {
-            "pass a client properties file with these settings to --command-config"
-        }
+        FetchError::Net(error) if is_security_mismatch(&error.cause) => SECURITY_ADVICE,
         FetchError::NotController => LISTENER_HINT,
         FetchError::Replay(_) => "use --dir to see the history up to this record",
         _ => "check the controllers' addresses, security settings and quorum, or use --dir",

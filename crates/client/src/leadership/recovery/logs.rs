@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_net::Cause;
 use klamm_plan::{
     BrokerStatus, EpochLookup, LogHistory, LogPosition, Partition, PartitionId, ReplicaLogs, View,
 };
-use klamm_protocol::{BrokerId, LeaderEpoch};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 use tokio::task::JoinSet;
 
 use super::topic_partition;
 use crate::leadership::Poller;
-use crate::{Admin, ReplicaLog, TopicPartition};
+use crate::{Admin, ClientError, PartitionError, ReplicaLog, TopicPartition};
 
 /// How long retriable errors are retried. A broker that has just started may list a replica
 /// before it serves it.
@@ -22,12 +23,15 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOOKUP_ROUNDS: usize = 64;
 
 /// Reads the online replicas of `partitions`. The brokers are read concurrently, and each request
-/// covers all partitions of its broker.
+/// covers all partitions of its broker. Also returns the replicas whose reads were throttled.
 pub(super) async fn read_logs(
     admin: &Admin,
     view: &View,
     partitions: &[(&PartitionId, &Partition)],
-) -> BTreeMap<PartitionId, ReplicaLogs> {
+) -> (
+    BTreeMap<PartitionId, ReplicaLogs>,
+    BTreeSet<(PartitionId, BrokerId)>,
+) {
     let mut hosted: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     let mut logs: BTreeMap<PartitionId, ReplicaLogs> = BTreeMap::new();
     let unlisted = view.cluster.unlisted_brokers();
@@ -52,32 +56,61 @@ pub(super) async fn read_logs(
                     read_broker(&admin, broker, partitions).await
                 }
                 status => {
-                    let reason = format!("the broker is {}: {}", status.name(), state.reason);
-                    let failed = partitions.into_iter().map(|id| (id, Err(reason.clone())));
+                    let error = ReadError::Broker(status, state.reason);
+                    let failed = partitions.into_iter().map(|id| (id, Err(error.clone())));
                     failed.collect()
                 }
             };
             (broker, logs)
         });
     }
+    let mut throttled = BTreeSet::new();
     for (broker, results) in reads.join_all().await {
         for (id, result) in results {
             let partition = view.cluster.partition(&id.topic, id.partition.0);
             let known_epoch = partition.and_then(|partition| partition.leader_epoch);
-            let history = result.and_then(|log| history(log, known_epoch));
-            let replicas = logs.entry((id.topic, id.partition.0)).or_default();
-            replicas.insert(broker, history);
+            let id = (id.topic, id.partition.0);
+            if result.as_ref().is_err_and(ReadError::is_throttled) {
+                throttled.insert((id.clone(), broker));
+            }
+            let history = result
+                .map_err(|error| error.to_string())
+                .and_then(|log| history(log, known_epoch));
+            logs.entry(id).or_default().insert(broker, history);
         }
     }
     look_up_epochs(admin, &mut logs).await;
-    logs
+    (logs, throttled)
+}
+
+/// Why a replica could not be read.
+#[derive(Clone, Debug, thiserror::Error)]
+enum ReadError {
+    #[error("the broker is {status}: {1}", status = .0.name())]
+    Broker(BrokerStatus, String),
+    #[error(transparent)]
+    Request(ClientError),
+    #[error(transparent)]
+    Partition(PartitionError),
+}
+
+impl ReadError {
+    fn is_throttled(&self) -> bool {
+        match self {
+            Self::Request(ClientError::Net(error)) => {
+                matches!(error.cause, Cause::Throttled { .. })
+            }
+            Self::Partition(error) => error.code == ErrorCode::THROTTLING_QUOTA_EXCEEDED,
+            _ => false,
+        }
+    }
 }
 
 async fn read_broker(
     admin: &Admin,
     broker: BrokerId,
     mut unread: Vec<TopicPartition>,
-) -> BTreeMap<TopicPartition, Result<ReplicaLog, String>> {
+) -> BTreeMap<TopicPartition, Result<ReplicaLog, ReadError>> {
     let timeout = admin.deadline(None).total();
     let mut poller = Poller::new(RETRY_TIMEOUT);
     let mut logs = BTreeMap::new();
@@ -89,11 +122,15 @@ async fn read_broker(
                     if result.as_ref().is_err_and(|it| it.code.is_retriable()) {
                         unread.push(id.clone());
                     }
-                    logs.insert(id, result.map_err(|error| error.to_string()));
+                    logs.insert(id, result.map_err(ReadError::Partition));
                 }
             }
             Err(error) => {
-                logs.extend(unread.iter().map(|id| (id.clone(), Err(error.to_string()))));
+                logs.extend(
+                    unread
+                        .iter()
+                        .map(|id| (id.clone(), Err(ReadError::Request(error.clone())))),
+                );
                 if !error.is_retriable() {
                     return logs;
                 }

@@ -273,6 +273,26 @@ async fn persistently_throttled_replica_log_fetch_fails_with_throttling_quota_ex
 }
 
 #[tokio::test(start_paused = true)]
+async fn recovery_marks_a_throttled_replica() {
+    let cluster = healthy(&modern(), 1);
+    cluster.metadata().topics[0].partitions[0].leader_id = -1;
+    cluster.broker(2).on(|_, _: ListOffsetsRequest| {
+        Reply::Answer(ListOffsetsResponse {
+            throttle_time_ms: 600_000,
+            ..Default::default()
+        })
+    });
+    cluster
+        .broker(3)
+        .on(|_, _: ListOffsetsRequest| Reply::Close);
+    set_end_offset(&cluster, 1, || 0);
+    let (admin, id) = (cluster.admin().await, ("t".into(), 0));
+    let plans = compare_replicas(&admin, &view(&cluster).await, std::slice::from_ref(&id)).await;
+    let throttled = plans[&id].replicas.iter().filter(|it| it.is_throttled);
+    assert_eq!(Vec::from_iter(throttled.map(|it| it.broker)), [BrokerId(2)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn misdirected_connection_is_closed() {
     let cluster = healthy(&modern(), 1);
     let admin = cluster.admin().await;
