@@ -167,7 +167,8 @@ impl RollPlan {
     /// [Repairs](Self::next_repair) come first, then interrupted and repeated restarts. A running
     /// broker that is out of sync is next if it can stop, because its peers often cannot. Brokers
     /// follow by rack, then dedicated controllers, and the `active` controller. A step has up to
-    /// `parallel` brokers of one rack that can stop together.
+    /// `parallel` brokers of one rack that can stop together. An unreachable broker restarts alone:
+    /// the client may depend on it to see the others restart.
     pub fn next_step(
         &self,
         view: &View,
@@ -197,12 +198,14 @@ impl RollPlan {
         if let Some(node) = repeated.or_else(|| impaired.find(|node| can_stop(node))) {
             return [node.id].into();
         }
+        let is_unreachable = |id| view.status(id) == Some(BrokerStatus::Unreachable);
         step.insert(first.id);
         for node in others {
             let may_join = step.len() < parallel.get()
                 && node.rack == first.rack
                 && Some(node.id) != active
-                && view.brokers.contains_key(&node.id);
+                && view.brokers.contains_key(&node.id)
+                && ![first.id, node.id].into_iter().any(is_unreachable);
             if may_join && step.insert(node.id) && !view.check_stop(&step).problems.is_empty() {
                 step.remove(&node.id);
             }

@@ -50,14 +50,21 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the response, or `None` while the node is paused or waits for a controller.
+    /// Returns the response, or `None` while the node is paused, busy or without a controller.
     pub(crate) fn respond(self, request: &Bytes) -> Option<Bytes> {
         let api = frame::peek_request(request).expect("the client sends valid headers");
         let route = ROUTES.iter().find(|route| route.key == api.key);
         let route = route.expect("the toolkit sends only requests that the model serves");
         let must_wait = self.node().has(Fault::Pause)
-            || route.is_forwarded && !self.cluster.reaches_controller(self.node);
+            || route.is_forwarded && !self.cluster.reaches_controller(self.node)
+            || api.key == ApiKey::METADATA && self.is_listing(request);
         (!must_wait).then(|| (route.serve)(self, request))
+    }
+
+    fn is_listing(&self, request: &Bytes) -> bool {
+        self.cluster.now < self.sent_at + self.cluster.spec.listing_time
+            && frame::decode_request::<MetadataRequest>(request)
+                .is_ok_and(|(_, body)| body.value.topics.is_none())
     }
 
     fn node(&self) -> &Node {

@@ -1,21 +1,22 @@
 //! Judges the toolkit's actions and results by the model's state, never by the toolkit's view.
 //!
 //! A violation has only two excuses, and both are counted: its cause is more recent than
-//! [`OBSERVATION_TIME`], or the command has named the evidence about that broker as unverified.
+//! [`OBSERVATION_TIME`], or the command has named the [`Evidence`] for it as unverified.
 
 mod elections;
+mod evidence;
 mod results;
 mod stops;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::Unverified;
 use klamm_protocol::BrokerId;
 
 pub(crate) use self::elections::ElectionRules;
+use self::evidence::Evidence;
 pub(crate) use self::stops::{StopRules, endangered_topics};
 use crate::cluster::Cluster;
 use crate::report::Milestone;
@@ -56,9 +57,9 @@ pub(crate) enum Check {
 pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
     pub(crate) election_rules: ElectionRules,
-    /// The violations that stand unless the command names one of these brokers as unverified.
-    suspected: Vec<(Vec<BrokerId>, Violation)>,
-    unverified: BTreeSet<BrokerId>,
+    /// The violations that stand unless the command names some of this evidence as unverified.
+    suspected: Vec<(Vec<(Evidence, BrokerId)>, Violation)>,
+    unverified: Vec<Unverified>,
 }
 
 impl Checker {
@@ -79,14 +80,15 @@ impl Checker {
     pub(crate) fn note_unverified(&mut self, cluster: &mut Cluster, items: &[Unverified]) {
         for item in items {
             cluster.trace(format_args!("klamm has not verified {item}"));
-            self.unverified.extend(item.broker);
+            self.unverified.push(item.clone());
         }
     }
 
     /// Decides the suspected violations. A command may name missing evidence only at its end.
     pub(crate) fn end_command(&mut self, cluster: &mut Cluster) {
-        for (brokers, violation) in self.suspected.drain(..) {
-            if brokers.iter().any(|id| self.unverified.contains(id)) {
+        for (witnesses, violation) in self.suspected.drain(..) {
+            let excuses = |warning| witnesses.iter().any(|(it, id)| it.is_named(*id, warning));
+            if self.unverified.iter().any(excuses) {
                 cluster.reach(Milestone::Unverified(violation.check));
             } else {
                 self.violation.get_or_insert(violation);
@@ -126,8 +128,8 @@ struct Finding {
     detail: String,
     /// For how long its cause has existed.
     age: Duration,
-    /// The brokers whose evidence is needed to see the cause.
-    witnesses: Vec<BrokerId>,
+    /// The evidence that is needed to see the cause.
+    witnesses: Vec<(Evidence, BrokerId)>,
 }
 
 impl Finding {
@@ -144,8 +146,13 @@ impl Finding {
         Self { age, ..self }
     }
 
-    fn witnessed_by(mut self, brokers: impl IntoIterator<Item = BrokerId>) -> Self {
-        self.witnesses.extend(brokers);
+    fn witnessed_by(
+        mut self,
+        evidence: Evidence,
+        brokers: impl IntoIterator<Item = BrokerId>,
+    ) -> Self {
+        self.witnesses
+            .extend(brokers.into_iter().map(|id| (evidence, id)));
         self
     }
 }

@@ -1,4 +1,4 @@
-//! A model of an Apache Kafka cluster with default timeouts, which advances in ticks.
+//! A model of an Apache Kafka cluster, which advances in ticks.
 //!
 //! The production controller's handlers make every decision about metadata. Its runtime is left
 //! out, because it fences brokers earlier than Apache Kafka does.
@@ -21,7 +21,7 @@ use klamm_protocol::BrokerId;
 
 use self::controller::Controller;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
-pub(crate) use self::partition::{MAX_LAG_TIME, Partition, Replica};
+pub(crate) use self::partition::{Partition, Replica};
 use self::quorum::Quorum;
 use crate::fault::ScheduledFault;
 use crate::report::{Milestone, Report};
@@ -50,7 +50,7 @@ impl Cluster {
             now: Duration::ZERO,
             nodes: Nodes::new(&spec),
             quorum: Quorum::default(),
-            controller: Controller::new(BrokerId(spec.voters().start)),
+            controller: Controller::new(&spec),
             partitions: BTreeMap::new(),
             report: Report::default(),
             spec,
@@ -77,7 +77,7 @@ impl Cluster {
         }
         let mut proposals = Vec::new();
         for (&place, partition) in &mut self.partitions {
-            let proposal = partition.tick(&self.nodes, self.now, self.spec.fetch_backoff);
+            let proposal = partition.tick(&self.nodes, self.now, &self.spec);
             proposals.extend(proposal.map(|isr| (place, isr)));
         }
         for (place, isr) in proposals {

@@ -31,7 +31,6 @@ use fastrand::Rng;
 pub use crate::checker::Violation;
 use crate::cluster::Cluster;
 use crate::operator::Operator;
-use crate::report::Milestone;
 pub use crate::report::Report;
 use crate::scenario::Scenario;
 use crate::world::World;
@@ -40,7 +39,7 @@ use crate::world::World;
 pub fn run(seed: u64) -> Report {
     let thread = thread::Builder::new().name(format!("seed {seed}"));
     let thread = thread
-        .spawn(move || simulate(seed))
+        .spawn(move || simulate(seed, Scenario::random))
         .expect("a thread can be started");
     thread.join().expect("the run does not panic")
 }
@@ -66,20 +65,16 @@ pub fn run_all(seeds: Range<u64>, mut observe: impl FnMut(&Report)) -> Report {
     total
 }
 
-fn simulate(seed: u64) -> Report {
+fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     // The toolkit fsyncs its plans, which costs nothing in a memory file system.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let directory = directory.expect("a temporary directory can be created");
     let mut rng = Rng::with_seed(seed);
-    let mut scenario = Scenario::random(&mut rng);
-    let is_reduced = std::env::var_os("KLAMM_KNOWN_BUGS").is_none() && scenario.avoid_known_bugs();
+    let scenario = scenario(&mut rng);
     // The client draws its jitter and its choice of servers from the thread's generator.
     fastrand::seed(rng.u64(..));
     let mut cluster = Cluster::boot(scenario.cluster.clone(), scenario.faults.clone(), rng);
     cluster.report.trace = vec![format!("{scenario:?}")];
-    if is_reduced {
-        cluster.reach(Milestone::KnownBugAvoided);
-    }
     let world = World::new(cluster);
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));
     let runtime = tokio::runtime::Builder::new_current_thread()

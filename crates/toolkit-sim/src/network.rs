@@ -37,6 +37,7 @@ pub(crate) fn bootstrap_servers(cluster: &Cluster) -> Vec<ServerAddress> {
         _ => cluster
             .nodes
             .iter()
+            .filter(|it| it.is_broker)
             .take(3)
             .map(|it| it.broker_address())
             .collect(),

@@ -41,8 +41,6 @@ pub(crate) enum Milestone {
     Revert,
     /// `check --stop` has found a problem.
     StopRefused,
-    /// The scenario was reduced, because it could have met a known bug.
-    KnownBugAvoided,
     Checked(Check),
     /// A violation was excused, because its cause was too recent to observe.
     TooRecent(Check),

@@ -37,7 +37,14 @@ pub(crate) struct ClusterSpec {
     pub(crate) topics: Vec<TopicSpec>,
     /// `replica.fetch.backoff.ms`.
     pub(crate) fetch_backoff: Duration,
+    /// `replica.lag.time.max.ms`.
+    pub(crate) max_lag: Duration,
+    /// Whether a follower's shutdown raises the leader epoch, as in ZooKeeper mode and before
+    /// Kafka 3.6. Such a cluster has no eligible leader replicas.
+    pub(crate) is_old: bool,
     pub(crate) round_trip: Duration,
+    /// How long a broker takes to list all topics. It stands for the size of a large cluster.
+    pub(crate) listing_time: Duration,
     pub(crate) access: Access,
     pub(crate) denied: Option<DeniedApi>,
 }
@@ -125,27 +132,32 @@ impl Scenario {
             strict: rng.u8(..4) == 0
                 && cluster.denied.is_none()
                 && cluster.access != Access::Tunnel,
-            cluster,
+            cluster: ClusterSpec {
+                max_lag: Duration::from_secs(pick(rng, [12, 30])),
+                ..cluster
+            },
             command,
             nodes,
             faults,
         }
     }
+}
 
-    /// Removes the combinations that `roll` is known to get wrong. Returns whether there was one.
-    pub(crate) fn avoid_known_bugs(&mut self) -> bool {
-        let Command::Roll(roll) = &mut self.command else {
-            return false;
-        };
-        // While the broker at the end of a tunnel restarts, a roll misses the restart of a broker
-        // that leads nothing and holds no fetch session for it.
-        let misses_restart = self.cluster.access == Access::Tunnel
-            && self.nodes.contains(&TUNNEL_END)
-            && (roll.parallel > 1 || self.cluster.denied.is_some());
-        if misses_restart {
-            (roll.parallel, self.cluster.denied) = (1, None);
+impl Default for ClusterSpec {
+    fn default() -> Self {
+        Self {
+            brokers: 3,
+            has_racks: false,
+            is_combined: false,
+            topics: Vec::new(),
+            fetch_backoff: Duration::from_secs(1),
+            max_lag: Duration::from_secs(30),
+            is_old: false,
+            round_trip: Duration::from_millis(30),
+            listing_time: Duration::ZERO,
+            access: Access::Direct,
+            denied: None,
         }
-        misses_restart
     }
 }
 
@@ -198,6 +210,7 @@ impl ClusterSpec {
                 1 if !is_combined && access != Access::Tunnel => Some(DeniedApi::DescribeQuorum),
                 _ => None,
             },
+            ..Self::default()
         }
     }
 

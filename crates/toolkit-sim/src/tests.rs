@@ -1,3 +1,5 @@
+mod rolls;
+
 use crate::checker::Check;
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, StopCause};
-use klamm_plan::{Controllers, PlanError, RollNode, RollState};
+use klamm_plan::{BrokerStatus, Controllers, PlanError, RollNode, RollState};
 
 use advice::{Advisor, extent};
 pub(crate) use args::RollArgs;
@@ -70,6 +70,11 @@ async fn roll(
         .any(|it| it.is_broker && it.state != RollState::Finished);
     if has_broker && args.options().pace {
         note_backoff(Pacing::of(roll.view()), out);
+    }
+    let is_unreachable =
+        |it: &RollNode| roll.view().status(it.id) == Some(BrokerStatus::Unreachable);
+    if args.parallel.get() > 1 && roll.nodes().iter().any(is_unreachable) {
+        out.warn("--parallel does not apply to brokers that klamm cannot connect to");
     }
     let steps = roll.forecast();
     let forecast = Report::new(roll.nodes(), &steps, true);

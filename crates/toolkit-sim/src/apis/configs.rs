@@ -8,7 +8,7 @@ use klamm_protocol::messages::describe_configs::{
 };
 
 use super::{Context, Handler};
-use crate::cluster::{LISTENER, MAX_LAG_TIME};
+use crate::cluster::LISTENER;
 use crate::scenario::DeniedApi;
 
 type Configs = Result<Vec<(&'static str, String)>, ErrorCode>;
@@ -79,7 +79,7 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
         ),
         (
             "replica.lag.time.max.ms",
-            MAX_LAG_TIME.as_millis().to_string(),
+            spec.max_lag.as_millis().to_string(),
         ),
     ])
 }

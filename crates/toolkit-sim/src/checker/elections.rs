@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_controller::LeaderChange;
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
 use crate::scenario::Access;
@@ -75,27 +75,33 @@ impl ElectionRules {
             findings.push(
                 finding("does not run")
                     .aged(age(node.served_at))
-                    .witnessed_by([id]),
+                    .witnessed_by(Evidence::Liveness, [id]),
             );
         }
         if self.is_careful
             && let Some(since) = self.lagging_since(cluster, partition, id)
         {
-            findings.push(finding("lags").aged(age(since)).witnessed_by([id, leader]));
+            findings.push(
+                finding("lags")
+                    .aged(age(since))
+                    .witnessed_by(Evidence::Offsets, [id, leader]),
+            );
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
         let is_visible = self.is_careful && access != Access::Tunnel && !node.has(Fault::ClientCut);
-        for (fault, is_obstacle, witness) in [
-            (Fault::ClosedPort, is_visible || self.is_strict, None),
-            (Fault::ReusedAddress, is_visible, Some(id)),
+        for (fault, is_obstacle, excuse) in [
+            (
+                Fault::ClosedPort,
+                is_visible || self.is_strict,
+                Some(Evidence::Reachability),
+            ),
+            (Fault::ReusedAddress, is_visible, Some(Evidence::Identity)),
             (Fault::ClientCut, self.is_strict, None),
         ] {
             if is_obstacle && let Some(since) = node.fault_since(fault) {
-                findings.push(
-                    finding(&format!("has {fault:?}"))
-                        .aged(age(since))
-                        .witnessed_by(witness),
-                );
+                let mut finding = finding(&format!("has {fault:?}")).aged(age(since));
+                finding.witnesses.extend(excuse.map(|it| (it, id)));
+                findings.push(finding);
             }
         }
         let is_cached = |&at: &Duration| sent_at < at + self.address_wait;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::{BadChange, Fault};
 
@@ -22,8 +22,10 @@ impl Checker {
         for &id in nodes {
             let node = &cluster.nodes[id];
             if replaced.get(&id).is_none_or(|&old| old == node.incarnation) {
-                findings
-                    .push(Finding::new(format!("node {id} was not restarted")).witnessed_by([id]));
+                findings.push(
+                    Finding::new(format!("node {id} was not restarted"))
+                        .witnessed_by(Evidence::Restart, [id]),
+                );
             }
             let checked = cluster
                 .partitions
@@ -91,9 +93,13 @@ impl Checker {
         let others = cluster.nodes.iter().filter(|it| !next.contains(&it.id));
         let findings = others.filter_map(|node| {
             let (id, change) = (node.id, node.installed?);
+            let evidence = match change {
+                BadChange::Isolates => Evidence::Followers,
+                _ => Evidence::Liveness,
+            };
             Some(
                 Finding::new(format!("the roll passed broker {id} despite {change:?}"))
-                    .witnessed_by([id]),
+                    .witnessed_by(evidence, [id]),
             )
         });
         let findings = findings.collect();
@@ -117,7 +123,7 @@ impl Checker {
             let leader = &cluster.nodes[it.state.leader().known()?];
             let finding = Finding::new(format!("the roll left {it} with an isolated leader"));
             (leader.memory.defect == Some(BadChange::Isolates) && it.created_at < it.leader_since)
-                .then(|| finding.witnessed_by([leader.id]))
+                .then(|| finding.witnessed_by(Evidence::Followers, [leader.id]))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::BadChange, findings);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition, Replica};
 
 /// The outages that the operator has accepted.
@@ -81,7 +81,10 @@ fn outage(
         "stopping {nodes:?} breaks the min ISR of {partition}"
     ));
     let finding = finding.aged(age.min(cluster.now - partition.created_at));
-    Some(finding.witnessed_by(others.filter(has_failed).map(|it| it.broker)))
+    Some(finding.witnessed_by(
+        Evidence::Liveness,
+        others.filter(has_failed).map(|it| it.broker),
+    ))
 }
 
 fn quorum_loss(cluster: &Cluster, nodes: &BTreeSet<BrokerId>) -> Option<Finding> {

@@ -5,7 +5,7 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
 use crate::fault::{BadChange, Fault, ScheduledFault};
-use crate::scenario::{Access, ClusterSpec, Restart, TopicSpec};
+use crate::scenario::{ClusterSpec, Restart, TopicSpec};
 
 /// Brokers 1 to 3, voters 4 to 6, and a busy partition that broker 3 leads in place of 1. Each
 /// fault has a node, and the seconds at which it begins and ends.
@@ -20,14 +20,9 @@ fn cluster_at(seconds: u64, min_isr: usize, faults: &[(Fault, i32, u64, u64)]) -
         is_imbalanced: true,
     };
     let spec = ClusterSpec {
-        brokers: 3,
-        has_racks: false,
-        is_combined: false,
         topics: vec![topic],
         fetch_backoff: Duration::ZERO,
-        round_trip: Duration::ZERO,
-        access: Access::Direct,
-        denied: None,
+        ..Default::default()
     };
     let schedule = faults
         .iter()
@@ -134,11 +129,22 @@ fn false_success_fails() {
 
 #[test]
 fn missed_bad_change_is_excused_only_by_naming_its_broker() {
-    for (named, expected) in [(1, None), (2, Some(Check::BadChange))] {
+    for (named, subject, expected) in [
+        (1, "that followers can fetch from broker 1", None),
+        (
+            2,
+            "that followers can fetch from broker 2",
+            Some(Check::BadChange),
+        ),
+        (1, "the other listeners of broker 1", Some(Check::BadChange)),
+    ] {
         let result = failed(&mut cluster_at(10, 2, &[]), |checker, cluster| {
             cluster.restart(BrokerId(1), Restart::Graceful, Some(BadChange::Isolates));
             checker.check_no_bad_change(cluster, &[].into());
-            checker.note_unverified(cluster, &[Unverified::new(Some(BrokerId(named)), "", "")]);
+            checker.note_unverified(
+                cluster,
+                &[Unverified::new(Some(BrokerId(named)), subject, "")],
+            );
         });
         assert_eq!(result, expected);
     }

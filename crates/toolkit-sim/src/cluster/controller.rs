@@ -19,7 +19,7 @@ use klamm_protocol::{BrokerId, Offset, PartitionIndex, Request, Uuid};
 
 use super::node::Snapshot;
 use super::{CLUSTER_ID, Cluster, LISTENER, Partition};
-use crate::scenario::TopicSpec;
+use crate::scenario::{ClusterSpec, TopicSpec};
 
 /// `broker.session.timeout.ms`.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
@@ -27,6 +27,8 @@ const FEATURES: [(&str, i16); 2] = [
     ("metadata.version", 33),
     ("eligible.leader.replicas.version", 1),
 ];
+/// The features of Kafka 3.5.
+const OLD_FEATURES: &[(&str, i16)] = &[("metadata.version", 11)];
 
 pub(crate) struct Controller {
     pub(crate) metadata: Snapshot,
@@ -35,14 +37,15 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(super) fn new(id: BrokerId) -> Self {
+    pub(super) fn new(spec: &ClusterSpec) -> Self {
         let metadata = Snapshot::default();
         let mut controller = Self {
             sessions: new_sessions(&metadata, Duration::ZERO),
-            config: ControllerConfig::new(id),
+            config: ControllerConfig::new(BrokerId(spec.voters().start)),
             metadata,
         };
-        for (name, feature_level) in FEATURES {
+        let features = if spec.is_old { OLD_FEATURES } else { &FEATURES };
+        for &(name, feature_level) in features {
             controller.append(FeatureLevelRecord {
                 name: name.into(),
                 feature_level,

@@ -12,12 +12,12 @@ use klamm_protocol::data::metadata::PartitionRecord;
 use super::log::Log;
 use super::{Node, Nodes, TICK};
 use crate::fault::Fault;
-use crate::scenario::TopicSpec;
+use crate::scenario::{ClusterSpec, TopicSpec};
 
-/// `replica.lag.time.max.ms`.
-pub(crate) const MAX_LAG_TIME: Duration = Duration::from_secs(30);
 /// The delay of a Fetch response under [`Fault::Lag`].
 const FETCH_DELAY: Duration = Duration::from_millis(1_800);
+/// How long producers write to a replaced leader, which acknowledges nothing.
+const STALE_WRITES: Duration = Duration::from_secs(1);
 const RECORDS_PER_SECOND: usize = (1_000 / TICK.as_millis()) as usize;
 
 pub(crate) struct Partition {
@@ -116,12 +116,12 @@ impl Partition {
         &mut self,
         nodes: &Nodes,
         now: Duration,
-        backoff: Duration,
+        spec: &ClusterSpec,
     ) -> Option<Replicas> {
         for index in 0..self.replicas.len() {
             let replica = &self.replicas[index];
             if replica.is_leader() && nodes[replica.broker].is_serving() {
-                self.lead(index, nodes, now, backoff);
+                self.lead(index, nodes, now, spec.fetch_backoff);
             }
         }
         let end = self.replica(self.state.leader())?.log.end();
@@ -137,14 +137,16 @@ impl Partition {
         // The controller would reject a proposal that is based on an older state.
         let is_current = leader.state.partition_epoch() == self.state.partition_epoch();
         let node = &nodes[leader.broker];
-        (is_current && node.is_serving()).then(|| leader.propose_isr(node, now))?
+        (is_current && node.is_serving()).then(|| leader.propose_isr(node, now, spec.max_lag))?
     }
 
     fn lead(&mut self, index: usize, nodes: &Nodes, now: Duration, backoff: Duration) {
         let (before, rest) = self.replicas.split_at_mut(index);
         let (leader, after) = rest.split_first_mut().expect("the index is valid");
         let (node, epoch) = (&nodes[leader.broker], leader.state.leader_epoch());
-        if self.is_busy {
+        let is_abandoned =
+            leader.broker != self.state.leader() && now > self.leader_since + STALE_WRITES;
+        if self.is_busy && !is_abandoned {
             leader.log.append(epoch);
         }
         for follower in before.iter_mut().chain(after) {
@@ -207,14 +209,14 @@ impl Replica {
         leader.followers.insert(self.broker, progress);
     }
 
-    fn propose_isr(&self, node: &Node, now: Duration) -> Option<Replicas> {
+    fn propose_isr(&self, node: &Node, now: Duration, max_lag: Duration) -> Option<Replicas> {
         let isr = self.state.isr();
         let belongs = |id| match self.followers.get(&id) {
             None => true,
             Some(it) if isr.contains(&id) => {
-                // Kafka looks for lagging followers twice in each `MAX_LAG_TIME`.
-                let is_due = now.as_millis().is_multiple_of(MAX_LAG_TIME.as_millis() / 2);
-                !is_due || it.end == Some(self.log.end()) || now <= it.caught_up_at + MAX_LAG_TIME
+                // Kafka looks for lagging followers twice in each `max_lag`.
+                let is_due = now.as_millis().is_multiple_of(max_lag.as_millis() / 2);
+                !is_due || it.end == Some(self.log.end()) || now <= it.caught_up_at + max_lag
             }
             Some(it) => {
                 it.caught_up_at == now

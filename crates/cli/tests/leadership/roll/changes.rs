@@ -323,7 +323,8 @@ async fn good_change_reaches_every_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn isolated_leader_is_drained_and_reverted() {
-    let properties = "inter.broker.listener.name=APP\nmin.insync.replicas=2";
+    let properties =
+        "inter.broker.listener.name=APP\nmin.insync.replicas=2\nreplica.lag.time.max.ms=12000";
     let mut c = Campaign::start(0, Change::ClosedPort, properties).await;
     let (admin, servers, one) = (c.create_topic().await, c.servers(), BrokerId(1));
     let partitions = async || usable_cluster(&admin).await.topics["t"].partitions.clone();

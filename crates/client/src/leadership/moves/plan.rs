@@ -108,6 +108,8 @@ pub struct Executor<'a> {
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
     lagging_leaders: BTreeSet<BrokerId>,
+    /// The brokers that may lead although they refuse this client's connections.
+    pub(crate) firewalled: BTreeSet<BrokerId>,
 }
 
 impl<'a> Executor<'a> {
@@ -144,6 +146,7 @@ impl<'a> Executor<'a> {
             is_verified: false,
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
         }
     }
 
@@ -508,6 +511,12 @@ impl Work for Executor<'_> {
 
     fn hold(&mut self, change: &Move) -> Option<Obstacle> {
         let obstacle = self.plan.reason_to_wait(change, &self.view.cluster);
+        let obstacle = obstacle.filter(|it| match it {
+            Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
+                self.view.brokers[id].is_misdirected
+            }
+            _ => true,
+        });
         match obstacle {
             Some(it) => self.requested.insert(id(change), Outcome::Skipped(it)),
             None => self.requested.remove(&id(change)),

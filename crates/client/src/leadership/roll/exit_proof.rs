@@ -64,6 +64,7 @@ impl Watch {
         let address = address.filter(|_| !is_down && (!is_hidden || was_reachable));
         let (admin, address) = (forwarder(admin), address.cloned());
         let presence = Box::new(Presence::new(admin.clone(), id, &view.cluster));
+        let is_tunneled = !view.brokers.values().any(|it| it.status.responds());
         async move {
             let responds = status == Some(BrokerStatus::Responding);
             let stream = match &address {
@@ -79,7 +80,8 @@ impl Watch {
                     Evidence::Controller(admin, address.zip(stream.and_then(Result::ok)))
                 } else {
                     let address = address.filter(|_| is_reachable);
-                    let mut probe = Probe::new(&admin, id, address.as_ref(), None).await;
+                    let probe = Probe::new(&admin, id, address.as_ref(), None).await;
+                    let mut probe = probe.filter(|it| it.is_identified || is_tunneled);
                     if let Some(probe) = &mut probe {
                         probe.mark().await;
                     }
@@ -132,7 +134,7 @@ impl Watch {
     /// The id of the fetch session in a broker's process.
     pub(super) fn session(&self) -> Option<i32> {
         match &self.evidence {
-            Evidence::Broker(probe, _) => probe.as_ref()?.session,
+            Evidence::Broker(Some(probe), _) if probe.is_identified => probe.session,
             _ => None,
         }
     }

@@ -1,19 +1,27 @@
 //! Moves leadership during a roll: away from a broker, and back to it. The [`Executor`] decides
 //! whether a broker may lead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, PartitionId, Plan, RollNode, Step, Unverified, View};
+use klamm_plan::{
+    Obstacle, Operation, Partition, PartitionId, Plan, RollNode, Step, Unverified, View,
+};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
 use super::run::{Run, SETTLE_INTERVAL};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
+use crate::client::Route;
+use crate::leadership::moves::reorder::reorder;
+use crate::leadership::moves::request::elect;
+use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::forwarder;
 use crate::leadership::{
     Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller, ViewOptions, read_view,
 };
+use crate::{ElectionType, TopicPartition, TopicSelection};
 
 /// Why leadership has not moved.
 pub(super) enum Setback {
@@ -45,6 +53,52 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         let plan = self.begin_drain(&view, &brokers)?;
         self.execute(plan, view, self.roll.options.pace).await
+    }
+
+    /// Moves the partition of a failed trial from broker `id` to a follower that `works`. A new view
+    /// of a large cluster could outlast the ISR, so this updates only that partition of `view`.
+    pub(super) async fn take_back(
+        &mut self,
+        view: &View,
+        id: BrokerId,
+        name: &TopicPartition,
+        works: impl Fn(BrokerId) -> bool,
+    ) -> Result<(), LeadershipError> {
+        let (admin, topic, index) = (forwarder(self.roll.admin), &name.topic, name.partition.0);
+        let latest = read_metadata(
+            &admin,
+            Route::Node(id),
+            &TopicSelection::named([topic.clone()]),
+        )
+        .await?;
+        let mut cluster = view.usable_cluster();
+        let replicas = |it: &Partition| BTreeSet::from_iter(it.replicas.clone());
+        match (
+            cluster.partition_mut(topic, index),
+            latest.partition(topic, index),
+        ) {
+            (Some(old), Some(new)) if replicas(old) == replicas(new) => {
+                old.clone_from(new);
+                old.isr.retain(|&it| it == id || works(it));
+            }
+            // A new order would replace the reassignment that has begun since.
+            _ => return Ok(()),
+        }
+        let is_selected = |it: &str, at| it == topic.as_str() && at == index;
+        let plan = self
+            .roll
+            .plan
+            .begin_drain(&cluster, &[id].into(), is_selected)?;
+        self.save()?;
+        if let [change] = plan.moves()
+            && let Step::Change { elect: true, .. } = plan.step(change, &cluster)
+        {
+            let orders = [(name.clone(), Some(plan.goal(change).to_vec()))].into();
+            let (names, outcomes) = (std::slice::from_ref(name), &mut BTreeMap::new());
+            reorder(&admin, &orders, false, outcomes).await?;
+            elect(&admin, ElectionType::Preferred, names, false, outcomes).await?;
+        }
+        Ok(())
     }
 
     /// Drains a broker that does not replicate, and describes the result. This is unpaced and
@@ -167,13 +221,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
-    /// Returns the leadership of one partition to `broker`.
+    /// Returns the leadership of one partition to `broker`. The caller may cancel this.
     pub(super) async fn return_partition(
         &mut self,
         broker: BrokerId,
         (topic, index): &PartitionId,
     ) -> Result<(), Setback> {
         let view = read_view(self.roll.admin, Default::default()).await?;
+        let warnings = view.unverified.iter().cloned().map(RollEvent::Unverified);
+        warnings.for_each(&mut self.notify);
         let is_selected = |name: &str, it| name == topic.as_str() && it == *index;
         let plan = match self.roll.plan.plan_restore(&[broker].into(), is_selected) {
             Some(plan) if !plan.moves().is_empty() => plan,
@@ -211,6 +267,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             (self.notify)(RollEvent::Electing { done: 0, total });
         }
         let mut executor = self.roll.executor(plan, view);
+        if !is_drain && !self.roll.options.strict {
+            // These brokers only regain what they led, and were just as unreachable then.
+            let nodes = self
+                .roll
+                .nodes()
+                .iter()
+                .filter(|it| it.is_touched() && !it.is_reachable);
+            executor.firewalled = nodes.map(|it| it.id).collect();
+        }
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
             pace,

@@ -17,7 +17,7 @@ use super::{Roll, RollEvent, StopCause, WaitReason};
 use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
 use crate::leadership::observe;
 use crate::leadership::read::view::{Brokers, forwarder, read_setting};
-use crate::{Admin, TopicPartition, TopicSelection};
+use crate::{Admin, ReplicaOffset, TopicPartition, TopicSelection};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,8 +95,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let duration = durations.into_iter().flatten().max().unwrap_or_default();
 
         if partition.leader != Some(id) {
-            self.return_partition(id, &(name.topic.clone(), partition.index))
-                .await?;
+            // The executor ends with a view of the whole cluster, which can outlast the ISR.
+            let partition = (name.topic.clone(), partition.index);
+            tokio::select! {
+                biased;
+                () = wait_until_leader(&leader, id, &name) => {}
+                result = self.return_partition(id, &partition) => result?,
+            }
         }
         followers
             .addresses
@@ -106,7 +111,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             let elapsed = started.elapsed();
             let sample = sample(&leader, id, &followers, &name).await;
-            if let Some(verdict) = sample.and_then(|it| judge.observe(elapsed, it)) {
+            if let Some(mut verdict) = sample.and_then(|it| judge.observe(elapsed, it)) {
+                if let Verdict::Failed(evidence) = &mut verdict {
+                    // If this fails, the drain of the whole broker tries again, and reports why.
+                    let _ = self
+                        .take_back(view, id, &name, |it| judge.has_follower(it))
+                        .await;
+                    if let [a, b] = partition.isr[..] {
+                        let follower = if a == id { b } else { a };
+                        *evidence +=
+                            &format!("; its only follower, broker {follower}, may be at fault");
+                    }
+                }
                 return Ok(verdict);
             }
             // A stall that has begun gets the time to become a failure.
@@ -151,9 +167,8 @@ impl Roll<'_> {
         let (started, mut first, mut growth) = (Instant::now(), BTreeMap::new(), BTreeMap::new());
         while !names.is_empty() {
             for (name, end) in log_ends(broker, id, &names).await {
-                let written = end
-                    .0
-                    .saturating_sub(*first.entry(name.clone()).or_insert(end.0));
+                let end = end.offset.0;
+                let written = end.saturating_sub(*first.entry(name.clone()).or_insert(end));
                 growth.extend((written > 0).then_some((name, written)));
             }
             if !growth.is_empty() || started.elapsed() >= search {
@@ -178,6 +193,12 @@ impl Roll<'_> {
     }
 }
 
+async fn wait_until_leader(broker: &Admin, id: BrokerId, name: &TopicPartition) {
+    while high_watermark(broker, id, name).await.is_err() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Reads the state of a partition, if broker `id` responds as its leader.
 async fn sample(
     leader: &Admin,
@@ -192,17 +213,19 @@ async fn sample(
     });
     let ends = ends.join_all().await.into_iter();
     let log_end = log_ends(leader, id, &names).await.remove(name)?;
-    let offsets = leader.replica_offsets(id, &names, HighWatermark, READ_TIMEOUT);
-    let high_watermark = match offsets.await.ok()?.remove(name)? {
-        Ok(found) => Some(found.offset),
-        Err(error) if error.code == ErrorCode::OFFSET_NOT_AVAILABLE => None,
-        Err(_) => return None,
-    };
+    let high_watermark = high_watermark(leader, id, name).await.ok()?;
     // The ISR comes last, because its shrinking also raises the high watermark.
     let cluster = observe(leader, &TopicSelection::named([name.topic.clone()]))
         .await
         .ok()?;
-    let live = ends.filter(|(id, _)| cluster.brokers.contains_key(id));
+    // A follower with stale metadata has not tried to fetch from the new leader.
+    let followers = ends.filter_map(|(id, end)| {
+        let end = end.filter(|it| it.leader_epoch >= log_end.leader_epoch)?;
+        cluster
+            .brokers
+            .contains_key(&id)
+            .then_some((id, end.offset))
+    });
     Some(Sample {
         isr: BTreeSet::from_iter(
             cluster
@@ -211,9 +234,29 @@ async fn sample(
                 .clone(),
         ),
         high_watermark,
-        log_end,
-        followers: live.filter_map(|(id, end)| Some((id, end?))).collect(),
+        log_end: log_end.offset,
+        followers: followers.collect(),
     })
+}
+
+/// A broker has not responded as a partition's leader.
+struct NotLeader;
+
+/// Reads [`Sample::high_watermark`].
+async fn high_watermark(
+    broker: &Admin,
+    id: BrokerId,
+    name: &TopicPartition,
+) -> Result<Option<Offset>, NotLeader> {
+    let names = std::slice::from_ref(name);
+    let offsets = broker
+        .replica_offsets(id, names, HighWatermark, READ_TIMEOUT)
+        .await;
+    match offsets.ok().and_then(|mut it| it.remove(name)) {
+        Some(Ok(found)) => Ok(Some(found.offset)),
+        Some(Err(error)) if error.code == ErrorCode::OFFSET_NOT_AVAILABLE => Ok(None),
+        _ => Err(NotLeader),
+    }
 }
 
 /// Returns those log end offsets that could be read.
@@ -221,13 +264,13 @@ async fn log_ends(
     broker: &Admin,
     id: BrokerId,
     names: &[TopicPartition],
-) -> BTreeMap<TopicPartition, Offset> {
+) -> BTreeMap<TopicPartition, ReplicaOffset> {
     let offsets = broker
         .replica_offsets(id, names, LogEnd, READ_TIMEOUT)
         .await;
     offsets
         .into_iter()
         .flatten()
-        .filter_map(|(name, it)| Some((name, it.ok()?.offset)))
+        .filter_map(|(name, it)| Some((name, it.ok()?)))
         .collect()
 }

@@ -26,11 +26,9 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the process that `probe` has marked ends.
 pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
-    let Some(probe) = probe else {
-        while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
-            presence.tick().await;
-        }
-        return;
+    let probe = match probe {
+        Some(probe) if probe.is_identified => probe,
+        tunnel => return left(tunnel, presence).await,
     };
     loop {
         if let Some(address) = presence.address().filter(|_| probe.is_direct) {
@@ -54,6 +52,24 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
             Mark::Unreachable if presence.has_left => return,
             Mark::Unreachable => presence.had_outage = true,
             _ => {}
+        }
+        presence.tick().await;
+    }
+}
+
+/// Waits until a broker without a probe of its own leaves the cluster. If it leads nothing, the
+/// only trace of a restart during an outage is a new process at the end of the `tunnel`.
+async fn left(tunnel: Option<&mut Probe>, presence: &mut Presence) {
+    let mut tunnel = tunnel.filter(|_| presence.led().next().is_none());
+    while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
+        if let Some(probe) = &mut tunnel {
+            match probe.poll().await {
+                Mark::Lost if presence.had_outage => return,
+                Mark::Lost => _ = probe.mark().await,
+                Mark::Found => presence.had_outage = false,
+                Mark::Unreachable => presence.had_outage = true,
+                Mark::Unknown => {}
+            }
         }
         presence.tick().await;
     }
@@ -160,17 +176,24 @@ impl Presence {
         self.has_left || self.has_lost_leadership()
     }
 
-    /// Whether the broker led partitions, and all have a new leader epoch. This shows even a
-    /// restart between two polls.
+    /// Whether the broker led partitions, and has lost them all. This shows even a restart between
+    /// two polls. Losing and regaining a partition takes two leader epochs; before Kafka 3.6 and in
+    /// ZooKeeper mode, a mere follower's shutdown takes one.
     fn has_lost_leadership(&self) -> bool {
-        let led = self
-            .earlier
-            .partitions()
-            .filter(|(_, _, it)| it.leader == Some(self.broker));
-        let changes = led.filter_map(|(name, _, old)| {
-            Some(self.latest.partition(name, old.index)?.leader_epoch > old.leader_epoch)
+        let changes = self.led().filter_map(|(name, old)| {
+            let new = self.latest.partition(name, old.index)?;
+            let epochs = new.leader_epoch?.0.saturating_sub(old.leader_epoch?.0);
+            Some(epochs >= if new.leader == old.leader { 2 } else { 1 })
         });
         changes.reduce(|a, b| a && b).unwrap_or(false)
+    }
+
+    fn led(&self) -> impl Iterator<Item = (&str, &Partition)> {
+        let partitions = self
+            .earlier
+            .partitions()
+            .map(|(name, _, it)| (name.as_str(), it));
+        partitions.filter(|(_, it)| it.leader == Some(self.broker))
     }
 }
 
@@ -231,5 +254,20 @@ mod tests {
             let result = timeout(5 * MAX_INTERVAL, ended(Some(&mut probe), &mut presence)).await;
             assert_eq!(result.is_ok(), has_ended, "{case}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unmarked_process_is_never_found() {
+        let (server, admin) = single_broker().await;
+        let address = ServerAddress::new("broker-1", 9092);
+        let mut probe = Probe::new(&admin, BrokerId(1), Some(&address), None)
+            .await
+            .unwrap();
+        server.on(|_, _: FetchRequest| Reply::Close);
+        assert!(!probe.mark().await);
+        server.on(|_, _: FetchRequest| Reply::Answer(FetchResponse::default()));
+        assert_eq!(probe.poll().await, Mark::Lost);
+        assert!(probe.mark().await);
+        assert_eq!(probe.poll().await, Mark::Found);
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Probe {
     pub(super) address: ServerAddress,
     /// Whether `address` is the advertised one, rather than that of a tunnel.
     pub(super) is_direct: bool,
+    /// Whether `address` is known to lead to `broker`. A tunnel may end at any broker.
+    pub(super) is_identified: bool,
     pub(super) session: Option<i32>,
     connection: Option<Arc<Peer>>,
 }
@@ -49,7 +51,7 @@ pub(crate) enum Mark {
 }
 
 impl Probe {
-    /// Uses the `advertised` address, or else a bootstrap address that leads to `broker`.
+    /// Uses the `advertised` address, or else a bootstrap address that may lead to `broker`.
     pub(crate) async fn new(
         admin: &Admin,
         broker: BrokerId,
@@ -66,21 +68,26 @@ impl Probe {
             broker,
             address: address.clone(),
             is_direct: advertised.is_some(),
+            is_identified: true,
             session,
             connection: client.pool().working(address),
         };
         if let Some(address) = advertised {
             return Some(at(address));
         }
-        for address in client.config().bootstrap.servers() {
-            let probe = at(address);
-            if probe.connection.is_some()
-                && let Identity::Verified { .. } = identify(probe.pinned(), broker, None).await
-            {
-                return Some(probe);
+        let mut unidentified = None;
+        let probes = client.config().bootstrap.servers().iter().map(at);
+        for probe in Vec::from_iter(probes.filter(|it| it.connection.is_some())) {
+            match identify(probe.pinned(), broker, None).await {
+                Identity::Verified { .. } => return Some(probe),
+                Identity::Unknown(_) => unidentified = Some(probe),
+                Identity::OtherBroker => {}
             }
         }
-        None
+        unidentified.map(|probe| Self {
+            is_identified: false,
+            ..probe
+        })
     }
 
     /// Marks the current process. Returns whether it responded.
@@ -119,17 +126,15 @@ impl Probe {
     }
 
     /// A timeout does not count here, because nothing could later show that it was only a pause.
-    fn poll_connection(&mut self, error: Option<ClientError>) -> Mark {
+    fn poll_connection(&self, error: Option<ClientError>) -> Mark {
         let is_closed = self
             .connection
             .as_ref()
             .is_some_and(|it| it.connection.is_closed());
         match error {
-            None if is_closed => Mark::Lost,
-            None => {
-                self.connection = self.admin.client.pool().working(&self.address);
-                Mark::Found
-            }
+            // A broker that hung when it was to be marked has no connection either.
+            None if is_closed || self.connection.is_none() => Mark::Lost,
+            None => Mark::Found,
             Some(ClientError::Net(NetError {
                 cause: Cause::Refused | Cause::Closed { .. },
                 ..

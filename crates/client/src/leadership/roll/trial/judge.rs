@@ -13,7 +13,7 @@ pub(super) struct Sample {
     /// `None` while it is below the offset at which the leader's epoch began.
     pub(super) high_watermark: Option<Offset>,
     pub(super) log_end: Offset,
-    /// The log end offset of each live follower that responded.
+    /// The log end offset of each live follower that responded, and knows of the election.
     pub(super) followers: BTreeMap<BrokerId, Offset>,
 }
 
@@ -57,6 +57,13 @@ impl Judge {
         self.stalled_since.is_some()
     }
 
+    /// Whether the latest sample has follower `id`, which can therefore take over.
+    pub(super) fn has_follower(&self, id: BrokerId) -> bool {
+        self.previous
+            .as_ref()
+            .is_some_and(|it| it.followers.contains_key(&id))
+    }
+
     /// Takes a sample from `elapsed` after the election.
     pub(super) fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Verdict> {
         let partition = &self.partition;
@@ -82,7 +89,9 @@ impl Judge {
             !is_committed && !now.followers.is_empty() && !now.followers.iter().any(is_fetching);
         self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(elapsed));
         self.previous = Some(now);
-        (elapsed - self.stalled_since? >= self.max_stall).then(|| {
+        // The ISR's time runs from the election, however late the producers find the new leader.
+        let deadline = self.max_stall.max(self.stalled_since? + self.max_stall / 2);
+        (elapsed >= deadline).then(|| {
             let waited = klamm_net::seconds(self.max_stall);
             Verdict::Failed(format!("{partition} has committed no record for {waited}"))
         })
@@ -131,6 +140,14 @@ mod tests {
         for high_watermark in [None, Some(5)] {
             let verdict = judge(|_| (3, high_watermark, vec![6, 6, 5]));
             assert!(matches!(verdict, Some((10, Verdict::Failed(_)))));
+        }
+    }
+
+    #[test]
+    fn late_first_write_shortens_the_stall() {
+        for (written_at, expected) in [(4, 10), (9, 14)] {
+            let verdict = judge(|at| (3, Some(5), vec![5 + i64::from(at >= written_at), 5, 5]));
+            assert!(matches!(verdict, Some((at, Verdict::Failed(_))) if at == expected));
         }
     }
 

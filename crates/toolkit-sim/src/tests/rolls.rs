@@ -1,0 +1,179 @@
+//! Rolls whose circumstances are too rare for random seeds.
+
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use crate::cluster::TICK;
+use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::report::Milestone;
+use crate::scenario::{
+    Access, ClusterSpec, Command, DeniedApi, Restart, RollSpec, Scenario, TopicSpec,
+};
+use crate::{Report, simulate};
+
+const GOOD: RollSpec = RollSpec {
+    restart: Restart::Graceful,
+    is_blocking: true,
+    change: None,
+    parallel: 1,
+    settle: Duration::from_secs(2),
+    drain: false,
+};
+const SHORT_LAG: Duration = Duration::from_secs(12);
+
+/// A roll of `nodes`, with a busy topic for each replication factor. Broker 1 leads partition 0.
+fn scenario(spec: RollSpec, nodes: &[i32], factors: &[usize]) -> Scenario {
+    let topic = |(index, &replication_factor)| TopicSpec {
+        name: format!("t{index}"),
+        partitions: 3,
+        replication_factor,
+        min_isr: usize::div_ceil(replication_factor, 2),
+        is_busy: true,
+        first_broker: BrokerId(1),
+        is_imbalanced: false,
+    };
+    Scenario {
+        cluster: ClusterSpec {
+            topics: factors.iter().enumerate().map(topic).collect(),
+            ..Default::default()
+        },
+        command: Command::Roll(spec),
+        nodes: nodes.iter().copied().map(BrokerId).collect(),
+        pace: true,
+        strict: false,
+        interruptions: Vec::new(),
+        faults: Vec::new(),
+    }
+}
+
+impl Scenario {
+    /// Asserts that all checks pass, and that no command has to be repeated.
+    fn pass(&self, seed: u64) -> Report {
+        let report = simulate(seed, |_| self.clone());
+        let is_repeated = report.milestones.contains_key(&Milestone::Continuation);
+        let trace = report.trace.join("\n");
+        assert!(
+            report.violations.is_empty() && !is_repeated,
+            "{trace}\n{report}"
+        );
+        report
+    }
+
+    fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
+        self.faults.push(ScheduledFault {
+            fault,
+            node: BrokerId(node),
+            period: start..start + Duration::from_secs(seconds),
+        });
+    }
+}
+
+impl Report {
+    /// Returns the time of the first event that contains `text`.
+    fn time_of(&self, text: &str) -> Option<Duration> {
+        let line = self.trace.iter().find(|it| it.contains(text))?;
+        let seconds = line.split_whitespace().next()?.parse().ok()?;
+        Some(Duration::from_secs_f64(seconds))
+    }
+}
+
+#[test]
+fn tunnel_hides_no_restart() {
+    for denied in [None, Some(DeniedApi::DescribeBrokerConfigs)] {
+        let spec = RollSpec {
+            restart: Restart::Kill,
+            parallel: 2,
+            drain: true,
+            ..GOOD
+        };
+        let mut roll = scenario(spec, &[1, 4], &[3]);
+        roll.cluster.brokers = 6;
+        (roll.cluster.access, roll.cluster.denied) = (Access::Tunnel, denied);
+        for seed in 0..3 {
+            roll.pass(seed);
+        }
+    }
+}
+
+#[test]
+fn failed_trial_moves_back_before_the_isr_shrinks() {
+    for drain in [false, true] {
+        let change = Some(BadChange::Isolates);
+        let mut roll = scenario(
+            RollSpec {
+                change,
+                drain,
+                ..GOOD
+            },
+            &[1],
+            &[3],
+        );
+        (roll.cluster.max_lag, roll.cluster.listing_time) = (SHORT_LAG, Duration::from_secs(4));
+        let report = roll.pass(0);
+        let elected = report.time_of("t0-0 (leader 1").unwrap();
+        let mut changes = report
+            .trace
+            .iter()
+            .filter(|it| it.contains("t0-0 ("))
+            .skip_while(|it| !it.contains("leader 1"));
+        let replacement = changes.find(|it| !it.contains("leader 1")).unwrap();
+        let outage = report.time_of(replacement).unwrap().abs_diff(elected);
+        assert!(outage < SHORT_LAG * 2 / 3, "{outage:?}");
+    }
+}
+
+#[test]
+fn sole_follower_with_stale_metadata_fails_no_trial() {
+    for fault in [Fault::ControllerCut, Fault::LateMetadata] {
+        let mut roll = scenario(GOOD, &[1], &[2]);
+        roll.cluster.max_lag = SHORT_LAG;
+        let elected = roll.pass(0).time_of("t0-0 (leader 1").unwrap();
+        roll.inject(fault, 2, elected + TICK, 20);
+        roll.pass(0);
+    }
+}
+
+#[test]
+fn trial_prefers_several_followers() {
+    for (factors, expected) in [([3, 2], "t0-0"), ([2, 3], "t1-0")] {
+        let report = scenario(GOOD, &[1], &factors).pass(0);
+        let first = report
+            .trace
+            .iter()
+            .find(|it| it.contains("-0 (leader 1"))
+            .unwrap();
+        assert!(first.contains(expected), "{first}");
+    }
+}
+
+#[test]
+fn eviction_during_a_followers_shutdown_is_no_crash() {
+    let mut roll = scenario(GOOD, &[1, 2], &[3]);
+    roll.cluster.is_old = true;
+    let shrunk = roll.pass(0).time_of("t0-1 (leader 3").unwrap();
+    for ticks in 0..3 {
+        roll.faults.clear();
+        roll.inject(Fault::FullSessionCache, 1, shrunk + ticks * TICK, 1);
+        roll.pass(0);
+    }
+}
+
+#[test]
+fn broker_behind_a_rejecting_firewall_leads_again() {
+    for drain in [false, true] {
+        let mut roll = scenario(RollSpec { drain, ..GOOD }, &[1, 2], &[3]);
+        roll.inject(Fault::ClosedPort, 1, Duration::ZERO, 3_600);
+        roll.pass(0);
+    }
+}
+
+#[test]
+fn sole_broker_is_restarted() {
+    // Without a topic, no leader epoch shows the restart.
+    for factors in [&[1][..], &[]] {
+        let mut roll = scenario(GOOD, &[1], factors);
+        roll.cluster.brokers = 1;
+        roll.pass(0);
+    }
+}
