@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::Verdict;
-use klamm_client::leadership::{ViewOptions, read_view};
+use klamm_client::leadership::{ViewOptions, ViewPoller};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
@@ -29,9 +29,8 @@ impl Operator {
             excluded_topics: self.fragile_topics(),
             ..Default::default()
         };
-        let mut options = ViewOptions::default();
-        options.health = true;
-        let mut view = read_view(admin, options).await?;
+        let mut views = ViewPoller::new(ViewOptions::HEALTH);
+        let mut view = views.poll(admin, &self.scenario.nodes).await?.clone();
         view.retain_topics(|name| !rules.excluded_topics.contains(name));
         let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
         for nodes in single.chain([self.scenario.nodes.clone()]) {
