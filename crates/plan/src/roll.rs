@@ -78,6 +78,7 @@ impl RollPlan {
             finished_at_ms: None,
             failure: None,
             old_session: None,
+            is_firewalled: false,
             old_addresses: BTreeSet::new(),
         }));
         nodes.sort_by_key(|node| node.id);

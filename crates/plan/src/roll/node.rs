@@ -50,6 +50,11 @@ pub struct RollNode {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub old_addresses: BTreeSet<IpAddr>,
+    /// Whether the broker was a leader before its restart, although it refused this client. This
+    /// field is only for `klamm-client`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_firewalled: bool,
 }
 
 /// The progress of a [`RollNode`].

@@ -186,3 +186,70 @@ fn sole_broker_is_restarted() {
         roll.pass(0);
     }
 }
+
+const ISOLATING: RollSpec = RollSpec {
+    change: Some(BadChange::Isolates),
+    ..GOOD
+};
+
+#[test]
+fn refusing_broker_that_led_nothing_is_not_elected() {
+    let mut roll = scenario(GOOD, &[1], &[3]);
+    (
+        roll.cluster.topics[0].partitions,
+        roll.cluster.topics[0].is_imbalanced,
+    ) = (1, true);
+    roll.inject(Fault::ClosedPort, 1, Duration::ZERO, 3_600);
+    let report = simulate(0, |_| roll);
+    assert!(report.violations.is_empty(), "{report}");
+    // The fault ends only once the first run has failed.
+    assert!(report.milestones.contains_key(&Milestone::Continuation));
+}
+
+#[test]
+fn trial_fails_with_firewalled_followers() {
+    let mut roll = scenario(ISOLATING, &[1], &[3]);
+    for follower in [2, 3] {
+        roll.inject(Fault::ClientCut, follower, Duration::ZERO, 3_600);
+    }
+    assert!(roll.pass(0).time_of("has committed no record").is_some());
+}
+
+#[test]
+fn failed_trial_drains_the_untested_brokers() {
+    let mut roll = scenario(
+        RollSpec {
+            parallel: 2,
+            ..ISOLATING
+        },
+        &[1, 4],
+        &[3],
+    );
+    (roll.cluster.brokers, roll.cluster.topics[0].partitions) = (6, 6);
+    assert!(
+        roll.pass(0)
+            .time_of("Draining({BrokerId(1), BrokerId(4)})")
+            .is_some()
+    );
+}
+
+#[test]
+fn broker_without_partitions_leaves_the_idle_trial_to_the_next() {
+    let settle = Duration::from_secs(10);
+    let mut roll = scenario(
+        RollSpec {
+            settle,
+            ..ISOLATING
+        },
+        &[1, 2],
+        &[3],
+    );
+    roll.cluster.brokers = 4;
+    let topic = &mut roll.cluster.topics[0];
+    (topic.partitions, topic.first_broker, topic.is_busy) = (1, BrokerId(2), false);
+    assert!(
+        roll.pass(0)
+            .time_of("no follower fetches from broker 2")
+            .is_some()
+    );
+}

@@ -17,7 +17,7 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, preferred_leader, run_paced};
 use super::request::{Outcome, elect};
 use crate::leadership::read::metadata::observe;
-use crate::leadership::read::view::{Focus, Reading, Refresher, read_broker_view};
+use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::{Event, LeadershipError, Poller, ViewOptions};
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
@@ -57,9 +57,9 @@ impl<'a> Election<'a> {
     }
 
     /// Reads the view on which a paced or strict run would act. Unlike
-    /// [`read_view`](crate::leadership::read_view), this needs no permission.
+    /// [`read_view`], this needs no permission.
     pub async fn read_view(&self) -> Result<View, LeadershipError> {
-        read_broker_view(self.admin, true, None).await
+        read_view(self.admin, ViewOptions::unprivileged(true)).await
     }
 
     /// Elects leaders for `partitions`, in sorted order. An empty list only checks authorization.

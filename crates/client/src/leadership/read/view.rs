@@ -112,22 +112,15 @@ pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, Lead
     read_scope(admin, options, &Scope::Everything, None, &BTreeSet::new()).await
 }
 
-/// Like [`read_view`], but without log directories and reassignments. It needs no permission. The
-/// faulty brokers of `previous` keep their status.
-pub(crate) async fn read_broker_view(
+/// Tests the brokers again, and reads the metadata in `scope`. The faulty brokers of `previous` keep
+/// their status.
+pub(crate) async fn reread_brokers(
     admin: &Admin,
-    replication: bool,
-    previous: Option<&View>,
+    scope: &Scope,
+    previous: &View,
 ) -> Result<View, LeadershipError> {
-    let options = ViewOptions::unprivileged(replication);
-    read_scope(
-        admin,
-        options,
-        &Scope::Everything,
-        previous,
-        &BTreeSet::new(),
-    )
-    .await
+    let options = ViewOptions::unprivileged(false);
+    read_scope(admin, options, scope, Some(previous), &BTreeSet::new()).await
 }
 
 /// The evidence in `previous` is kept, except that about the `retested` brokers.

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::{
-    Obstacle, Operation, Partition, PartitionId, Plan, RollNode, Step, Unverified, View,
+    Obstacle, Operation, Partition, PartitionId, Plan, RollNode, RollState, Step, Unverified, View,
 };
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
@@ -103,12 +103,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// Drains a broker that does not replicate, and describes the result. This is unpaced and
     /// ignores lag, because the broker will soon remove the other replicas from its ISRs.
+    ///
+    /// The step's brokers that lead nothing yet have the same change. They are drained too, so that
+    /// the automatic rebalancer does not elect them.
     pub(super) async fn evacuate(&mut self, id: BrokerId) -> String {
         let remaining = async {
             let view = read_view(self.roll.admin, ViewOptions::METADATA)
                 .await?
                 .for_moves();
-            let plan = self.begin_drain(&view, &[id].into())?;
+            let counts = view.cluster.leader_counts();
+            let restarted = self
+                .roll
+                .plan
+                .in_state(RollState::Restarted)
+                .map(|it| it.id);
+            let untested = restarted.filter(|id| counts.get(id) == Some(&0));
+            let brokers = untested.chain([id]).collect();
+            let plan = self.begin_drain(&view, &brokers)?;
             let mut executor = self.roll.executor(plan, view);
             let options = ExecuteOptions {
                 batch_size: NonZeroUsize::MAX,
@@ -179,7 +190,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let attempt = async {
                 self.check_listeners(&view, brokers).await?;
                 while let Some(&id) = untried.first() {
-                    self.run_trial(view, id, id == first).await?;
+                    self.run_trial(view, id).await?;
                     untried.remove(&id);
                     view = self.settle(first, Duration::ZERO).await?;
                 }
@@ -268,12 +279,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         let mut executor = self.roll.executor(plan, view);
         if !is_drain && !self.roll.options.strict {
-            // These brokers only regain what they led, and were just as unreachable then.
+            // These brokers were just as unreachable when they last led.
             let nodes = self
                 .roll
                 .nodes()
                 .iter()
-                .filter(|it| it.is_touched() && !it.is_reachable);
+                .filter(|it| it.is_firewalled && !it.is_reachable);
             executor.firewalled = nodes.map(|it| it.id).collect();
         }
         // The roll does the waiting, so that it also watches the rest of the cluster.

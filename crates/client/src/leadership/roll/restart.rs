@@ -14,7 +14,7 @@ use super::rivals::QUIET_PERIODS;
 use super::run::{REPORT_INTERVAL, Run};
 use super::{RestartError, Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
 use crate::ClientError;
-use crate::leadership::read::view::{confirm_voters, forwarder, read_broker_view};
+use crate::leadership::read::view::{Scope, confirm_voters, forwarder, reread_brokers};
 use crate::leadership::{LeadershipError, Poller};
 
 /// The nodes of a step, and the evidence that their stop lacks.
@@ -94,7 +94,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
         let located = self.roll.locate_nodes(view).await;
         located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        self.roll.safe_step(view)
+        let step = self.roll.safe_step(view)?;
+        for &id in &step.0 {
+            let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
+            let mut partitions = view.cluster.partitions();
+            self.node_mut(id).is_firewalled |=
+                is_refusing && partitions.any(|(.., it)| it.leader == Some(id) && it.isr.len() > 1);
+        }
+        Ok(step)
     }
 
     async fn watch(
@@ -114,6 +121,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .record_listeners(view, |id| step.contains(&id))
                 .await,
         );
+        let view = match self.roll.views.is_large() {
+            true => {
+                &self
+                    .roll
+                    .recheck_large(first, &step, &mut unverified, view)
+                    .await?
+            }
+            false => view,
+        };
         let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
         let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
         let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
@@ -125,7 +141,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         if let Err(wait) = self
             .roll
-            .confirm_stop(first, &step, &mut unverified, view)
+            .confirm_stop(first, &step, &unverified, view)
             .await
         {
             JoinSet::from_iter(watches.into_iter().map(Watch::close))
@@ -253,23 +269,21 @@ impl Roll<'_> {
 
     /// The last check before a stop. Another node may have failed since `view` was read.
     async fn confirm_stop(
-        &mut self,
+        &self,
         first: BrokerId,
         step: &BTreeSet<BrokerId>,
-        unverified: &mut Vec<Unverified>,
+        unverified: &[Unverified],
         view: &View,
     ) -> Result<(), RollWait> {
         self.require_evidence(first, unverified)?;
         let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
-        let latest = if self.views.is_large() {
-            self.recheck_large(first, step, unverified).await?
-        } else {
-            let latest = read_broker_view(self.admin, false, Some(view)).await;
-            latest.map_err(|error| unreadable(&error))?
+        // A download of a large cluster's topics would leave time for another failure.
+        let scope = match self.views.is_large() {
+            true => Scope::Partitions(BTreeSet::new()),
+            false => Scope::Everything,
         };
-        if let Some(finding) = latest.regression(view, &BTreeSet::new()) {
-            return Err(WaitReason::Degraded.at(first, finding));
-        }
+        let latest = reread_brokers(self.admin, &scope, view).await;
+        require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)?;
         if !self
             .nodes()
             .iter()
@@ -285,7 +299,7 @@ impl Roll<'_> {
             .map_err(|it| cannot_stop(first, &it))
     }
 
-    /// Checks a stop again, because the view of a large cluster is old or partial. Returns the
+    /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns the
     /// partitions that are on the step's nodes or unavailable. Some other ISR is always changing,
     /// and the next wait covers that.
     async fn recheck_large(
@@ -293,6 +307,7 @@ impl Roll<'_> {
         first: BrokerId,
         step: &BTreeSet<BrokerId>,
         unverified: &mut Vec<Unverified>,
+        view: &View,
     ) -> Result<View, RollWait> {
         if self.views.is_partial() {
             self.views.reset();
@@ -307,7 +322,7 @@ impl Roll<'_> {
                 it.isr.len() < topic.min_isr || it.replicas.iter().any(|id| step.contains(id))
             });
         }
-        Ok(latest)
+        require_no_regression(first, view, &latest).map(|()| latest)
     }
 
     /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
@@ -324,6 +339,11 @@ impl Roll<'_> {
             None => Ok(()),
         }
     }
+}
+
+fn require_no_regression(node: BrokerId, before: &View, after: &View) -> Result<(), RollWait> {
+    let finding = after.regression(before, &BTreeSet::new());
+    finding.map_or(Ok(()), |it| Err(WaitReason::Degraded.at(node, it)))
 }
 
 fn cannot_stop(node: BrokerId, finding: &Finding) -> RollWait {

@@ -18,12 +18,18 @@ pub(super) const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a command that takes its time is reported.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The longest pause between two views. The automatic rebalancer may elect a broker that no
+/// follower can reach, which must be drained before its ISRs shrink.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
 /// A running [`Roll`].
 pub(super) struct Run<'a, 'b, N> {
     pub(super) roll: &'a mut Roll<'b>,
     pub(super) notify: N,
     pub(super) monitor: Monitor,
     pub(super) rivals: Rivals,
+    /// Whether this run has tested any broker as a leader.
+    pub(super) has_run_trial: bool,
     file: &'a mut RollFile,
     /// The latest view that was no worse than the ones before it.
     baseline: View,
@@ -37,6 +43,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             notify,
             monitor: Monitor::default(),
             rivals: Rivals::default(),
+            has_run_trial: false,
             file,
         };
         run.rivals
@@ -88,8 +95,12 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             let left_s = klamm_net::seconds(left);
             let detail = format!("the cluster must be stable for another {left_s}");
             self.report(WaitReason::Settling.at(node, detail));
-            sleep(left.min(SETTLE_INTERVAL.max(self.roll.views.pause()))).await;
+            sleep(left.min(SETTLE_INTERVAL.max(self.pause()))).await;
         }
+    }
+
+    fn pause(&self) -> Duration {
+        self.roll.views.pause().min(MAX_PAUSE)
     }
 
     async fn read(&mut self, node: BrokerId, topics: Topics) -> Result<View, LeadershipError> {
@@ -158,7 +169,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         wait: RollWait,
     ) -> Result<(), LeadershipError> {
         self.report(wait.clone());
-        poller.postpone(self.roll.views.pause());
+        poller.postpone(self.pause());
         if poller.tick().await {
             return Ok(());
         }

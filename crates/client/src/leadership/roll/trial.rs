@@ -6,7 +6,7 @@ mod judge;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Partition, PartitionId, Plan, RollState, Unverified, View};
+use klamm_plan::{BrokerStatus, Partition, PartitionId, Plan, Unverified, View};
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::time::{Instant, sleep};
 
@@ -30,19 +30,9 @@ const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
-    pub(super) async fn run_trial(
-        &mut self,
-        view: View,
-        id: BrokerId,
-        is_first_of_step: bool,
-    ) -> Result<(), Setback> {
+    pub(super) async fn run_trial(&mut self, view: View, id: BrokerId) -> Result<(), Setback> {
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let has_precedent = self
-            .roll
-            .plan
-            .in_state(RollState::Finished)
-            .any(|it| it.is_broker);
-        let tests_idle = is_first_of_step && !has_precedent || self.node_mut(id).failure.is_some();
+        let tests_idle = !self.has_run_trial || self.node_mut(id).failure.is_some();
         match self.try_leader(&view, id, tests_idle).await? {
             Verdict::Passed => {}
             Verdict::Failed(evidence) => {
@@ -107,6 +97,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .addresses
             .retain(|id, _| partition.isr.contains(id));
         let mut judge = Judge::new(name.clone(), &partition.isr, max_stall, isr_hold);
+        judge.are_followers_firewalled = (partition.isr.iter())
+            .all(|&it| it == id || view.status(it) == Some(BrokerStatus::Unreachable));
+        self.has_run_trial = true;
         let started = Instant::now();
         loop {
             let elapsed = started.elapsed();

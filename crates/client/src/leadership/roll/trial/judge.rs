@@ -31,6 +31,8 @@ pub(super) struct Judge {
     max_stall: Duration,
     /// The time within which a leader removes a follower that does not fetch from its ISR.
     isr_hold: Duration,
+    /// Whether all followers are alive, but no sample can have them.
+    pub(super) are_followers_firewalled: bool,
     previous: Option<Sample>,
     stalled_since: Option<Duration>,
 }
@@ -47,6 +49,7 @@ impl Judge {
             isr: isr.iter().copied().collect(),
             max_stall,
             isr_hold,
+            are_followers_firewalled: false,
             previous: None,
             stalled_since: None,
         }
@@ -57,18 +60,21 @@ impl Judge {
         self.stalled_since.is_some()
     }
 
-    /// Whether the latest sample has follower `id`, which can therefore take over.
+    /// Whether follower `id` is known to run, and can therefore take over.
     pub(super) fn has_follower(&self, id: BrokerId) -> bool {
-        self.previous
-            .as_ref()
-            .is_some_and(|it| it.followers.contains_key(&id))
+        self.are_followers_firewalled
+            || self
+                .previous
+                .as_ref()
+                .is_some_and(|it| it.followers.contains_key(&id))
     }
 
     /// Takes a sample from `elapsed` after the election.
     pub(super) fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Verdict> {
         let partition = &self.partition;
+        let has_live_follower = self.are_followers_firewalled || !now.followers.is_empty();
         if !now.isr.is_superset(&self.isr) {
-            return Some(match now.isr.len() == 1 && !now.followers.is_empty() {
+            return Some(match now.isr.len() == 1 && has_live_follower {
                 true => Verdict::Failed(format!("they have left the ISR of {partition}")),
                 false => Verdict::Inconclusive("a follower left the ISR of its first partition"),
             });
@@ -86,7 +92,7 @@ impl Judge {
                 || is_one_silent && *end == now.log_end
         };
         let is_stalled =
-            !is_committed && !now.followers.is_empty() && !now.followers.iter().any(is_fetching);
+            !is_committed && has_live_follower && !now.followers.iter().any(is_fetching);
         self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or(elapsed));
         self.previous = Some(now);
         // The ISR's time runs from the election, however late the producers find the new leader.
