@@ -6,7 +6,8 @@
 //! Under XFS, appends to a hung device reach the page cache for minutes, so no request thread
 //! blocks. The first thread to block is often the one that applies or replicates the metadata log.
 //! A controller syncs that log, so a combined node stalls at the next no-op record even though it
-//! serves every request. Its stall counts only once it holds up a metadata change.
+//! serves every request. Its stall counts only once it holds up a metadata change, or the
+//! broker stops responding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -143,7 +144,7 @@ impl Detector {
 
     /// The evidence of a hung disk, and the index of its log directory. `is_online` selects the
     /// directories that the broker still uses. Stalled metadata is no evidence if the broker has
-    /// applied `last_change`.
+    /// applied `last_change`, and still responds.
     pub(crate) fn hung_disk(
         &self,
         seen: &Observation,
@@ -166,6 +167,8 @@ impl Detector {
         let offset = self.lagging_offset.since(start).next();
         let offset = offset.filter(|_| is_fresh || write.device_writes.is_some());
         let applied = self.progress.map(|it| it.applied);
+        // Request handlers that wait for a blocked thread's lock are not blocked in I/O themselves.
+        let last_change = last_change.filter(|_| self.unanswered(seen, seen.now).is_none());
         let offset = offset.filter(|_| last_change.is_none() || applied < last_change);
         let evidence = Evidence::HungDisk {
             directory: seen.directories[write.directory].path.clone(),

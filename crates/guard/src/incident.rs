@@ -192,7 +192,8 @@ impl Incident {
     /// Checks every rule for acting, on reads from `turn` or later.
     fn check(&self, cx: &Context<'_>, turn: Duration, is_fenced: bool) -> Result<(), Refusal> {
         let (fault, process) = (self.fault(), &cx.seen.process);
-        cx.check_means(fault)?;
+        // A fenced broker is never paused, so it needs only the means for a freeze.
+        cx.check_means(if is_fenced { Fault::Freeze } else { fault })?;
         // Resetting a fenced broker takes nothing from the cluster.
         if is_fenced && fault == Fault::Freeze {
             return Ok(());

@@ -255,6 +255,31 @@ fn reported_change_may_still_block_a_voter() {
 }
 
 #[test]
+fn unresponsive_voter_needs_no_change() {
+    let mut world = combined(3);
+    world.hosts[0].buffers_appends = true;
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.run(secs(5));
+    world.hosts[0].overloaded_until = NEVER;
+    world.run(secs(2));
+    assert_eq!(world.actions(0), []);
+    world.run(secs(3));
+    assert_eq!(world.actions(0), Action::ALL);
+}
+
+#[test]
+fn fenced_broker_is_reset_despite_a_pause_error() {
+    let mut world = cluster(|_| {});
+    world.hosts[0].seen.process.pause_error = Some("denied".into());
+    world.hosts[0].hung_until = [NEVER; 2];
+    world.controller.brokers[0].heard_at = secs(3600);
+    world.controller.fence(0);
+    world.run(secs(10));
+    assert_eq!(world.actions(0), [Action::Reset]);
+    assert!(world.hosts[0].decision.reset);
+}
+
+#[test]
 fn pause_error_prevents_only_a_pause() {
     let mut world = cluster(|_| {});
     world.hosts[0].seen.process.pause_error = Some("denied".into());

@@ -11,8 +11,13 @@ use procfs_core::process::{FDTarget, Io, Stat, Status};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// The beginnings of the names of the threads that serve or replicate records: Apache Kafka's
-/// request handlers, network threads and replica fetchers, and klamm's.
-const REQUEST_THREADS: [&str; 3] = ["data-plane-", "ReplicaFetcher", "klamm-broker"];
+/// request handlers, network threads, replica fetchers and group coordinator, and klamm's.
+const REQUEST_THREADS: [&str; 4] = [
+    "data-plane-",
+    "ReplicaFetcher",
+    "group-coordinat",
+    "klamm-broker",
+];
 /// Programs that start a container's main process, and exit when it does.
 const WRAPPERS: [&str; 13] = [
     "ash",

@@ -101,7 +101,7 @@ impl Setup {
         let too_late = (is_active && node.quorum.fetch_timeout > MAX_FETCH_TIMEOUT).then(|| {
             format!(
                 "the other controllers would replace a paused active controller too late; \
-                 lower controller.quorum.fetch.timeout.ms to {}",
+                 lower controller.quorum.fetch.timeout.ms to {} on every controller",
                 MAX_FETCH_TIMEOUT.as_millis()
             )
         });
