@@ -57,7 +57,8 @@ pub(crate) struct CheckArgs {
 
     /// Check only topics that match this name or pattern (* and ?); may be repeated.
     ///
-    /// Brokers and controllers are still checked. Not with --stop, because a stop affects all topics.
+    /// The topics must exist, even with --wait. A dead broker without a replica of them does not
+    /// fail the check. Not with --stop, because a stop affects all topics.
     #[arg(long, value_name = "PATTERN", conflicts_with = "stop")]
     topic: Vec<TopicArg>,
 

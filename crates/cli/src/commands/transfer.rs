@@ -25,7 +25,7 @@ pub(crate) struct TransferArgs {
     topic: String,
 
     /// The partitions: 3, 0,2,5-7 or all.
-    #[arg(long)]
+    #[arg(long, value_parser = partitions)]
     partition: PartitionSet,
 
     /// Id of the new leader.
@@ -43,6 +43,14 @@ pub(crate) struct TransferArgs {
 pub(crate) fn run(args: &TransferArgs, out: &Output) -> Result<Exit, Problem> {
     let session = Session::new(Source::New, args.plan.as_deref(), &args.common, out)?;
     session.run(async |_, view, _| plan(args, &view.cluster))
+}
+
+/// Unlike a list, a single index may have a sign.
+fn partitions(text: &str) -> Result<PartitionSet, String> {
+    match text.parse::<i32>() {
+        Ok(index @ 0..) => Ok(PartitionSet::Numbers(vec![index])),
+        _ => text.parse(),
+    }
 }
 
 fn plan(args: &TransferArgs, cluster: &Cluster) -> Result<Plan, Problem> {

@@ -57,7 +57,8 @@ async fn check_selects_topics() {
 async fn transfer_takes_a_list() {
     let f = Fixture::new(SKEWED).await;
     f.run("transfer --topic t --partition 0,2,5-7 --to 2").await;
-    assert_eq!(f.counts().await, [7, 5, 0]);
+    f.run("transfer --topic t --partition +3 --to 3").await;
+    assert_eq!(f.counts().await, [6, 5, 1]);
     f.run("transfer --topic t --partition all --to 3").await;
     f.create("u", &[&[1, 2], &[1, 3]]).await;
     for (flags, text) in [
