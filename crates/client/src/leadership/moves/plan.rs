@@ -564,6 +564,7 @@ impl Work for Executor<'_> {
         Ok(wave
             .iter()
             .filter(|change| self.step(change) != Step::Done)
+            .filter(|change| !self.plan.is_unrelated(change, &self.view.cluster))
             .count())
     }
 }

@@ -120,9 +120,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             // A stall that has begun gets the time to become a failure.
             if elapsed >= duration && (!judge.is_stalled() || elapsed >= duration + 2 * max_stall) {
-                return Ok(Verdict::Inconclusive(
-                    "no record was committed to its first partition",
-                ));
+                return Ok(Verdict::Inconclusive(match is_busy {
+                    true => {
+                        "its first partition was being written, but has committed no record \
+                             since; check that producers can write to the broker"
+                    }
+                    false => "no record was committed to its first partition",
+                }));
             }
             let detail = format!("testing whether followers fetch {name} from broker {id}");
             self.report(WaitReason::Trial.at(id, detail));
