@@ -253,3 +253,16 @@ fn broker_without_partitions_leaves_the_idle_trial_to_the_next() {
             .is_some()
     );
 }
+
+#[test]
+fn settling_counts_towards_the_address_cache() {
+    for (seconds, waits) in [(30, true), (61, false)] {
+        let spec = RollSpec {
+            restart: Restart::ReplacePod,
+            settle: Duration::from_secs(seconds),
+            ..GOOD
+        };
+        let report = scenario(spec, &[1], &[3]).pass(0);
+        assert_eq!(report.time_of("AddressCache").is_some(), waits);
+    }
+}

@@ -139,20 +139,32 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Gives clients time to find the brokers that have a new address. Returns whether any has.
-    async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
-        let mut moved = None;
-        for node in nodes.iter().filter(|it| !it.old_addresses.is_empty()) {
-            if !self
+    /// Starts the time for which clients may cache the old addresses of the restarted brokers.
+    pub(super) async fn note_new_addresses(&mut self) {
+        let restarted = self.roll.plan.in_state(RollState::Restarted);
+        for node in restarted.filter(|it| !it.old_addresses.is_empty()) {
+            for &address in self
                 .roll
                 .lookup(node.id)
                 .await
-                .is_subset(&node.old_addresses)
+                .difference(&node.old_addresses)
             {
-                moved = Some(node.id);
+                self.new_addresses
+                    .entry((node.id, address))
+                    .or_insert_with(Instant::now);
             }
         }
-        let deadline = Deadline::after(self.roll.options.shorten(ADDRESS_CACHE_TIME));
+    }
+
+    /// Gives clients time to find the brokers that have a new address. Returns whether any has.
+    async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
+        let moved = std::mem::take(&mut self.new_addresses).into_iter();
+        let moved = moved
+            .map(|((id, _), seen_at)| (seen_at.elapsed(), id))
+            .min();
+        let (elapsed, moved) = moved.unzip();
+        let cache_time = self.roll.options.shorten(ADDRESS_CACHE_TIME);
+        let deadline = Deadline::after(cache_time.saturating_sub(elapsed.unwrap_or_default()));
         while let Some(id) = moved.filter(|_| !deadline.is_over()) {
             let left = klamm_net::seconds(deadline.left());
             let detail =

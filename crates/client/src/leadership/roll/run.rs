@@ -1,6 +1,7 @@
 //! The state of a running roll, and the waiting that its phases share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{RollNode, RollState, View};
@@ -30,6 +31,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) rivals: Rivals,
     /// Whether this run has tested any broker as a leader.
     pub(super) has_run_trial: bool,
+    /// When each new address of a restarted broker was first seen.
+    pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     file: &'a mut RollFile,
     /// The latest view that was no worse than the ones before it.
     baseline: View,
@@ -44,6 +47,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             monitor: Monitor::default(),
             rivals: Rivals::default(),
             has_run_trial: false,
+            new_addresses: BTreeMap::new(),
             file,
         };
         run.rivals
@@ -87,6 +91,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
                 self.retry(poller, wait).await?;
                 continue;
             }
+            self.note_new_addresses().await;
             let since = passing_since.get_or_insert_with(Instant::now);
             let left = settle.saturating_sub(since.elapsed());
             if left.is_zero() {
