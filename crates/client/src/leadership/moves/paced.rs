@@ -30,6 +30,9 @@ use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicParti
 const MIN_GAP: Duration = Duration::from_millis(30);
 /// The maximum additional pause after single elections whose leaders were slow to serve.
 const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
+/// The additional pause for each further partition that one old leader has lost, in multiples of the
+/// round's own duration.
+const ROUNDS_PER_FURTHER_CHANGE: f64 = 2.0;
 /// The additional pause after single elections with a leader that cannot be probed.
 const UNVERIFIED_GAP: Duration = Duration::from_millis(100);
 
@@ -213,6 +216,12 @@ impl<N: FnMut(Event)> Pacer<N> {
     ) -> Result<bool, LeadershipError> {
         let counts = count(round.iter().map(|id| preferred_leader(view, id)));
         self.leaders.extend(counts.keys().flatten());
+        let old_leaders = count(
+            round
+                .iter()
+                .filter_map(|id| find(&view.cluster, id)?.leader),
+        );
+        let further_changes = old_leaders.into_values().max().unwrap_or(1) - 1;
         // Pausing first usually makes one probe enough, and keeps its evidence fresh.
         sleep(MIN_GAP).await;
         let started = Instant::now();
@@ -225,8 +234,14 @@ impl<N: FnMut(Event)> Pacer<N> {
         }
         let backoff = self.pacing.backoff;
         match (self.pacing.has_large_rounds(), is_verified) {
-            // If a leader needed longer, its followers probably do too.
-            (false, true) => sleep(time.min(MAX_EXTRA_GAP)).await,
+            // If a leader needed longer, its followers probably do too. A broker that has lost
+            // several partitions, as in a drain, follows them all, and gets time for each.
+            (false, true) => {
+                let further = requested_at
+                    .elapsed()
+                    .mul_f64(ROUNDS_PER_FURTHER_CHANGE * further_changes as f64);
+                sleep((time + further).min(MAX_EXTRA_GAP)).await;
+            }
             (false, false) => sleep(time.clamp(UNVERIFIED_GAP, MAX_EXTRA_GAP)).await,
             (true, false) => sleep(ROUND_TIME + 3 * backoff).await,
             // An old leader that must truncate its log backs off a second time. Clients catch up

@@ -130,3 +130,20 @@ async fn one_unserved_partition_ends_the_run() {
         assert!(error.contains("t-31 still failed"), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn shared_old_leader_lengthens_the_pause() {
+    let mut gaps = Vec::new();
+    for new_leaders in [1, 2] {
+        let f = Fixture::with(10, ["50"; 3]);
+        f.set_speed(0, Duration::ZERO);
+        if new_leaders == 1 {
+            (1..10)
+                .step_by(2)
+                .for_each(|index| _ = f.set_leader(index, 2));
+        }
+        f.run(Api::Plan).await.result.unwrap();
+        gaps.push(f.shortest_gap(1));
+    }
+    assert!(gaps[1] > 2 * gaps[0], "{gaps:?}");
+}
