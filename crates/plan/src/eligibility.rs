@@ -171,7 +171,7 @@ impl Evidence<'_> {
             return Ok(());
         }
         // A client that reaches only a bootstrap address has no evidence against any broker.
-        let leader = partition.leader.and_then(|id| self.status(id));
+        let leader = partition.leader.and_then(|id| self.leader_status(id));
         let has_bad_address = self
             .0
             .get(&broker)
@@ -199,11 +199,17 @@ impl Evidence<'_> {
     fn has_working_leader(self, partition: &Partition) -> bool {
         let works = |id| {
             !matches!(
-                self.status(id),
+                self.leader_status(id),
                 Some(BrokerStatus::Hung | BrokerStatus::Silent)
             ) && !partition.offline.contains(&id)
         };
         partition.leader.is_some_and(works) || partition.has_unlisted_leader()
+    }
+
+    /// A broker that stands still behind one suspect may serve its own partitions.
+    fn leader_status(self, broker: BrokerId) -> Option<BrokerStatus> {
+        let state = self.0.get(&broker)?;
+        Some(state.suspect.map_or(state.status, |_| BrokerStatus::Slow))
     }
 
     fn status(self, broker: BrokerId) -> Option<BrokerStatus> {

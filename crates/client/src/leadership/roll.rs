@@ -299,6 +299,7 @@ impl<'a> Roll<'a> {
         let mut run = Run::new(self, file, notify);
         run.save()?;
         let mut failures = run.monitor.failures();
+        run.inspect_first_view();
         let mut result = loop {
             let next_step = async {
                 if let Some(watch) = run.find_repair().await? {

@@ -116,7 +116,18 @@ impl Rollout<'_> {
             .nodes
             .iter()
             .flat_map(|&id| endangered_topics(cluster, id, &self.rules));
-        let topics = Vec::from_iter(topics);
+        let mut topics = Vec::from_iter(topics);
+        // A successor must respond to the toolkit, which no broker does through a tunnel.
+        if cluster.spec.access == Access::Tunnel
+            && self.last_wait.get() == Some(WaitReason::NoSuccessor)
+        {
+            let is_alone = |isr: &[BrokerId]| matches!(isr, [id] if self.nodes.contains(id));
+            let alone = cluster
+                .partitions
+                .values()
+                .filter(|it| is_alone(it.state.isr()));
+            topics.extend(alone.map(|it| it.topic.clone()));
+        }
         self.rules.excluded_topics.extend(topics.iter().cloned());
         !topics.is_empty()
     }

@@ -266,3 +266,22 @@ fn settling_counts_towards_the_address_cache() {
         assert_eq!(report.time_of("AddressCache").is_some(), waits);
     }
 }
+
+#[test]
+fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
+    let mut roll = scenario(ISOLATING, &[1], &[3]);
+    let is_in_trial = |report: &Report| {
+        let times = ["reason: Trial", "is killed", "Draining"].map(|it| report.time_of(it));
+        times.iter().all(Option::is_some) && times.is_sorted()
+    };
+    let mut reports = (1..20).map(|step| {
+        roll.interruptions = vec![step * 100];
+        roll.pass(0)
+    });
+    let mut report = reports.find(is_in_trial).unwrap();
+    let killed = report.trace.iter().position(|it| it.contains("is killed"));
+    report.trace.drain(..killed.unwrap());
+    let [rerun, drain] = ["$ klamm roll", "Draining"].map(|it| report.time_of(it).unwrap());
+    // Each view waits five seconds for the followers.
+    assert!(drain.abs_diff(rerun) < Duration::from_secs(10));
+}

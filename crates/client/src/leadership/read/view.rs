@@ -179,9 +179,9 @@ async fn read_brokers<'a>(
     let mut reader = MetadataReader::new(admin, scope.topics());
     for &(&id, broker) in known {
         if !broker.status.is_usable() {
-            reader
-                .faults
-                .insert(id, BrokerState::new(broker.status, &broker.reason));
+            let mut fault = BrokerState::new(broker.status, &broker.reason);
+            fault.suspect = broker.suspect;
+            reader.faults.insert(id, fault);
         }
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
     }

@@ -55,6 +55,16 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         run
     }
 
+    /// An interrupted trial may have left a leader that does not replicate, and whose ISR would not
+    /// last for a second view. A repair comes first, though, because it may remove the cause.
+    pub(super) fn inspect_first_view(&self) {
+        if !self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
+            for node in self.roll.plan.in_state(RollState::Restarted) {
+                self.monitor.inspect(node, &self.roll.view);
+            }
+        }
+    }
+
     /// Fails if the monitor has seen a restarted node fail.
     pub(super) fn require_no_failure(&mut self) -> Result<(), LeadershipError> {
         let failures = self.monitor.failures().borrow().clone();
