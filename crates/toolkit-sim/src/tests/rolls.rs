@@ -285,3 +285,19 @@ fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
     // Each view waits five seconds for the followers.
     assert!(drain.abs_diff(rerun) < Duration::from_secs(10));
 }
+
+#[test]
+fn revert_of_a_down_broker_waits_for_the_address_cache() {
+    let spec = RollSpec {
+        restart: Restart::ReplacePod,
+        change: Some(BadChange::FailsToStart),
+        settle: Duration::from_secs(10),
+        ..GOOD
+    };
+    assert!(
+        scenario(spec, &[1], &[3])
+            .pass(0)
+            .time_of("AddressCache")
+            .is_some()
+    );
+}

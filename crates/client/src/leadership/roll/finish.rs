@@ -158,6 +158,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// Gives clients time to find the brokers that have a new address. Returns whether any has.
     async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
+        // The host of a broker that was down when the run began has only now become known.
+        self.note_new_addresses().await;
         let moved = std::mem::take(&mut self.new_addresses).into_iter();
         let moved = moved
             .map(|((id, _), seen_at)| (seen_at.elapsed(), id))
