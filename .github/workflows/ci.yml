@@ -94,6 +94,7 @@ jobs:
           - toolkit
           - toolkit_sim
           - quorum mixed
+          - broker records
           - migration detection
           - storage site captures
     steps:
