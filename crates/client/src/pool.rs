@@ -70,6 +70,7 @@ struct Gate {
     has_connected: bool,
     failures: u32,
     not_before: Option<Instant>,
+    last_error: Option<ClientError>,
 }
 
 impl Pool {
@@ -165,6 +166,10 @@ impl Pool {
         if let Some(not_before) = gate.not_before {
             sleep_until(not_before.min(deadline.at)).await;
         }
+        // An attempt without any time would replace the real cause with a timeout.
+        if let Some(error) = gate.last_error.as_ref().filter(|_| deadline.is_over()) {
+            return Err(error.clone());
+        }
         let connected = self
             .connect(
                 server,
@@ -186,6 +191,7 @@ impl Pool {
                 tracing::debug!(%error, "connection attempt failed");
                 gate.failures = gate.failures.saturating_add(1);
                 gate.not_before = Some(Instant::now() + self.backoff.after(gate.failures));
+                gate.last_error = Some(error.clone());
                 Err(match error {
                     ClientError::Net(error) => ClientError::Net(deadline.round_up_elapsed(error)),
                     error => error,
@@ -260,4 +266,29 @@ impl Pool {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics while it holds one of these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(all(test, feature = "leadership"))]
+mod tests {
+    use klamm_net::testing::Reply;
+    use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+
+    use super::*;
+    use crate::leadership::testing::single_broker;
+
+    #[tokio::test(start_paused = true)]
+    async fn deadline_during_a_backoff_keeps_the_cause() {
+        let (server, admin) = single_broker().await;
+        let (pool, address) = (admin.client.pool(), ServerAddress::new("broker-1", 9092));
+        server.on(|_, _: ApiVersionsRequest| Reply::Close);
+        pool.disconnect(&address);
+        for _ in 0..20 {
+            let deadline = Deadline::after(Duration::from_millis(13));
+            let error = pool.peer(&address, &deadline).await.err().unwrap();
+            assert!(
+                error.to_string().contains("closed the connection"),
+                "{error}"
+            );
+        }
+    }
 }
