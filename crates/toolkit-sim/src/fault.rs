@@ -96,6 +96,8 @@ pub(crate) enum BadChange {
     Isolates,
     /// The new process has a permanent [`Fault::ClosedPort`].
     ClosesPort,
+    /// The new process has a permanent [`Fault::ReusedAddress`].
+    AdvertisesWrongHost,
     FailsToStart,
     /// The new process crashes whenever it becomes a leader.
     CrashesAsLeader,
@@ -104,9 +106,10 @@ pub(crate) enum BadChange {
 }
 
 impl BadChange {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Isolates,
         Self::ClosesPort,
+        Self::AdvertisesWrongHost,
         Self::FailsToStart,
         Self::CrashesAsLeader,
         Self::MissesBroker,

@@ -99,6 +99,8 @@ pub(crate) struct RollSpec {
     /// Whether the restart command waits until the old process has exited.
     pub(crate) is_blocking: bool,
     pub(crate) change: Option<BadChange>,
+    /// Whether the operator first tries to continue with a bad change.
+    pub(crate) insists: bool,
     pub(crate) parallel: usize,
     pub(crate) settle: Duration,
     pub(crate) drain: bool,
@@ -249,6 +251,7 @@ impl RollSpec {
             restart: pick(rng, [Graceful, Graceful, Graceful, Kill, ReplacePod]),
             is_blocking: rng.bool(),
             change: (rng.u8(..3) == 0).then(|| pick(rng, BadChange::ALL)),
+            insists: rng.u8(..3) == 0,
             parallel: if rng.u8(..8) == 0 { 2 } else { 1 },
             settle: Duration::from_secs(pick(rng, [2, 2, 2, 10])),
             drain: rng.u8(..3) == 0,

@@ -23,7 +23,8 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    Controllers, Partition, PlanError, RollNode, RollPlan, RollState, Unverified, View,
+    BrokerStatus, Controllers, Partition, PlanError, RollNode, RollPlan, RollState, Unverified,
+    View,
 };
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
@@ -446,9 +447,15 @@ impl<'a> Roll<'a> {
         let brokers = brokers.filter_map(|(&id, address)| Some((id, address.parse().ok()?)));
         self.addresses.extend(brokers);
         for node in &mut self.plan.nodes {
-            if let Some(address) = self.addresses.get(&node.id) {
-                let is_misdirected =
-                    (view.brokers.get(&node.id)).is_some_and(|it| it.is_misdirected);
+            let broker = view.brokers.get(&node.id);
+            // A bad change may advertise a wrong host, and its revert must still reach the node.
+            let is_in_doubt = node.is_broker
+                && node.is_reachable
+                && broker.is_none_or(|it| {
+                    matches!(it.status, BrokerStatus::Unreachable | BrokerStatus::Silent)
+                });
+            if let Some(address) = self.addresses.get(&node.id).filter(|_| !is_in_doubt) {
+                let is_misdirected = broker.is_some_and(|it| it.is_misdirected);
                 node.host = valid_host(address).filter(|_| !is_misdirected);
             }
             if let Some(rack) = view.cluster.brokers.get(&node.id) {

@@ -21,7 +21,7 @@ pub struct RollNode {
     /// Whether the node is a voter of the controller quorum.
     pub is_controller: bool,
     /// The advertised host, unless it is invalid or leads to another server. Kafka reports that of
-    /// a controller only since 3.9.
+    /// a controller only since 3.9. A restarted broker keeps its earlier host until it responds.
     pub host: Option<String>,
     /// A broker's rack.
     pub rack: Option<String>,
@@ -45,8 +45,7 @@ pub struct RollNode {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_session: Option<i32>,
-    /// The host's addresses before the restart, while clients may still have them cached. This
-    /// field is only for `klamm-client`.
+    /// The host's addresses that clients may have cached. This field is only for `klamm-client`.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub old_addresses: BTreeSet<IpAddr>,

@@ -21,6 +21,30 @@ impl RollPlan {
                 .any(|it| it.is_repeat_pending() && partition.isr == [it.id])
         })
     }
+
+    /// Describes a partition whose ISR has only broker `id`, although another replica's broker
+    /// works. That proves nothing while a repair is pending, because the follower may need it.
+    #[doc(hidden)]
+    pub fn missing_follower(&self, id: BrokerId, view: &View) -> Option<String> {
+        if self.nodes.iter().any(RollNode::is_repeat_pending) {
+            return None;
+        }
+        let partitions = view.cluster.partitions();
+        let mut alone = partitions.filter(|(.., it)| it.isr == [id] && !it.reassigning);
+        alone.find_map(|(name, _, partition)| {
+            let works = |&it: &BrokerId| {
+                it != id && view.is_usable(it) && view.cluster.is_online(partition, it)
+            };
+            let (follower, index) = (
+                partition.replicas.iter().copied().find(works)?,
+                partition.index,
+            );
+            Some(format!(
+                "broker {id} is alone in the ISR of {name}-{index}; check that broker {follower} \
+                 can connect to its inter-broker listener"
+            ))
+        })
+    }
 }
 
 /// These methods are only for `klamm-client`.

@@ -95,6 +95,7 @@ impl Checker {
             let (id, change) = (node.id, node.installed?);
             let evidence = match change {
                 BadChange::Isolates => Evidence::Followers,
+                BadChange::AdvertisesWrongHost => Evidence::Identity,
                 _ => Evidence::Liveness,
             };
             Some(

@@ -43,6 +43,7 @@ impl Cluster {
         let permanent = match self.nodes[id].memory.defect {
             Some(BadChange::Isolates) => Some(Fault::FollowerCut),
             Some(BadChange::ClosesPort) => Some(Fault::ClosedPort),
+            Some(BadChange::AdvertisesWrongHost) => Some(Fault::ReusedAddress),
             _ => None,
         };
         let scheduled = self

@@ -9,7 +9,7 @@ use klamm_client::leadership::{Roll, RollEvent, RollFile, RollOptions, WaitReaso
 use klamm_client::{Admin, BrokerId};
 
 use super::{Exit, Operator};
-use crate::checker::{Checker, ElectionRules, StopRules, endangered_topics};
+use crate::checker::{Check, Checker, ElectionRules, StopRules, endangered_topics};
 use crate::cluster::Cluster;
 use crate::report::Milestone;
 use crate::scenario::{Access, Restart, RollSpec, TUNNEL_END};
@@ -67,7 +67,13 @@ impl Operator {
         let exit = rollout.execute("roll").await;
         match spec.change {
             None => rollout.finish(exit).await,
-            Some(_) => rollout.revert().await,
+            Some(_) => {
+                if spec.insists && exit.is_err() {
+                    // The checker judges a success.
+                    let _ = rollout.execute("roll").await;
+                }
+                rollout.revert().await;
+            }
         }
     }
 }
@@ -177,12 +183,13 @@ impl Rollout<'_> {
     }
 
     /// The restart command.
-    fn restart(
-        &self,
-        &RollNode { id, .. }: &RollNode,
-    ) -> impl Future<Output = Result<(), String>> + use<> {
-        let (world, spec) = (self.operator.world.clone(), self.spec);
+    fn restart(&self, node: &RollNode) -> impl Future<Output = Result<(), String>> + use<> {
+        let (id, world, spec) = (node.id, self.operator.world.clone(), self.spec);
         world.check(|checker, cluster| {
+            if node.is_reachable && node.host.is_none() && self.rules.again.contains(&id) {
+                let detail = format!("the revert lacks the host of node {id}");
+                checker.fail(cluster, Check::Progress, detail);
+            }
             checker.check_stop(cluster, &[id].into(), &self.rules);
             self.replaced
                 .borrow_mut()

@@ -9,7 +9,8 @@ use crate::cluster::TICK;
 use crate::fault::{BadChange, Fault, ScheduledFault};
 use crate::report::Milestone;
 use crate::scenario::{
-    Access, ClusterSpec, Command, DeniedApi, LARGE_SCALE, Restart, RollSpec, Scenario, TopicSpec,
+    Access, ClusterSpec, Command, DeniedApi, LARGE_SCALE, Restart, RollSpec, START, Scenario,
+    TopicSpec,
 };
 use crate::{Report, simulate};
 
@@ -17,10 +18,12 @@ const GOOD: RollSpec = RollSpec {
     restart: Restart::Graceful,
     is_blocking: true,
     change: None,
+    insists: false,
     parallel: 1,
     settle: Duration::from_secs(2),
     drain: false,
 };
+const DEFAULT_SETTLE: Duration = Duration::from_secs(10);
 const SHORT_LAG: Duration = Duration::from_secs(12);
 
 /// A roll of `nodes`, with a busy topic for each replication factor. Broker 1 leads partition 0.
@@ -73,6 +76,13 @@ impl Scenario {
 }
 
 impl Report {
+    /// Drops the events before the first one that contains `text`.
+    fn since(mut self, text: &str) -> Self {
+        let first = self.trace.iter().position(|it| it.contains(text));
+        self.trace.drain(..first.expect(text));
+        self
+    }
+
     /// Returns the time of the first event that contains `text`.
     fn time_of(&self, text: &str) -> Option<Duration> {
         let line = self.trace.iter().find(|it| it.contains(text))?;
@@ -278,9 +288,7 @@ fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
         roll.interruptions = vec![step * 100];
         roll.pass(0)
     });
-    let mut report = reports.find(is_in_trial).unwrap();
-    let killed = report.trace.iter().position(|it| it.contains("is killed"));
-    report.trace.drain(..killed.unwrap());
+    let report = reports.find(is_in_trial).unwrap().since("is killed");
     let [rerun, drain] = ["$ klamm roll", "Draining"].map(|it| report.time_of(it).unwrap());
     // Each view waits five seconds for the followers.
     assert!(drain.abs_diff(rerun) < Duration::from_secs(10));
@@ -288,16 +296,99 @@ fn rerun_drains_the_leader_of_an_interrupted_trial_at_once() {
 
 #[test]
 fn revert_of_a_down_broker_waits_for_the_address_cache() {
+    for change in [BadChange::FailsToStart, BadChange::CrashesAsLeader] {
+        let spec = RollSpec {
+            restart: Restart::ReplacePod,
+            change: Some(change),
+            settle: DEFAULT_SETTLE,
+            ..GOOD
+        };
+        let report = scenario(spec, &[1], &[3]).pass(0).since("--again");
+        assert!(report.time_of("AddressCache").is_some(), "{change:?}");
+    }
+}
+
+#[test]
+fn revert_keeps_the_working_host() {
+    let change = Some(BadChange::AdvertisesWrongHost);
+    let report = scenario(RollSpec { change, ..GOOD }, &[1], &[3]).pass(0);
+    assert!(report.milestones.contains_key(&Milestone::Revert));
+}
+
+#[test]
+fn rerun_neither_finishes_nor_elects_an_isolated_leader() {
     let spec = RollSpec {
-        restart: Restart::ReplacePod,
-        change: Some(BadChange::FailsToStart),
-        settle: Duration::from_secs(10),
-        ..GOOD
+        insists: true,
+        settle: DEFAULT_SETTLE,
+        ..ISOLATING
     };
-    assert!(
-        scenario(spec, &[1], &[3])
-            .pass(0)
-            .time_of("AddressCache")
-            .is_some()
-    );
+    for partitions in [3, 6] {
+        let mut roll = scenario(spec, &[1], &[3]);
+        let topic = &mut roll.cluster.topics[0];
+        (topic.partitions, topic.is_busy) = (partitions, false);
+        let report = roll.pass(0).since("klamm fails");
+        for event in ["reason: Trial", "klamm succeeds"] {
+            assert!(report.time_of(event) > report.time_of("--again"), "{event}");
+        }
+    }
+}
+
+#[test]
+fn isolated_brokers_are_drained_after_a_rebalance() {
+    for (restart, wait) in [
+        (Restart::Graceful, "Settling"),
+        (Restart::ReplacePod, "AddressCache"),
+    ] {
+        let spec = RollSpec {
+            restart,
+            parallel: 2,
+            settle: DEFAULT_SETTLE,
+            ..ISOLATING
+        };
+        let mut roll = scenario(spec, &[1, 4], &[3]);
+        (roll.cluster.brokers, roll.cluster.topics[0].partitions) = (6, 6);
+        let waiting = roll.pass(0).since("Restarted").time_of(wait).unwrap();
+        roll.inject(Fault::Rebalance, 1, waiting + TICK, 1);
+        let report = roll.pass(0).since("Rebalance ends");
+        for failover in ["t0-0 (leader 2", "t0-3 (leader 5"] {
+            let outage = report.time_of(failover).unwrap().abs_diff(waiting);
+            assert!(
+                outage < roll.cluster.max_lag,
+                "{wait}: {failover} after {outage:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn trial_is_repeated_if_its_topic_is_deleted() {
+    let spec = RollSpec {
+        settle: DEFAULT_SETTLE,
+        ..ISOLATING
+    };
+    for scale in [1, LARGE_SCALE] {
+        // The trial prefers the temporary topic, which has more followers.
+        let mut roll = Scenario {
+            scale,
+            ..scenario(spec, &[1], &[2])
+        };
+        roll.inject(Fault::TemporaryTopic, 1, START / 2, 3_600);
+        let testing = roll.pass(0).time_of("followers fetch temporary").unwrap();
+        roll.faults[0].period.end = testing + TICK;
+        assert!(
+            roll.pass(0)
+                .time_of("t0-0 has committed no record")
+                .is_some()
+        );
+    }
+}
+
+#[test]
+fn trial_does_not_pass_on_another_broker() {
+    let change = Some(BadChange::AdvertisesWrongHost);
+    let mut roll = scenario(RollSpec { change, ..GOOD }, &[1], &[3]);
+    roll.cluster.denied = Some(DeniedApi::DescribeBrokerConfigs);
+    let report = roll.pass(0);
+    let warned = report.time_of("check that producers can write").unwrap();
+    assert!(Some(warned) < report.time_of("--again"));
 }

@@ -65,7 +65,8 @@ impl Advisor<'_> {
         let next = if failed.contains(&node) {
             let is_restarted_broker =
                 |it: &RollNode| it.is_broker && it.state == RollState::Restarted;
-            if select(nodes, is_restarted_broker).contains(&node) && !roll.drained().contains(&node)
+            if select(nodes, is_restarted_broker).contains(&node)
+                && self.needs_drain(roll, node).await
             {
                 commands.extend([
                     format!(
@@ -99,6 +100,15 @@ impl Advisor<'_> {
             .because(format!("{cause}{waiver}\n{}", extent(roll)))
             .next(next)
             .commands(commands)
+    }
+
+    /// A broker that fails during its restore counts as drained, but already leads partitions.
+    async fn needs_drain(&self, roll: &Roll<'_>, node: BrokerId) -> bool {
+        let leads = |view: View| {
+            let mut partitions = view.cluster.partitions();
+            partitions.any(|(.., it)| it.leader == Some(node) && it.isr.len() > 1)
+        };
+        !roll.drained().contains(&node) || self.read().await.is_some_and(leads)
     }
 
     /// Adds the progress and the next steps to the `problem` of an interrupted roll.

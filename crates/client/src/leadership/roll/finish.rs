@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_plan::{ListenerFault, Listeners, RollNode, RollState, Unverified, View};
 use klamm_protocol::BrokerId;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::exit_proof::{Mark, Probe, connect};
 use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
@@ -42,9 +42,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             for node in &nodes {
                 self.require_new_process(node).await?;
             }
-            if self.wait_for_address_caches(&nodes).await {
-                view = self.settle(first, Duration::ZERO).await?;
-            }
+            view = self.wait_for_address_caches(view, &brokers).await?;
             self.return_leadership(view, &brokers).await?;
             // Some faults appear only once the broker serves clients.
             view = self.settle(first, self.roll.options.settle).await?;
@@ -156,13 +154,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
-    /// Gives clients time to find the brokers that have a new address. Returns whether any has.
-    async fn wait_for_address_caches(&mut self, nodes: &[RollNode]) -> bool {
+    /// Gives clients time to find the brokers that have a new address. Returns the latest view.
+    async fn wait_for_address_caches(
+        &mut self,
+        mut view: View,
+        brokers: &BTreeSet<BrokerId>,
+    ) -> Result<View, LeadershipError> {
         // The host of a broker that was down when the run began has only now become known.
         self.note_new_addresses().await;
-        let moved = std::mem::take(&mut self.new_addresses).into_iter();
+        let moved = self.new_addresses.iter();
         let moved = moved
-            .map(|((id, _), seen_at)| (seen_at.elapsed(), id))
+            .map(|(&(id, _), seen_at)| (seen_at.elapsed(), id))
             .min();
         let (elapsed, moved) = moved.unzip();
         let cache_time = self.roll.options.shorten(ADDRESS_CACHE_TIME);
@@ -171,13 +173,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let left = klamm_net::seconds(deadline.left());
             let detail =
                 format!("clients may use the old address of broker {id} for another {left}");
-            self.report(WaitReason::AddressCache.at(id, detail));
-            sleep(deadline.left().min(SETTLE_INTERVAL)).await;
+            let wait = WaitReason::AddressCache.at(id, detail);
+            view = self.keep_watch(wait, deadline).await?;
         }
-        for node in nodes {
-            self.node_mut(node.id).old_addresses.clear();
+        // Clients now cache the new addresses, which the repair of a later crash can change again.
+        self.new_addresses.clear();
+        for &id in brokers {
+            self.node_mut(id).old_addresses = self.roll.lookup(id).await;
         }
-        moved.is_some()
+        Ok(view)
     }
 
     pub(super) async fn check_listeners(
@@ -185,7 +189,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         view: &View,
         brokers: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        let deadline = Instant::now() + self.roll.options.wait.min(LISTENER_TIMEOUT);
+        let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
         for &id in brokers {
             let unverified = loop {
                 let compared = match listeners::probe(self.roll.admin, view, id).await {
@@ -199,9 +203,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 };
                 match compared {
                     Ok(unverified) => break unverified,
-                    Err(it) if it.is_transient && Instant::now() < deadline => {
-                        self.report(WaitReason::Listener.at(id, it.detail));
-                        sleep(SETTLE_INTERVAL).await;
+                    Err(it) if it.is_transient && !deadline.is_over() => {
+                        let wait = WaitReason::Listener.at(id, it.detail);
+                        self.keep_watch(wait, deadline).await?;
                     }
                     Err(it) => return Err(self.fail(id, it.cause, it.detail)),
                 }

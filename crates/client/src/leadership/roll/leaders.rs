@@ -104,22 +104,20 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains a broker that does not replicate, and describes the result. This is unpaced and
     /// ignores lag, because the broker will soon remove the other replicas from its ISRs.
     ///
-    /// The step's brokers that lead nothing yet have the same change. They are drained too, so that
-    /// the automatic rebalancer does not elect them.
+    /// The other brokers of its step have the same change. Those that are untested or have failed
+    /// are drained too, which also keeps the automatic rebalancer from electing them.
     pub(super) async fn evacuate(&mut self, id: BrokerId) -> String {
+        let step_time = self.node_mut(id).requested_at_ms;
+        let suspects = self.roll.plan.in_state(RollState::Restarted).filter(|it| {
+            it.requested_at_ms == step_time
+                && (it.failure.is_some() || !self.tested.contains(&it.id))
+        });
+        let suspects = BTreeSet::from_iter(suspects.map(|it| it.id));
         let remaining = async {
             let view = read_view(self.roll.admin, ViewOptions::METADATA)
                 .await?
                 .for_moves();
-            let counts = view.cluster.leader_counts();
-            let restarted = self
-                .roll
-                .plan
-                .in_state(RollState::Restarted)
-                .map(|it| it.id);
-            let untested = restarted.filter(|id| counts.get(id) == Some(&0));
-            let brokers = untested.chain([id]).collect();
-            let plan = self.begin_drain(&view, &brokers)?;
+            let plan = self.begin_drain(&view, &(&suspects & &view.cluster.broker_ids()))?;
             let mut executor = self.roll.executor(plan, view);
             let options = ExecuteOptions {
                 batch_size: NonZeroUsize::MAX,
@@ -320,8 +318,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             result => result.inspect_err(|_| self.roll.views.reset())?,
         }
         let execution = executor.finish();
-        let mut unverified = execution.view.unverified;
-        unverified.extend(execution.lagging_leaders.into_iter().map(|id| {
+        // These results are final, so a strict roll would gain no evidence by stopping.
+        let mut notes = Vec::from_iter(execution.lagging_leaders.into_iter().map(|id| {
             let subject = format!("that broker {id} has the latest acks=1 records");
             Unverified::new(
                 Some(id),
@@ -344,7 +342,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     if execution.plan.is_restore() =>
                 {
                     let subject = "that all partitions have their original replica order";
-                    unverified.push(Unverified::new(
+                    notes.push(Unverified::new(
                         None,
                         subject,
                         format!("{partition}: {obstacle}"),
@@ -360,10 +358,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             };
             return Err(Setback::Retry(format!("{partition}: {cause}")));
         }
-        unverified
+        let warnings = execution
+            .view
+            .unverified
             .into_iter()
-            .map(RollEvent::Unverified)
-            .for_each(&mut self.notify);
+            .map(RollEvent::Unverified);
+        let notes = notes.into_iter().map(RollEvent::Inconclusive);
+        warnings.chain(notes).for_each(&mut self.notify);
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
+use crate::retry::Deadline;
 
 /// The pause between the checks of a cluster that is settling.
 pub(super) const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,8 +30,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) notify: N,
     pub(super) monitor: Monitor,
     pub(super) rivals: Rivals,
-    /// Whether this run has tested any broker as a leader.
-    pub(super) has_run_trial: bool,
+    /// The brokers that have passed a trial in this run, or whose idle trial has shown no fault.
+    pub(super) tested: BTreeSet<BrokerId>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     file: &'a mut RollFile,
@@ -46,7 +47,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             notify,
             monitor: Monitor::default(),
             rivals: Rivals::default(),
-            has_run_trial: false,
+            tested: BTreeSet::new(),
             new_addresses: BTreeMap::new(),
             file,
         };
@@ -112,6 +113,19 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             self.report(WaitReason::Settling.at(node, detail));
             sleep(left.min(SETTLE_INTERVAL.max(self.pause()))).await;
         }
+    }
+
+    /// Reports a wait that no view can end, and pauses until `deadline` at the latest. It then
+    /// checks the cluster, because a restarted broker may have been elected in the meantime.
+    pub(super) async fn keep_watch(
+        &mut self,
+        wait: RollWait,
+        deadline: Deadline,
+    ) -> Result<View, LeadershipError> {
+        let node = wait.node;
+        self.report(wait);
+        sleep(deadline.left().min(SETTLE_INTERVAL.max(self.pause()))).await;
+        self.settle(node, Duration::ZERO).await
     }
 
     fn pause(&self) -> Duration {

@@ -31,10 +31,16 @@ const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
     pub(super) async fn run_trial(&mut self, view: View, id: BrokerId) -> Result<(), Setback> {
+        // An earlier run may have left this state. A trial would cost another partition.
+        if let Some(evidence) = self.roll.plan.missing_follower(id, &view) {
+            return Err(Setback::Retry(evidence));
+        }
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = !self.has_run_trial || self.node_mut(id).failure.is_some();
+        let tests_idle = self.tested.is_empty() || self.node_mut(id).failure.is_some();
         match self.try_leader(&view, id, tests_idle).await? {
-            Verdict::Passed => {}
+            Verdict::Passed => {
+                self.tested.insert(id);
+            }
             Verdict::Failed(evidence) => {
                 let detail = format!("no follower fetches from broker {id}: {evidence}");
                 return Err(self.fail(id, StopCause::NotReplicating, detail).into());
@@ -99,11 +105,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut judge = Judge::new(name.clone(), &partition.isr, max_stall, isr_hold);
         judge.are_followers_firewalled = (partition.isr.iter())
             .all(|&it| it == id || view.status(it) == Some(BrokerStatus::Unreachable));
-        self.has_run_trial = true;
         let started = Instant::now();
         loop {
             let elapsed = started.elapsed();
             let sample = sample(&leader, id, &followers, &name).await;
+            if sample.is_none() && is_deleted(&leader, &name).await {
+                return Err(Setback::Retry(format!(
+                    "{name} was deleted during its test"
+                )));
+            }
             if let Some(mut verdict) = sample.and_then(|it| judge.observe(elapsed, it)) {
                 if let Verdict::Failed(evidence) = &mut verdict {
                     // If this fails, the drain of the whole broker tries again, and reports why.
@@ -120,6 +130,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             // A stall that has begun gets the time to become a failure.
             if elapsed >= duration && (!judge.is_stalled() || elapsed >= duration + 2 * max_stall) {
+                self.tested.extend((!is_busy).then_some(id));
                 return Ok(Verdict::Inconclusive(match is_busy {
                     true => {
                         "its first partition was being written, but has committed no record \
@@ -196,6 +207,11 @@ async fn wait_until_leader(broker: &Admin, id: BrokerId, name: &TopicPartition) 
     }
 }
 
+async fn is_deleted(broker: &Admin, name: &TopicPartition) -> bool {
+    let cluster = observe(broker, &TopicSelection::named([name.topic.clone()])).await;
+    cluster.is_ok_and(|it| it.partition(&name.topic, name.partition.0).is_none())
+}
+
 /// Reads the state of a partition, if broker `id` responds as its leader.
 async fn sample(
     leader: &Admin,
@@ -223,13 +239,12 @@ async fn sample(
             .contains_key(&id)
             .then_some((id, end.offset))
     });
+    // An unverified address may lead to the previous leader, whose progress proves nothing.
+    let partition = cluster
+        .partition(&name.topic, name.partition.0)
+        .filter(|it| it.leader == Some(id))?;
     Some(Sample {
-        isr: BTreeSet::from_iter(
-            cluster
-                .partition(&name.topic, name.partition.0)?
-                .isr
-                .clone(),
-        ),
+        isr: BTreeSet::from_iter(partition.isr.clone()),
         high_watermark,
         log_end: log_end.offset,
         followers: followers.collect(),
