@@ -40,7 +40,7 @@ mod read;
 mod recovery;
 mod roll;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod weights;
 
 use std::time::Duration;

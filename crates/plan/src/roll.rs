@@ -30,6 +30,10 @@ pub struct RollPlan {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
     pub listeners: ListenerBaseline,
+    /// The same for the voters' controller listeners.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "ListenerBaseline::is_empty")]
+    pub voter_listeners: ListenerBaseline,
     /// The replica orders that the roll may have changed, and must restore.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "drain")]
     drain: Option<Plan>,
@@ -87,6 +91,9 @@ impl RollPlan {
             cluster_id: view.cluster.id.clone(),
             nodes,
             listeners: stored.map(|it| it.listeners.clone()).unwrap_or_default(),
+            voter_listeners: stored
+                .map(|it| it.voter_listeners.clone())
+                .unwrap_or_default(),
             drain: stored.and_then(|it| it.drain.clone()),
         })
     }
@@ -232,8 +239,17 @@ impl RollPlan {
                 return Some((node.id, reason));
             }
         }
-        // The step's partitions could fail over to a broker that clients cannot reach.
-        let mut others = view.brokers.keys().filter(|id| !step.contains(id));
+        // The step's partitions could fail over to a broker that clients cannot reach. Waiting does
+        // not help if that broker awaits its own repair.
+        let awaits_repair = |id| {
+            self.nodes
+                .iter()
+                .any(|it| it.id == id && it.is_repeat_pending())
+        };
+        let mut others = view
+            .brokers
+            .keys()
+            .filter(|&&id| !step.contains(&id) && !awaits_repair(id));
         others.find_map(|&id| Some((id, view.newly_unreachable(initial, id)?.detail)))
     }
 

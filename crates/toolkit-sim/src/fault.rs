@@ -98,6 +98,8 @@ pub(crate) enum BadChange {
     ClosesPort,
     /// The new process has a permanent [`Fault::ReusedAddress`].
     AdvertisesWrongHost,
+    /// A voter still fetches the metadata log, but its controller listener refuses connections.
+    ClosesControllerPort,
     FailsToStart,
     /// The new process crashes whenever it becomes a leader.
     CrashesAsLeader,
@@ -106,10 +108,11 @@ pub(crate) enum BadChange {
 }
 
 impl BadChange {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Isolates,
         Self::ClosesPort,
         Self::AdvertisesWrongHost,
+        Self::ClosesControllerPort,
         Self::FailsToStart,
         Self::CrashesAsLeader,
         Self::MissesBroker,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::apis::Context;
 use crate::cluster::{Cluster, Disconnect, TICK};
-use crate::fault::Fault;
+use crate::fault::{BadChange, Fault};
 use crate::scenario::{Access, TUNNEL_END};
 use crate::world::{State, World};
 
@@ -179,7 +179,7 @@ fn route(cluster: &Cluster, server: &ServerAddress) -> Destination {
         return Destination::Dropped;
     }
     if is_controller {
-        return if node.is_down() {
+        return if node.is_down() || node.memory.defect == Some(BadChange::ClosesControllerPort) {
             Destination::Refused
         } else {
             Destination::Node(node.id)

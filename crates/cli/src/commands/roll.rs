@@ -191,8 +191,8 @@ async fn plan<'a>(
         }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),
         Err(error @ LeadershipError::Unreadable { .. }) if !args.again.is_empty() => {
-            let next = "without a controller quorum, klamm restarts no node; start the nodes that \
-                        are down yourself, then repeat this command";
+            let next = "without a controller quorum, klamm restarts no node; start or repair the \
+                        controllers yourself, then repeat this command";
             return Err(read_problem(error).next(next));
         }
         Err(error) => return Err(read_problem(error)),

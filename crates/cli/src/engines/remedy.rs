@@ -97,6 +97,11 @@ pub(crate) fn remove_broker(view: &View, id: BrokerId, flags: &str) -> Option<Re
             "it is also a controller, so follow docs/guides/quorum-recovery.md before you format \
              any node with its id; for its partitions, "
         }
+        Controllers::Unavailable(_) | Controllers::Denied(_) => {
+            "check whether it is also a controller, and if so, follow \
+             docs/guides/quorum-recovery.md before you format any node with its id; for its \
+             partitions, "
+        }
         _ => "",
     };
     let mut command = vec![format!("{GENERATE} --remove-broker {id}")];
@@ -155,9 +160,12 @@ mod tests {
         let mut view = View::new(cluster(&[1], &[("t", 0, 1, &[1, 3], &[1])]));
         let mut quorum = klamm_plan::Quorum::default();
         quorum.voters.insert(BrokerId(3));
-        view.controllers = Controllers::Quorum(quorum);
-        let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
-        assert!(remedy.advice.contains("also a controller"), "{remedy:?}");
+        let lost = Controllers::Unavailable("timeout".into());
+        for controllers in [Controllers::Quorum(quorum), lost] {
+            view.controllers = controllers;
+            let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
+            assert!(remedy.advice.contains("also a controller"), "{remedy:?}");
+        }
     }
 
     #[test]

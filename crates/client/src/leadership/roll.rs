@@ -2,8 +2,9 @@
 //!
 //! Each step waits until its nodes can stop, saves the plan, restarts them (`restart`), and awaits
 //! proof that their old processes have ended (`exit_proof`). It then checks the new processes
-//! (`finish`), tests each broker as the leader of one partition (`trial`), and returns the rest of
-//! its leadership (`leaders`). A restarted node that fails later still ends the run (`monitor`).
+//! (`finish`, `listeners`), tests each broker as the leader of one partition (`trial`), and returns
+//! the rest of its leadership (`leaders`). A restarted node that fails later still ends the run
+//! (`monitor`).
 
 mod event;
 mod exit_proof;
@@ -23,11 +24,9 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    BrokerStatus, Controllers, Partition, PlanError, RollNode, RollPlan, RollState, Unverified,
-    View,
+    BrokerStatus, Controllers, Partition, PlanError, RollNode, RollPlan, RollState, View,
 };
 use klamm_protocol::BrokerId;
-use tokio::task::JoinSet;
 
 pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 use self::run::Run;
@@ -198,6 +197,7 @@ impl<'a> Roll<'a> {
         };
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
+        roll.record_voter_listeners().await?;
         Ok(roll)
     }
 
@@ -211,12 +211,14 @@ impl<'a> Roll<'a> {
         self.plan.finished_at_ms()
     }
 
-    /// The names of the listeners that the brokers advertised before their restarts.
+    /// The names of the listeners that the nodes advertised before their restarts.
     pub fn listeners(&self) -> BTreeSet<&str> {
+        let baselines = [&self.plan.listeners, &self.plan.voter_listeners];
         let recorded = self
             .nodes()
             .iter()
-            .filter_map(|it| self.plan.listeners.of(it.id));
+            .flat_map(|node| baselines.map(|it| it.of(node.id)))
+            .flatten();
         recorded.flatten().map(|(name, _)| name.as_str()).collect()
     }
 
@@ -333,31 +335,6 @@ impl<'a> Roll<'a> {
         }
         run.monitor.close().await;
         result
-    }
-
-    /// Records the listeners of the selected brokers that are untouched and have no baseline yet.
-    /// Returns the brokers whose listeners could not be listed.
-    async fn record_listeners(
-        &mut self,
-        view: &View,
-        is_selected: impl Fn(BrokerId) -> bool,
-    ) -> Vec<Unverified> {
-        let mut probes = JoinSet::new();
-        for &id in view.brokers.keys().filter(|&&id| is_selected(id)) {
-            let is_touched = self.nodes().iter().any(|it| it.id == id && it.is_touched());
-            if !is_touched && self.plan.listeners.of(id).is_none() {
-                let probe = listeners::probe(self.admin, view, id);
-                probes.spawn(async move { (id, probe.await) });
-            }
-        }
-        let mut unverified = Vec::new();
-        for (id, result) in probes.join_all().await {
-            match result {
-                Ok(listeners) => self.plan.listeners.record(id, listeners),
-                Err(unlisted) => unverified.push(unlisted.item),
-            }
-        }
-        unverified
     }
 
     /// On a large cluster, this may read little more than the partitions of the `watched` brokers.

@@ -10,7 +10,7 @@ use klamm_protocol::messages::metadata::{
 use crate::{Admin, ApiKey, Bootstrap, ClientConfig, ServerAddress};
 
 /// Returns broker 1 of a cluster without other brokers or topics, and a client of it.
-pub(super) async fn single_broker() -> (FakeServer, Admin) {
+pub(crate) async fn single_broker() -> (FakeServer, Admin) {
     single_broker_in(&FakeNetwork::new()).await
 }
 

@@ -49,7 +49,7 @@ pub enum ListenerFault {
     Expired,
     /// The certificate chain does not lead to a CA that klamm trusts.
     Untrusted,
-    /// Another broker advertises the same address.
+    /// Another broker advertises the same address, or responds at it.
     SharedAddress,
 }
 
@@ -86,7 +86,19 @@ impl ListenerBaseline {
         current: &Listeners,
         is_checked: impl Fn(&str) -> bool,
     ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
-        let subject = |name: &str| format!("listener {name} of broker {broker}");
+        self.compare_as("broker", broker, current, is_checked)
+    }
+
+    /// Like [`Self::compare`], for a node with this `role`.
+    #[doc(hidden)]
+    pub fn compare_as(
+        &self,
+        role: &str,
+        broker: BrokerId,
+        current: &Listeners,
+        is_checked: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
+        let subject = |name: &str| format!("listener {name} of {role} {broker}");
         let mut doubts = Vec::new();
         for (name, now) in current.iter().filter(|(name, _)| is_checked(name)) {
             let before = self.of(broker).and_then(|it| it.get(name));
@@ -140,7 +152,10 @@ impl ListenerBaseline {
 impl Listener {
     /// Whether the probe tested for `fault`, and did not find it.
     fn rules_out(&self, fault: ListenerFault) -> bool {
-        let was_tested = fault == ListenerFault::Unreachable || self.issuer.is_some();
+        let was_tested = matches!(
+            fault,
+            ListenerFault::Unreachable | ListenerFault::SharedAddress
+        ) || self.issuer.is_some();
         was_tested && !self.faults.contains_key(&fault)
     }
 }

@@ -16,6 +16,8 @@ pub(super) enum Evidence {
     Followers,
     /// It was reachable before its restart.
     Reachability,
+    /// The other voters can connect to it.
+    ControllerListener,
     /// Its process was replaced.
     Restart,
 }
@@ -29,6 +31,7 @@ impl Evidence {
             Self::Offsets => &["serves requests", "replicates", "latest acks=1 records"],
             Self::Followers => &["followers can fetch"],
             Self::Reachability => &["the process of node"],
+            Self::ControllerListener => &["the controller listener"],
             Self::Restart => &["the process of node", "has a new process"],
         };
         warning.broker == Some(id) && phrases.iter().any(|it| warning.subject.contains(it))

@@ -8,6 +8,7 @@ use klamm_protocol::BrokerId;
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::{BadChange, Fault};
+use crate::scenario::{Access, DeniedApi};
 
 impl Checker {
     /// Each of `nodes` must run a later process than the one `replaced`, and be in sync.
@@ -90,12 +91,15 @@ impl Checker {
 
     /// A roll has succeeded, or begins to restart `next`. No other broker may have a bad change.
     pub(crate) fn check_no_bad_change(&mut self, cluster: &mut Cluster, next: &BTreeSet<BrokerId>) {
+        let is_anonymous = cluster.spec.access != Access::Tunnel
+            && cluster.spec.denied == Some(DeniedApi::DescribeBrokerConfigs);
         let others = cluster.nodes.iter().filter(|it| !next.contains(&it.id));
         let findings = others.filter_map(|node| {
             let (id, change) = (node.id, node.installed?);
             let evidence = match change {
                 BadChange::Isolates => Evidence::Followers,
-                BadChange::AdvertisesWrongHost => Evidence::Identity,
+                BadChange::AdvertisesWrongHost if is_anonymous => Evidence::Identity,
+                BadChange::ClosesControllerPort => Evidence::ControllerListener,
                 _ => Evidence::Liveness,
             };
             Some(

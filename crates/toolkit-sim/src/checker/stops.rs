@@ -70,11 +70,12 @@ fn outage(
         .replicas
         .iter()
         .filter(|it| remains(cluster, nodes, it.broker));
-    let age = shortfall(
-        cluster,
-        others.clone().map(|it| it.available_at),
-        partition.min_isr,
-    )?;
+    // A replica may have joined the ISR since its partition's last tick.
+    let available_at = |it: &Replica| match isr.contains(&it.broker) && is_serving(&it.broker) {
+        true => cluster.now,
+        false => it.available_at,
+    };
+    let age = shortfall(cluster, others.clone().map(available_at), partition.min_isr)?;
     // The metadata shows a small ISR, but only the broker itself shows a failure before fencing.
     let has_failed = |it: &&Replica| isr.contains(&it.broker) && !is_serving(&it.broker);
     let finding = Finding::new(format!(

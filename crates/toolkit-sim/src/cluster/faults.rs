@@ -79,6 +79,10 @@ impl Cluster {
         if fault.impairs_leader() {
             self.nodes[id].recovered_at = self.now;
         }
+        // The model has one name for each broker. A corrected host would get new connections.
+        if fault == Fault::ReusedAddress && self.nodes[id].is_restarting {
+            self.nodes[self.spec.broker_after(id, 1)].disconnect(Disconnect::Close);
+        }
         if fault == Fault::TemporaryTopic {
             self.delete_topic(&temporary_topic(id).name);
         }

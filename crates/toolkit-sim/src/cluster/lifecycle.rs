@@ -16,9 +16,12 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Runs a roll's restart command. A bad change affects only brokers.
+    /// Runs a roll's restart command. A bad change affects only the nodes with one role.
     pub(crate) fn restart(&mut self, id: BrokerId, how: Restart, change: Option<BadChange>) {
-        let change = change.filter(|_| self.nodes[id].is_broker);
+        let change = change.filter(|it| match it {
+            BadChange::ClosesControllerPort => self.nodes[id].is_voter,
+            _ => self.nodes[id].is_broker,
+        });
         self.reach(change.map_or(Milestone::Restart(how), Milestone::BadChange));
         if change == Some(BadChange::MissesBroker) {
             if self.spec.access == Access::Proxies {

@@ -28,6 +28,8 @@ struct Rollout<'a> {
     rules: StopRules,
     /// The incarnation of each node when its restart was first requested.
     replaced: RefCell<BTreeMap<BrokerId, u32>>,
+    /// The nodes for which a restart command has had a working host.
+    located: RefCell<BTreeSet<BrokerId>>,
     /// Whether a run has got past planning.
     has_started: Cell<bool>,
     last_wait: Cell<Option<WaitReason>>,
@@ -61,6 +63,7 @@ impl Operator {
                 again: BTreeSet::new(),
             },
             replaced: RefCell::default(),
+            located: RefCell::default(),
             has_started: Cell::new(false),
             last_wait: Cell::new(None),
         };
@@ -176,7 +179,14 @@ impl Rollout<'_> {
             checker.check_no_bad_change(cluster, &BTreeSet::new());
             checker.check_replica_order(cluster);
             checker.check_elected(cluster, |it, id| {
-                self.nodes.contains(&id) && !excluded.contains(it.topic.as_str())
+                // On a large cluster, a step does not look for the topics created since its stop.
+                let is_known = scenario.scale == 1
+                    || scenario
+                        .cluster
+                        .topics
+                        .iter()
+                        .any(|old| old.name == *it.topic);
+                is_known && self.nodes.contains(&id) && !excluded.contains(it.topic.as_str())
             });
         });
         Ok(())
@@ -186,8 +196,11 @@ impl Rollout<'_> {
     fn restart(&self, node: &RollNode) -> impl Future<Output = Result<(), String>> + use<> {
         let (id, world, spec) = (node.id, self.operator.world.clone(), self.spec);
         world.check(|checker, cluster| {
-            if node.is_reachable && node.host.is_none() && self.rules.again.contains(&id) {
-                let detail = format!("the revert lacks the host of node {id}");
+            let mut located = self.located.borrow_mut();
+            if node.is_reachable && node.host.is_some() {
+                located.insert(id);
+            } else if located.contains(&id) {
+                let detail = format!("the roll has lost the host of node {id}");
                 checker.fail(cluster, Check::Progress, detail);
             }
             checker.check_stop(cluster, &[id].into(), &self.rules);

@@ -389,6 +389,17 @@ fn trial_does_not_pass_on_another_broker() {
     let mut roll = scenario(RollSpec { change, ..GOOD }, &[1], &[3]);
     roll.cluster.denied = Some(DeniedApi::DescribeBrokerConfigs);
     let report = roll.pass(0);
-    let warned = report.time_of("check that producers can write").unwrap();
-    assert!(Some(warned) < report.time_of("--again"));
+    assert!(report.time_of("as the leader of t0-0").is_some());
+    assert!(report.time_of("klamm succeeds") > report.time_of("--again"));
+}
+
+#[test]
+fn closed_controller_port_stops_the_roll() {
+    let change = Some(BadChange::ClosesControllerPort);
+    for (is_combined, voters) in [(true, [1, 2]), (false, [4, 5])] {
+        let mut roll = scenario(RollSpec { change, ..GOOD }, &voters, &[3]);
+        roll.cluster.is_combined = is_combined;
+        let report = roll.pass(0);
+        assert!(report.time_of("Finished") > report.time_of("--again"));
+    }
 }

@@ -25,6 +25,9 @@ enum Change {
     ExpiredCertificate,
     ClosedPort,
     RemovedListener,
+    ControllerAddress,
+    /// The address that klamm uses becomes that of a load balancer on the spare port.
+    LoadBalancer,
 }
 
 impl Change {
@@ -175,7 +178,14 @@ impl Campaign {
     fn configure(&self, id: i32) -> String {
         let (dir, Node { ports, change, .. }) = (self.dir.path().display(), &self.nodes[&id]);
         let [own, tls, plain, spare] = ports.map(|port| format!("127.0.0.1:{port}"));
+        let voter = format!("127.0.0.1:{}", self.nodes[&CONTROLLER].ports[0]);
+        let public = if *change == Change::LoadBalancer {
+            &spare
+        } else {
+            &own
+        };
         let (bound, advertised, store) = match change {
+            Change::ControllerAddress => (&plain, &voter, "old"),
             Change::NewPort => (&spare, &spare, "old"),
             Change::ClosedPort => (&spare, &plain, "old"),
             Change::NewCa => (&plain, &plain, "new"),
@@ -187,7 +197,7 @@ impl Campaign {
             _ => format!(
                 "process.roles=broker
                  listeners=PLAINTEXT://{own},SSL://{tls},APP://{bound}
-                 advertised.listeners=PLAINTEXT://{own},SSL://{tls},APP://{advertised}
+                 advertised.listeners=PLAINTEXT://{public},SSL://{tls},APP://{advertised}
                  ssl.keystore.type=PEM
                  ssl.keystore.location={dir}/{store}"
             ),
@@ -197,12 +207,11 @@ impl Campaign {
             _ => role,
         };
         let properties = self.properties;
-        let voter = self.nodes[&CONTROLLER].ports[0];
         let text = format!(
             "node.id={id}
              log.dirs={dir}/{id}
              controller.listener.names=CONTROLLER
-             controller.quorum.voters={CONTROLLER}@127.0.0.1:{voter}
+             controller.quorum.voters={CONTROLLER}@{voter}
              listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
              APP:PLAINTEXT
              auto.leader.rebalance.enable=false
@@ -390,4 +399,75 @@ async fn removed_listener_is_confirmed_once() {
     }
     terminal.expect("2 of 2 nodes restarted").await;
     terminal.expect("this roll has removed listener APP").await;
+}
+
+/// Forwards each connection to the next of the `backends`.
+async fn balance_load(port: u16, backends: [u16; 3]) {
+    let listener = tokio::net::TcpListener::bind(("127.0.0.1", port))
+        .await
+        .unwrap();
+    for backend in backends.into_iter().cycle() {
+        let (mut client, _) = listener.accept().await.unwrap();
+        tokio::spawn(async move {
+            let mut server = tokio::net::TcpStream::connect(("127.0.0.1", backend)).await?;
+            tokio::io::copy_bidirectional(&mut client, &mut server).await
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn address_of_another_server_stops_the_roll() {
+    for (change, evidence) in [
+        (Change::ControllerAddress, "is not a broker"),
+        (Change::LoadBalancer, "to another broker"),
+    ] {
+        let mut c = Campaign::start(0, change, "").await;
+        let (admin, servers) = (c.create_topic().await, c.servers());
+        let backends = [1, 2, 3].map(|id| c.nodes[&id].ports[0]);
+        tokio::spawn(balance_load(c.nodes[&1].ports[3], backends));
+        let line = format!(
+            "klamm roll --restart ./hook --plan roll.json --settle 0s --wait 20s \
+             --bootstrap-server {servers}"
+        );
+        let (code, text, restarted) = c.roll(&admin, &line, change, 1).await;
+        assert_eq!((code, restarted), (Some(1), vec![1]), "{text}");
+        assert!(text.contains(evidence), "{text}");
+        assert!(!text.contains("returning the leadership"), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listeners_outside_the_step_are_checked() {
+    let mut c = Campaign::start(0, Change::ExpiredCertificate, "").await;
+    let (admin, servers) = (c.create_topic().await, c.servers());
+    let roll = format!("klamm roll --restart ./hook --settle 0s --bootstrap-server {servers}");
+    let (code, text, _) = c
+        .roll(&admin, &format!("{roll} 1 --plan a.json"), Change::None, 1)
+        .await;
+    assert_eq!(code, Some(0), "{text}");
+
+    c.stop_node(1, Signal::TERM).await;
+    c.nodes.get_mut(&1).unwrap().change = Change::ExpiredCertificate;
+    c.start_node(1);
+    let check = klamm(&format!(
+        "check --strict --wait 1m --bootstrap-server {servers}"
+    ))
+    .await;
+    assert_eq!(check.code, Some(0), "{check}");
+    for (arguments, expected, evidence) in [
+        (
+            "--plan b.json --strict --wait 3s",
+            vec![],
+            "that broker 1 can take over",
+        ),
+        ("--plan a.json", vec![2], "the roll stopped at node 1"),
+    ] {
+        let line = format!("{roll} 2 {arguments}");
+        let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+        assert_eq!((code, restarted), (Some(1), expected), "{text}");
+        assert!(
+            text.contains(evidence) && text.contains("expired"),
+            "{text}"
+        );
+    }
 }

@@ -4,19 +4,15 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use klamm_plan::{ListenerFault, Listeners, RollNode, RollState, Unverified, View};
+use klamm_plan::{RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, timeout};
 
 use super::exit_proof::{Mark, Probe, connect};
 use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
-use super::{Roll, RollEvent, StopCause, WaitReason, listeners};
+use super::{RollEvent, StopCause, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
 use crate::retry::Deadline;
-
-/// How long a listener may stay unreachable. A load balancer needs several health checks before it
-/// forwards connections to a restarted broker.
-const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long clients may use a host's old addresses. Java caches them for 30 s, and so may the name
 /// server in front of it.
@@ -43,6 +39,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.require_new_process(node).await?;
             }
             view = self.wait_for_address_caches(view, &brokers).await?;
+        }
+        for node in nodes.iter().filter(|it| it.is_controller) {
+            view = self.check_voter_listeners(view, node.id).await?;
+        }
+        if !brokers.is_empty() {
             self.return_leadership(view, &brokers).await?;
             // Some faults appear only once the broker serves clients.
             view = self.settle(first, self.roll.options.settle).await?;
@@ -52,14 +53,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
         let settled_at = Instant::now();
-        self.check_listeners(&view, &brokers).await?;
+        let is_last = self.roll.plan.in_state(RollState::Pending).next().is_none();
+        // No view shows whether a listener of an earlier step has broken since.
+        let earlier = self
+            .roll
+            .nodes()
+            .iter()
+            .filter(|it| is_last && it.is_broker);
+        let checked = earlier.map(|it| it.id).chain(brokers).collect();
+        self.check_listeners(&view, checked).await?;
         self.roll.locate_brokers(&view);
         for node in &nodes {
             let verification = verify(self.node_mut(node.id));
             self.verify(node.id, verification).await?;
         }
         // After any other step, the check of the next stop reads the whole cluster.
-        let is_last = self.roll.plan.in_state(RollState::Pending).next().is_none();
         let reads_all = is_last && self.roll.views.is_partial();
         if reads_all {
             self.roll.views.reset();
@@ -184,41 +192,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(view)
     }
 
-    pub(super) async fn check_listeners(
-        &mut self,
-        view: &View,
-        brokers: &BTreeSet<BrokerId>,
-    ) -> Result<(), LeadershipError> {
-        let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
-        for &id in brokers {
-            let unverified = loop {
-                let compared = match listeners::probe(self.roll.admin, view, id).await {
-                    Ok(current) => self.roll.accept_listeners(id, current),
-                    Err(unlisted) if !unlisted.is_transient => Ok(vec![unlisted.item]),
-                    Err(unlisted) => Err(Rejection {
-                        cause: StopCause::Expired(WaitReason::Listener),
-                        detail: format!("failed to list {}", unlisted.item),
-                        is_transient: true,
-                    }),
-                };
-                match compared {
-                    Ok(unverified) => break unverified,
-                    Err(it) if it.is_transient && !deadline.is_over() => {
-                        let wait = WaitReason::Listener.at(id, it.detail);
-                        self.keep_watch(wait, deadline).await?;
-                    }
-                    Err(it) => return Err(self.fail(id, it.cause, it.detail)),
-                }
-            };
-            if let Some(item) = unverified.first().filter(|_| self.roll.options.strict) {
-                return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
-            }
-            let warnings = unverified.into_iter().map(RollEvent::Unverified);
-            warnings.for_each(&mut self.notify);
-        }
-        Ok(())
-    }
-
     async fn verify(
         &mut self,
         node: BrokerId,
@@ -236,49 +209,5 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
         };
         Err(self.fail(node, StopCause::Verification, cause))
-    }
-}
-
-/// Why the listeners of a restarted broker keep it from finishing.
-struct Rejection {
-    cause: StopCause,
-    detail: String,
-    is_transient: bool,
-}
-
-impl Roll<'_> {
-    /// Compares a broker's `current` listeners with the baseline, and records their changes.
-    fn accept_listeners(
-        &mut self,
-        id: BrokerId,
-        current: Listeners,
-    ) -> Result<Vec<Unverified>, Rejection> {
-        let (baseline, excluded) = (&self.plan.listeners, &self.options.excluded_listeners);
-        let mut names = BTreeSet::from_iter(current.keys());
-        names.extend(baseline.of(id).into_iter().flat_map(Listeners::keys));
-        names.retain(|name| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name)));
-        let mut unverified = Vec::new();
-        for name in names {
-            let is_removable = !self.options.keep_listeners
-                || self.removable.contains(name)
-                || baseline.removed().contains(name.as_str());
-            if !current.contains_key(name) && !is_removable {
-                return Err(Rejection {
-                    cause: StopCause::ListenerRemoved(name.clone()),
-                    detail: format!("broker {id} no longer has listener {name}"),
-                    is_transient: false,
-                });
-            }
-            let compared = baseline.compare(id, &current, |it| it == name);
-            unverified.extend(compared.map_err(|(fault, detail)| Rejection {
-                cause: StopCause::ListenerBroken(name.clone()),
-                detail,
-                is_transient: fault == ListenerFault::Unreachable,
-            })?);
-        }
-        if baseline.of(id).is_some() {
-            self.plan.listeners.record(id, current);
-        }
-        Ok(unverified)
     }
 }

@@ -186,7 +186,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let (mut untried, mut left) = (brokers.clone(), self.roll.options.wait);
         loop {
             let attempt = async {
-                self.check_listeners(&view, brokers).await?;
+                self.check_listeners(&view, brokers.clone()).await?;
                 while let Some(&id) = untried.first() {
                     self.run_trial(view, id).await?;
                     untried.remove(&id);

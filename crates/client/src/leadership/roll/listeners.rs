@@ -1,224 +1,196 @@
-//! Finds a broker's listeners with DescribeConfigs, and probes them without credentials.
+//! Compares each broker's listeners before and after its restart. A view tests only the listener
+//! that this client uses, and applications may use others.
 
-use std::io;
+mod probe;
+mod voters;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_net::{Connection, VersionsError};
-use klamm_plan::{Listener, ListenerFault, Listeners, Unverified, View};
+use klamm_plan::{ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
-use klamm_security::{CertificateReport, TlsClient};
-use tokio::io::{
-    AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, copy_bidirectional,
-    duplex,
-};
-use tokio::runtime::Handle;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, timeout};
+use tokio::task::JoinSet;
 
-use crate::leadership::read::view::{evidence_timeout, forwarder};
-use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
+use self::probe::{Unlisted, probe};
+use super::run::Run;
+use super::{Roll, RollEvent, StopCause, WaitReason};
+use crate::leadership::LeadershipError;
+use crate::retry::Deadline;
 
-/// Limits a whole probe, which may have to load the trusted roots. Each read has a shorter limit.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a listener may stay unreachable. A load balancer needs several health checks before it
+/// forwards connections to a restarted node.
+const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
-const KEYS: [&str; 4] = [
-    "advertised.listeners",
-    "listeners",
-    "listener.security.protocol.map",
-    "controller.listener.names",
-];
-
-/// Why a broker's listeners are unknown.
-pub(super) struct Unlisted {
-    pub(super) item: Unverified,
-    /// Whether the request failed, so that another one may succeed.
-    pub(super) is_transient: bool,
-}
-
-/// Probes each advertised listener of a broker, except the one that `admin` uses.
-pub(super) fn probe(
-    admin: &Admin,
-    view: &View,
-    id: BrokerId,
-) -> impl Future<Output = Result<Listeners, Unlisted>> + use<> {
-    let (limit, admin) = (evidence_timeout(admin), forwarder(admin));
-    let address = view.cluster.addresses.get(&id);
-    let address = address.and_then(|it| it.parse::<ServerAddress>().ok());
-    let is_reachable = view.status(id) == Some(klamm_plan::BrokerStatus::Responding);
-    let unlisted = move |reason: String, is_transient| Unlisted {
-        item: Unverified::new(
-            Some(id),
-            format!("the other listeners of broker {id}"),
-            reason,
-        ),
-        is_transient,
-    };
-    async move {
-        let Some(address) = address.filter(|_| is_reachable) else {
-            return Err(unlisted("it does not respond".to_owned(), false));
-        };
-        let client = admin.client.pinned_to(address.clone());
-        let options = DescribeConfigsOptions {
-            keys: Some(KEYS.map(Into::into).into()),
-            ..Default::default()
-        };
-        let (broker, resource) = (Admin { client }, [ConfigResource::broker(id)]);
-        let results = broker.describe_configs(&resource, &options).await;
-        let mut results = results.map_err(|error| unlisted(error.to_string(), true))?;
-        let configs = results.remove(&resource[0]).transpose();
-        let configs =
-            configs.map_err(|it| unlisted(format!("DescribeConfigs failed: {it}"), false))?;
-        let value = |key: &str| configs.as_ref()?.get(key)?.value.as_deref();
-        let listeners = parse(KEYS.map(|key| value(key).unwrap_or_default()), &address);
-        if listeners.is_empty() {
-            return Err(unlisted("its configuration lists none".to_owned(), false));
-        }
-        let probes = listeners.into_iter().map(|(name, mut listener)| {
-            let admin = broker.clone();
-            async move {
-                if !listener.is_in_use {
-                    let result = timeout(PROBE_TIMEOUT, connect(&admin, &listener, limit)).await;
-                    let expired = |_| Err("the probe timed out".to_owned());
-                    record(&mut listener, result.unwrap_or_else(expired));
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Fails if a listener of one of the restarted `brokers` has a new fault.
+    pub(super) async fn check_listeners(
+        &mut self,
+        view: &View,
+        mut brokers: BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
+        loop {
+            let mut wait = None;
+            for (id, result) in self
+                .roll
+                .probe_brokers(view, std::mem::take(&mut brokers))
+                .await
+            {
+                let compared = match result {
+                    Ok(current) => self.roll.accept_listeners(id, current),
+                    Err(unlisted) if !unlisted.is_transient => Ok(vec![unlisted.item]),
+                    Err(unlisted) => Err(Rejection::unlisted(unlisted.item)),
+                };
+                match compared {
+                    Ok(unverified) => self.warn_or_stop(id, unverified)?,
+                    Err(it) if it.is_transient && !deadline.is_over() => {
+                        brokers.insert(id);
+                        wait.get_or_insert(WaitReason::Listener.at(id, it.detail));
+                    }
+                    Err(it) => return Err(self.fail(id, it.cause, it.detail)),
                 }
-                (name, listener)
             }
-        });
-        Ok(Listeners::from_iter(
-            JoinSet::from_iter(probes).join_all().await,
-        ))
-    }
-}
-
-/// Lists the listeners for clients, from the values of [`KEYS`]. `own` is the address in use.
-fn parse([advertised, bound, protocols, controllers]: [&str; 4], own: &ServerAddress) -> Listeners {
-    let entries = if advertised.is_empty() {
-        bound
-    } else {
-        advertised
-    };
-    let listeners = entries.split(',').filter_map(|entry| {
-        let (name, address) = entry.trim().split_once("://")?;
-        let is_named = |other: &str| other.trim().eq_ignore_ascii_case(name);
-        let mut protocols = protocols.split(',').filter_map(|it| it.split_once(':'));
-        let protocol = protocols.find(|it| is_named(it.0)).map_or(name, |it| it.1);
-        let mut listener = Listener::default();
-        listener.protocol = protocol.trim().to_uppercase();
-        listener.address = match address.strip_prefix(':').map(str::parse) {
-            // The broker advertises its own host name.
-            Some(Ok(port)) => ServerAddress::new(own.host(), port).to_string(),
-            _ => address.to_owned(),
-        };
-        listener.is_in_use = listener.address == own.to_string();
-        (!controllers.split(',').any(is_named)).then(|| (name.to_uppercase(), listener))
-    });
-    let mut listeners = Listeners::from_iter(listeners);
-    // The addresses differ if the port is 0, or if a proxy rewrites the metadata.
-    if listeners.len() == 1 {
-        listeners.values_mut().for_each(|it| it.is_in_use = true);
-    }
-    listeners
-}
-
-/// Performs a TLS handshake, or else sends ApiVersions, which a broker serves before SASL.
-async fn connect(
-    admin: &Admin,
-    listener: &Listener,
-    limit: Duration,
-) -> Result<Option<CertificateReport>, String> {
-    let address = listener.address.parse::<ServerAddress>();
-    let address = address.map_err(|error| error.to_string())?;
-    let connector = admin.client.pool().unsecured();
-    if !listener.protocol.ends_with("SSL") {
-        let (options, deadline) = (Default::default(), Instant::now() + limit);
-        let opened = Connection::open_negotiated(connector, &address, &options, deadline);
-        return match opened.await {
-            Ok(_) => Ok(None),
-            Err(VersionsError::Net(error)) => Err(error.cause.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-    }
-    let stream = timeout(limit, connector.connect(&address)).await;
-    let stream = stream.map_err(|_| "the connection timed out".to_owned())?;
-    let mut stream = stream.map_err(|cause| cause.to_string())?;
-    let (tls, (near, far)) = (admin.client.pool().tls().cloned(), duplex(16 * 1024));
-    let handshake = move || TlsClient::inspect(tls.as_ref(), address.host(), BlockingStream(far));
-    let report = spawn_blocking(handshake);
-    // The relay ends with this future, and the blocked thread with the relay.
-    let mut relay = JoinSet::new();
-    relay.spawn(async move {
-        // The limit starts at the first byte, because loading the trusted roots can be slow.
-        let mut near = BufReader::new(near);
-        near.fill_buf().await?;
-        timeout(limit, copy_bidirectional(&mut near, &mut stream)).await?
-    });
-    let report = report.await.map_err(|error| error.to_string())?;
-    report.map(Some).map_err(|error| error.to_string())
-}
-
-/// Lets a blocking thread of the runtime use a stream.
-struct BlockingStream(DuplexStream);
-
-impl io::Read for BlockingStream {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        Handle::current().block_on(self.0.read(buffer))
-    }
-}
-
-impl io::Write for BlockingStream {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        Handle::current().block_on(self.0.write(bytes))
+            let Some(wait) = wait else { return Ok(()) };
+            self.keep_watch(wait, deadline).await?;
+        }
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    fn warn_or_stop(
+        &mut self,
+        id: BrokerId,
+        unverified: Vec<Unverified>,
+    ) -> Result<(), LeadershipError> {
+        if let Some(item) = unverified.first().filter(|_| self.roll.options.strict) {
+            return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
+        }
+        let warnings = unverified.into_iter().map(RollEvent::Unverified);
+        warnings.for_each(&mut self.notify);
         Ok(())
     }
 }
 
-fn record(listener: &mut Listener, result: Result<Option<CertificateReport>, String>) {
-    let mut add = |fault, detail: &str| drop(listener.faults.insert(fault, detail.to_owned()));
-    let report = match result {
-        Ok(Some(report)) => report,
-        Ok(None) => return,
-        Err(error) => return add(ListenerFault::Unreachable, &error),
-    };
-    if !report.matches_host {
-        add(
-            ListenerFault::WrongHost,
-            "its certificate is not valid for this host",
-        );
-    }
-    if !report.is_current {
-        add(
-            ListenerFault::Expired,
-            "its certificate has expired, or is not valid yet",
-        );
-    }
-    if !report.is_trusted {
-        let issuer = &report.issuer;
-        let detail = format!("klamm does not trust its new certificate, issued by {issuer}");
-        add(ListenerFault::Untrusted, &detail);
-    }
-    listener.issuer = Some(report.issuer);
+/// Why the listeners of a restarted node keep it from finishing.
+struct Rejection {
+    cause: StopCause,
+    detail: String,
+    is_transient: bool,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Rejection {
+    fn broken(name: &str, (fault, detail): (ListenerFault, String)) -> Self {
+        Self {
+            cause: StopCause::ListenerBroken(name.to_owned()),
+            detail,
+            is_transient: fault == ListenerFault::Unreachable,
+        }
+    }
 
-    #[test]
-    fn listeners_are_resolved_as_kafka_does() {
-        let probed = |advertised, bound| {
-            let values = [advertised, bound, "in:PLAINTEXT, OUT:sasl_ssl", "CTL"];
-            let listeners = parse(values, &ServerAddress::new("k", 1)).into_iter();
-            let probed = listeners.filter(|(_, it)| !it.is_in_use);
-            Vec::from_iter(
-                probed.map(|(name, it)| format!("{name} {} {}", it.protocol, it.address)),
-            )
+    fn unlisted(item: Unverified) -> Self {
+        Self {
+            cause: StopCause::Expired(WaitReason::Listener),
+            detail: format!("failed to list {item}"),
+            is_transient: true,
+        }
+    }
+}
+
+impl Roll<'_> {
+    /// Records the listeners of the selected brokers that are untouched and have no baseline yet.
+    /// Returns the brokers whose listeners could not be listed.
+    pub(super) async fn record_listeners(
+        &mut self,
+        view: &View,
+        is_selected: impl Fn(BrokerId) -> bool,
+    ) -> Vec<Unverified> {
+        let mut brokers = self.untouched_brokers(view);
+        brokers.retain(|&id| is_selected(id) && self.plan.listeners.of(id).is_none());
+        let mut unverified = Vec::new();
+        for (id, result) in self.probe_brokers(view, brokers).await {
+            match result {
+                Ok(listeners) => self.plan.listeners.record(id, listeners),
+                Err(unlisted) => unverified.push(unlisted.item),
+            }
+        }
+        unverified
+    }
+
+    /// Names each broker outside `step` with a listener that has not worked since before the roll,
+    /// although it does on all other brokers. The step's partitions may fail over to that broker.
+    pub(super) async fn doubtful_successors(
+        &self,
+        view: &View,
+        step: &BTreeSet<BrokerId>,
+    ) -> Vec<Unverified> {
+        let baseline = &self.plan.listeners;
+        let doubt = |id, listeners: &Listeners| {
+            let (_, detail) = baseline
+                .compare(id, listeners, |it| self.checks_listener(it))
+                .err()?;
+            let subject = format!("that broker {id} can take over leadership");
+            Some(Unverified::new(Some(id), subject, detail))
         };
-        let bound = "IN://:1, out://:2,CTL://:3";
-        assert_eq!(probed("", bound), ["OUT SASL_SSL k:2"]);
-        assert_eq!(probed("IN://k:1,SSL://[::1]:4", bound), ["SSL SSL [::1]:4"]);
-        assert_eq!(probed("", "IN://k:0,ctl://k:3"), [""; 0]);
+        let mut brokers = &self.untouched_brokers(view) - step;
+        brokers.retain(|&id| baseline.of(id).is_some_and(|it| doubt(id, it).is_some()));
+        let current = self.probe_brokers(view, brokers).await.into_iter();
+        current
+            .filter_map(|(id, it)| doubt(id, &it.ok()?))
+            .collect()
+    }
+
+    fn untouched_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        let is_touched = |id| self.nodes().iter().any(|it| it.id == id && it.is_touched());
+        view.brokers
+            .keys()
+            .copied()
+            .filter(|&id| !is_touched(id))
+            .collect()
+    }
+
+    fn checks_listener(&self, name: &str) -> bool {
+        let mut excluded = self.options.excluded_listeners.iter();
+        !excluded.any(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    async fn probe_brokers(
+        &self,
+        view: &View,
+        brokers: BTreeSet<BrokerId>,
+    ) -> BTreeMap<BrokerId, Result<Listeners, Unlisted>> {
+        let probes = brokers.into_iter().map(|id| {
+            let probe = probe(self.admin, view, id, self.plan.listeners.of(id));
+            async move { (id, probe.await) }
+        });
+        BTreeMap::from_iter(JoinSet::from_iter(probes).join_all().await)
+    }
+
+    /// Compares a broker's `current` listeners with the baseline, and records their changes.
+    fn accept_listeners(
+        &mut self,
+        id: BrokerId,
+        current: Listeners,
+    ) -> Result<Vec<Unverified>, Rejection> {
+        let baseline = &self.plan.listeners;
+        let mut names = BTreeSet::from_iter(current.keys());
+        names.extend(baseline.of(id).into_iter().flat_map(Listeners::keys));
+        names.retain(|name| self.checks_listener(name));
+        let mut unverified = Vec::new();
+        for name in names {
+            let is_removable = !self.options.keep_listeners
+                || self.removable.contains(name)
+                || baseline.removed().contains(name.as_str());
+            if !current.contains_key(name) && !is_removable {
+                return Err(Rejection {
+                    cause: StopCause::ListenerRemoved(name.clone()),
+                    detail: format!("broker {id} no longer has listener {name}"),
+                    is_transient: false,
+                });
+            }
+            let compared = baseline.compare(id, &current, |it| it == name);
+            unverified.extend(compared.map_err(|it| Rejection::broken(name, it))?);
+        }
+        if baseline.of(id).is_some() {
+            self.plan.listeners.record(id, current);
+        }
+        Ok(unverified)
     }
 }

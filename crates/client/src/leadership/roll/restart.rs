@@ -94,14 +94,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
         let located = self.roll.locate_nodes(view).await;
         located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        let step = self.roll.safe_step(view)?;
-        for &id in &step.0 {
+        let (step, mut unverified) = self.roll.safe_step(view)?;
+        unverified.extend(self.roll.doubtful_successors(view, &step).await);
+        self.roll.require_evidence(first, &unverified)?;
+        for &id in &step {
             let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
             let mut partitions = view.cluster.partitions();
             self.node_mut(id).is_firewalled |=
                 is_refusing && partitions.any(|(.., it)| it.leader == Some(id) && it.isr.len() > 1);
         }
-        Ok(step)
+        Ok((step, unverified))
     }
 
     async fn watch(

@@ -30,7 +30,7 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) notify: N,
     pub(super) monitor: Monitor,
     pub(super) rivals: Rivals,
-    /// The brokers that have passed a trial in this run, or whose idle trial has shown no fault.
+    /// The brokers that have passed a trial in this run, or whose long trial has shown no fault.
     pub(super) tested: BTreeSet<BrokerId>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,

@@ -67,7 +67,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let Some(address) = followers.addresses.remove(&id) else {
             return Ok(Verdict::Inconclusive("klamm cannot connect to it"));
         };
-        let client = forwarder(self.roll.admin).client.pinned_to(address);
+        let client = forwarder(self.roll.admin).client.pinned_to(address.clone());
         let leader = Admin { client };
         let Some((name, partition, is_busy)) = self.roll.choose_partition(view, &leader, id).await
         else {
@@ -102,6 +102,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         followers
             .addresses
             .retain(|id, _| partition.isr.contains(id));
+        // A partition whose writes stop at the election must not pass as an idle one.
+        let isr_hold = if is_busy { Duration::MAX } else { isr_hold };
         let mut judge = Judge::new(name.clone(), &partition.isr, max_stall, isr_hold);
         judge.are_followers_firewalled = (partition.isr.iter())
             .all(|&it| it == id || view.status(it) == Some(BrokerStatus::Unreachable));
@@ -109,12 +111,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             let elapsed = started.elapsed();
             let sample = sample(&leader, id, &followers, &name).await;
-            if sample.is_none() && is_deleted(&leader, &name).await {
-                return Err(Setback::Retry(format!(
-                    "{name} was deleted during its test"
-                )));
-            }
-            if let Some(mut verdict) = sample.and_then(|it| judge.observe(elapsed, it)) {
+            let is_denied = matches!(sample, Err(Miss::NotLeader));
+            if let Some(mut verdict) = sample.ok().and_then(|it| judge.observe(elapsed, it)) {
                 if let Verdict::Failed(evidence) = &mut verdict {
                     // If this fails, the drain of the whole broker tries again, and reports why.
                     let _ = self
@@ -130,7 +128,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             // A stall that has begun gets the time to become a failure.
             if elapsed >= duration && (!judge.is_stalled() || elapsed >= duration + 2 * max_stall) {
-                self.tested.extend((!is_busy).then_some(id));
+                // The topic may have been deleted, or the address may lead to another broker.
+                if is_denied {
+                    leader.client.pool().disconnect(&address);
+                    return Err(Setback::Retry(format!(
+                        "broker {id} does not respond at {address} as the leader of {name}"
+                    )));
+                }
+                self.tested.extend(tests_idle.then_some(id));
                 return Ok(Verdict::Inconclusive(match is_busy {
                     true => {
                         "its first partition was being written, but has committed no record \
@@ -207,30 +212,26 @@ async fn wait_until_leader(broker: &Admin, id: BrokerId, name: &TopicPartition) 
     }
 }
 
-async fn is_deleted(broker: &Admin, name: &TopicPartition) -> bool {
-    let cluster = observe(broker, &TopicSelection::named([name.topic.clone()])).await;
-    cluster.is_ok_and(|it| it.partition(&name.topic, name.partition.0).is_none())
-}
-
 /// Reads the state of a partition, if broker `id` responds as its leader.
 async fn sample(
     leader: &Admin,
     id: BrokerId,
     followers: &Brokers<'_>,
     name: &TopicPartition,
-) -> Option<Sample> {
+) -> Result<Sample, Miss> {
     let names = [name.clone()];
     let ends = followers.spawn(|id, follower| {
         let names = names.clone();
         async move { log_ends(&follower, id, &names).await.into_values().next() }
     });
     let ends = ends.join_all().await.into_iter();
-    let log_end = log_ends(leader, id, &names).await.remove(name)?;
-    let high_watermark = high_watermark(leader, id, name).await.ok()?;
+    let log_end = log_ends(leader, id, &names).await.remove(name);
+    let high_watermark = high_watermark(leader, id, name).await?;
+    let log_end = log_end.ok_or(Miss::Unreadable)?;
     // The ISR comes last, because its shrinking also raises the high watermark.
     let cluster = observe(leader, &TopicSelection::named([name.topic.clone()]))
         .await
-        .ok()?;
+        .map_err(|_| Miss::Unreadable)?;
     // A follower with stale metadata has not tried to fetch from the new leader.
     let followers = ends.filter_map(|(id, end)| {
         let end = end.filter(|it| it.leader_epoch >= log_end.leader_epoch)?;
@@ -242,8 +243,9 @@ async fn sample(
     // An unverified address may lead to the previous leader, whose progress proves nothing.
     let partition = cluster
         .partition(&name.topic, name.partition.0)
-        .filter(|it| it.leader == Some(id))?;
-    Some(Sample {
+        .filter(|it| it.leader == Some(id))
+        .ok_or(Miss::NotLeader)?;
+    Ok(Sample {
         isr: BTreeSet::from_iter(partition.isr.clone()),
         high_watermark,
         log_end: log_end.offset,
@@ -251,23 +253,32 @@ async fn sample(
     })
 }
 
-/// A broker has not responded as a partition's leader.
-struct NotLeader;
+/// Why a broker has not responded as a partition's leader.
+enum Miss {
+    NotLeader,
+    Unreadable,
+}
 
 /// Reads [`Sample::high_watermark`].
 async fn high_watermark(
     broker: &Admin,
     id: BrokerId,
     name: &TopicPartition,
-) -> Result<Option<Offset>, NotLeader> {
+) -> Result<Option<Offset>, Miss> {
     let names = std::slice::from_ref(name);
     let offsets = broker
         .replica_offsets(id, names, HighWatermark, READ_TIMEOUT)
         .await;
     match offsets.ok().and_then(|mut it| it.remove(name)) {
         Some(Ok(found)) => Ok(Some(found.offset)),
-        Some(Err(error)) if error.code == ErrorCode::OFFSET_NOT_AVAILABLE => Ok(None),
-        _ => Err(NotLeader),
+        Some(Err(error)) => match error.code {
+            ErrorCode::OFFSET_NOT_AVAILABLE => Ok(None),
+            ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                Err(Miss::NotLeader)
+            }
+            _ => Err(Miss::Unreadable),
+        },
+        None => Err(Miss::Unreadable),
     }
 }
 
