@@ -29,7 +29,8 @@ impl View {
     ///
     /// The broker must be in the ISR, online and not faulty. To replace a
     /// [working leader](Self::has_working_leader), it must also be at most a second behind on this
-    /// partition and, if that leader responds, have no [bad address](BrokerState::has_bad_address).
+    /// partition. If the leader responds, or has only let a request time out, the broker must have
+    /// no [bad address](BrokerState::has_bad_address).
     /// An urgent move may [override](Obstacle::is_overridable) these two conditions.
     pub fn may_lead(
         &self,
@@ -167,21 +168,23 @@ impl Evidence<'_> {
         if !partition.isr.contains(&broker) {
             return Err(Obstacle::NotInSync(broker));
         }
-        if partition.leader == Some(broker) || !self.has_working_leader(partition) {
+        if partition.leader == Some(broker) {
             return Ok(());
         }
         // A client that reaches only a bootstrap address has no evidence against any broker.
-        let leader = partition.leader.and_then(|id| self.leader_status(id));
+        let is_reached = partition
+            .leader
+            .is_some_and(|id| self.is_reached(id) && !partition.offline.contains(&id));
         let has_bad_address = self
             .0
             .get(&broker)
             .is_some_and(BrokerState::has_bad_address);
-        if has_bad_address && leader.is_some_and(BrokerStatus::responds) {
+        if has_bad_address && is_reached {
             return Err(Obstacle::BadAddress(broker));
         }
         match self.lag(topic, partition, broker) {
-            Some(_) => Err(Obstacle::Lagging(broker)),
-            None => Ok(()),
+            Some(_) if self.has_working_leader(partition) => Err(Obstacle::Lagging(broker)),
+            _ => Ok(()),
         }
     }
 
@@ -204,6 +207,15 @@ impl Evidence<'_> {
             ) && !partition.offline.contains(&id)
         };
         partition.leader.is_some_and(works) || partition.has_unlisted_leader()
+    }
+
+    /// Whether a leader's address works. One unanswered request does not disprove that, because its
+    /// connection may have been lost.
+    fn is_reached(self, leader: BrokerId) -> bool {
+        let has_timed_out = |it: &BrokerState| it.status == BrokerStatus::Hung && it.is_unconfirmed;
+        self.leader_status(leader)
+            .is_some_and(BrokerStatus::responds)
+            || self.0.get(&leader).is_some_and(has_timed_out)
     }
 
     /// A broker that stands still behind one suspect may serve its own partitions.

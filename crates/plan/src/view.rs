@@ -259,6 +259,7 @@ impl Cluster {
             lagging_replicas: broker.lagging_replicas.clone(),
             is_misdirected: broker.is_misdirected,
             is_refusing: broker.is_refusing,
+            is_unconfirmed: broker.is_unconfirmed,
             suspect: broker.suspect,
             ..BrokerState::new(broker.status, "")
         };

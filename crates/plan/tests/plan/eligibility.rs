@@ -235,3 +235,13 @@ fn unproven_hang_makes_no_election_urgent() {
         );
     }
 }
+
+#[test]
+fn timeout_does_not_excuse_a_bad_address() {
+    let (now, follower) = (cluster(3, &[&[1, 2]]), BrokerId(2));
+    let mut view = view(&now, 1, Hung);
+    view.brokers.get_mut(&BrokerId(1)).unwrap().is_unconfirmed = true;
+    view.brokers.get_mut(&follower).unwrap().is_misdirected = true;
+    let result = view.may_lead(&"t".into(), now.partition("t", 0).unwrap(), follower);
+    assert_eq!(result, Err(Obstacle::BadAddress(follower)));
+}

@@ -180,7 +180,7 @@ async fn read_brokers<'a>(
     for &(&id, broker) in known {
         if !broker.status.is_usable() {
             let mut fault = BrokerState::new(broker.status, &broker.reason);
-            fault.suspect = broker.suspect;
+            (fault.suspect, fault.is_unconfirmed) = (broker.suspect, broker.is_unconfirmed);
             reader.faults.insert(id, fault);
         }
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
