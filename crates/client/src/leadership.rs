@@ -65,6 +65,8 @@ pub use read::view::{
     ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged, read_min_isr,
     read_view,
 };
+#[doc(hidden)]
+pub use read::voters::unreachable_voters;
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,

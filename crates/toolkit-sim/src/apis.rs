@@ -113,6 +113,8 @@ impl Handler for ApiVersionsRequest {
         let served = ROUTES.iter().map(|route| (route.key, route.versions));
         // The toolkit infers Kafka's release from the version of Produce.
         let offered = served.chain([(ProduceRequest::KEY, ProduceRequest::STABLE)]);
+        let vote = (ApiKey::VOTE, ApiKey::VOTE.stable_versions());
+        let offered = offered.chain(context.node().is_voter.then_some(vote));
         let api_keys = offered.map(|(key, versions)| ApiVersion {
             api_key: key.0,
             min_version: versions.min,

@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use klamm_client::leadership::{Poller, ViewOptions, ViewPoller, compare_followers, read_view};
+use klamm_client::leadership::{
+    Poller, ViewOptions, ViewPoller, compare_followers, read_view, unreachable_voters,
+};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::View;
+use klamm_plan::{Unverified, View};
 
 use report::Report;
 
@@ -166,10 +168,19 @@ async fn read<'a>(
             // This saves the poller's copy of the view.
             return read_view(admin, ViewOptions::HEALTH).await;
         }
-        views
-            .poll(admin, &args.stop.iter().copied().collect())
-            .await
-            .cloned()
+        let stop = args.stop.iter().copied().collect();
+        let (view, voters) = tokio::join!(
+            views.poll(admin, &stop),
+            unreachable_voters(admin, &stop, |_| true)
+        );
+        let mut view = view?.clone();
+        // These concern the whole quorum, even if the stop needs no replica on those nodes.
+        view.unverified.extend(
+            voters
+                .into_iter()
+                .map(|it| Unverified::new(None, it.subject, it.reason)),
+        );
+        Ok(view)
     };
     let view = reading(admin, out, view).await.map_err(read_problem)?;
     Ok((admin, view))

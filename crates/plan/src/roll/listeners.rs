@@ -89,9 +89,20 @@ impl ListenerBaseline {
         self.compare_as("broker", broker, current, is_checked)
     }
 
-    /// Like [`Self::compare`], for a node with this `role`.
+    /// Like [`Self::compare`], for a voter. Only its own baseline counts, because klamm's trust
+    /// store and network need not suit all controllers.
     #[doc(hidden)]
-    pub fn compare_as(
+    pub fn compare_voter(
+        &self,
+        voter: BrokerId,
+        current: &Listeners,
+        name: &str,
+    ) -> Result<Vec<Unverified>, (ListenerFault, String)> {
+        let own = self.of(voter).map(|it| (voter.0, it.clone()));
+        Self(own.into_iter().collect()).compare_as("controller", voter, current, |it| it == name)
+    }
+
+    fn compare_as(
         &self,
         role: &str,
         broker: BrokerId,

@@ -70,18 +70,20 @@ fn outage(
         .replicas
         .iter()
         .filter(|it| remains(cluster, nodes, it.broker));
-    // A replica may have joined the ISR since its partition's last tick.
-    let available_at = |it: &Replica| match isr.contains(&it.broker) && is_serving(&it.broker) {
-        true => cluster.now,
-        false => it.available_at,
-    };
-    let age = shortfall(cluster, others.clone().map(available_at), partition.min_isr)?;
+    let age = shortfall(
+        cluster,
+        others.clone().map(|it| it.available_at),
+        partition.min_isr,
+    )?;
     // The metadata shows a small ISR, but only the broker itself shows a failure before fencing.
     let has_failed = |it: &&Replica| isr.contains(&it.broker) && !is_serving(&it.broker);
     let finding = Finding::new(format!(
         "stopping {nodes:?} breaks the min ISR of {partition}"
     ));
-    let finding = finding.aged(age.min(cluster.now - partition.created_at));
+    // The stop was harmless until one of its nodes became available.
+    let stopped = nodes.iter().filter_map(|&id| partition.replica(id));
+    let exposed_at = stopped.map(|it| it.unavailable_at).min()?;
+    let finding = finding.aged(age.min(cluster.now - exposed_at));
     Some(finding.witnessed_by(
         Evidence::Liveness,
         others.filter(has_failed).map(|it| it.broker),

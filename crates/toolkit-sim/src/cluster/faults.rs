@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 use super::{Cluster, Disconnect};
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
-use crate::scenario::TopicSpec;
+use crate::scenario::{Access, TopicSpec};
 
 impl Cluster {
     /// Ends the scheduled faults, and cancels those that have not begun.
@@ -80,7 +80,10 @@ impl Cluster {
             self.nodes[id].recovered_at = self.now;
         }
         // The model has one name for each broker. A corrected host would get new connections.
-        if fault == Fault::ReusedAddress && self.nodes[id].is_restarting {
+        if fault == Fault::ReusedAddress
+            && self.nodes[id].is_restarting
+            && self.spec.access != Access::Tunnel
+        {
             self.nodes[self.spec.broker_after(id, 1)].disconnect(Disconnect::Close);
         }
         if fault == Fault::TemporaryTopic {

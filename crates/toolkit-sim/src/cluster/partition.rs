@@ -48,6 +48,8 @@ pub(crate) struct Replica {
     pub(crate) epoch_start: usize,
     /// The last tick in which the replica was in the ISR, and its broker served.
     pub(crate) available_at: Duration,
+    /// The last tick in which that was not so, or in which the replica was created.
+    pub(crate) unavailable_at: Duration,
     /// The last tick in which the replica was at most a second behind its leader.
     pub(crate) current_at: Duration,
     /// A leader's knowledge of its followers.
@@ -72,6 +74,7 @@ impl Partition {
             high_watermark: 0,
             epoch_start: 0,
             available_at: now,
+            unavailable_at: now,
             current_at: now,
             followers: followers(&state, now),
             next_fetch: now,
@@ -128,6 +131,8 @@ impl Partition {
         for replica in &mut self.replicas {
             if self.state.isr().contains(&replica.broker) && nodes[replica.broker].is_serving() {
                 replica.available_at = now;
+            } else {
+                replica.unavailable_at = now;
             }
             if replica.log.end() + RECORDS_PER_SECOND >= end {
                 replica.current_at = now;

@@ -11,6 +11,7 @@ use klamm_client::{Admin, BrokerId};
 use super::{Exit, Operator};
 use crate::checker::{Check, Checker, ElectionRules, StopRules, endangered_topics};
 use crate::cluster::Cluster;
+use crate::fault::BadChange;
 use crate::report::Milestone;
 use crate::scenario::{Access, Restart, RollSpec, TUNNEL_END};
 use crate::world::wall_clock;
@@ -127,10 +128,16 @@ impl Rollout<'_> {
             .flat_map(|&id| endangered_topics(cluster, id, &self.rules));
         let mut topics = Vec::from_iter(topics);
         // A successor must respond to the toolkit, which no broker does through a tunnel.
-        if cluster.spec.access == Access::Tunnel
-            && self.last_wait.get() == Some(WaitReason::NoSuccessor)
-        {
-            let is_alone = |isr: &[BrokerId]| matches!(isr, [id] if self.nodes.contains(id));
+        let is_hidden = cluster.spec.access == Access::Tunnel
+            && self.last_wait.get() == Some(WaitReason::NoSuccessor);
+        // A node in a crash loop may be down now, but is again the sole leader at its next start.
+        let is_looping = self
+            .nodes
+            .iter()
+            .any(|&id| cluster.nodes[id].installed == Some(BadChange::CrashesAsLeader));
+        if is_hidden || is_looping {
+            let is_alone =
+                |isr: &[BrokerId]| isr.len() <= 1 && isr.iter().all(|id| self.nodes.contains(id));
             let alone = cluster
                 .partitions
                 .values()

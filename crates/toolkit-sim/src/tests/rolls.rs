@@ -403,3 +403,17 @@ fn closed_controller_port_stops_the_roll() {
         assert!(report.time_of("Finished") > report.time_of("--again"));
     }
 }
+
+#[test]
+fn unreachable_voter_is_named_before_another_stops() {
+    for (cut, is_named) in [(&[5][..], true), (&[5, 6], true), (&[4, 5, 6], false)] {
+        let mut roll = scenario(GOOD, &[4], &[3]);
+        for &voter in cut {
+            roll.inject(Fault::ClientCut, voter, Duration::ZERO, 3_600);
+        }
+        assert_eq!(
+            roll.pass(0).time_of("controller 5 can vote").is_some(),
+            is_named
+        );
+    }
+}

@@ -110,7 +110,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let step_time = self.node_mut(id).requested_at_ms;
         let suspects = self.roll.plan.in_state(RollState::Restarted).filter(|it| {
             it.requested_at_ms == step_time
-                && (it.failure.is_some() || !self.tested.contains(&it.id))
+                && (it.failure.is_some() || !self.passed.contains(&it.id))
         });
         let suspects = BTreeSet::from_iter(suspects.map(|it| it.id));
         let remaining = async {

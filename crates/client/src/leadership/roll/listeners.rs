@@ -1,7 +1,6 @@
 //! Compares each broker's listeners before and after its restart. A view tests only the listener
 //! that this client uses, and applications may use others.
 
-mod probe;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +10,10 @@ use klamm_plan::{ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
-use self::probe::{Unlisted, probe};
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason};
 use crate::leadership::LeadershipError;
+use crate::leadership::read::listeners::{Unlisted, probe};
 use crate::retry::Deadline;
 
 /// How long a listener may stay unreachable. A load balancer needs several health checks before it
@@ -127,7 +126,11 @@ impl Roll<'_> {
                 .compare(id, listeners, |it| self.checks_listener(it))
                 .err()?;
             let subject = format!("that broker {id} can take over leadership");
-            Some(Unverified::new(Some(id), subject, detail))
+            Some(Unverified::new(
+                Some(id),
+                subject,
+                format!("{detail}; repair or roll that broker first"),
+            ))
         };
         let mut brokers = &self.untouched_brokers(view) - step;
         brokers.retain(|&id| baseline.of(id).is_some_and(|it| doubt(id, it).is_some()));
@@ -138,12 +141,15 @@ impl Roll<'_> {
     }
 
     fn untouched_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
-        let is_touched = |id| self.nodes().iter().any(|it| it.id == id && it.is_touched());
         view.brokers
             .keys()
             .copied()
-            .filter(|&id| !is_touched(id))
+            .filter(|&id| !self.is_touched(id))
             .collect()
+    }
+
+    fn is_touched(&self, id: BrokerId) -> bool {
+        self.nodes().iter().any(|it| it.id == id && it.is_touched())
     }
 
     fn checks_listener(&self, name: &str) -> bool {

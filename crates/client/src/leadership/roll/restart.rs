@@ -96,6 +96,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
         let (step, mut unverified) = self.roll.safe_step(view)?;
         unverified.extend(self.roll.doubtful_successors(view, &step).await);
+        unverified.extend(self.roll.doubtful_voters(&step).await);
         self.roll.require_evidence(first, &unverified)?;
         for &id in &step {
             let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);

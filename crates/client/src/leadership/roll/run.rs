@@ -30,8 +30,10 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) notify: N,
     pub(super) monitor: Monitor,
     pub(super) rivals: Rivals,
-    /// The brokers that have passed a trial in this run, or whose long trial has shown no fault.
-    pub(super) tested: BTreeSet<BrokerId>,
+    /// The brokers that have passed their trial in this run.
+    pub(super) passed: BTreeSet<BrokerId>,
+    /// Whether a trial in this run has waited for an ISR to shrink.
+    pub(super) has_tested_idle: bool,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     file: &'a mut RollFile,
@@ -47,7 +49,8 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             notify,
             monitor: Monitor::default(),
             rivals: Rivals::default(),
-            tested: BTreeSet::new(),
+            passed: BTreeSet::new(),
+            has_tested_idle: false,
             new_addresses: BTreeMap::new(),
             file,
         };

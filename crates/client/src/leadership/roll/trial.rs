@@ -31,15 +31,16 @@ const DEFAULT_MAX_LAG: Duration = Duration::from_secs(30);
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
     pub(super) async fn run_trial(&mut self, view: View, id: BrokerId) -> Result<(), Setback> {
-        // An earlier run may have left this state. A trial would cost another partition.
+        // If an earlier run has left this state, a trial would make another partition unwritable.
         if let Some(evidence) = self.roll.plan.missing_follower(id, &view) {
             return Err(Setback::Retry(evidence));
         }
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = self.tested.is_empty() || self.node_mut(id).failure.is_some();
+        let tests_idle =
+            self.passed.is_empty() && !self.has_tested_idle || self.node_mut(id).failure.is_some();
         match self.try_leader(&view, id, tests_idle).await? {
             Verdict::Passed => {
-                self.tested.insert(id);
+                self.passed.insert(id);
             }
             Verdict::Failed(evidence) => {
                 let detail = format!("no follower fetches from broker {id}: {evidence}");
@@ -111,7 +112,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             let elapsed = started.elapsed();
             let sample = sample(&leader, id, &followers, &name).await;
-            let is_denied = matches!(sample, Err(Miss::NotLeader));
+            let is_not_leader = matches!(sample, Err(Miss::NotLeader));
             if let Some(mut verdict) = sample.ok().and_then(|it| judge.observe(elapsed, it)) {
                 if let Verdict::Failed(evidence) = &mut verdict {
                     // If this fails, the drain of the whole broker tries again, and reports why.
@@ -129,13 +130,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             // A stall that has begun gets the time to become a failure.
             if elapsed >= duration && (!judge.is_stalled() || elapsed >= duration + 2 * max_stall) {
                 // The topic may have been deleted, or the address may lead to another broker.
-                if is_denied {
+                if is_not_leader {
                     leader.client.pool().disconnect(&address);
                     return Err(Setback::Retry(format!(
                         "broker {id} does not respond at {address} as the leader of {name}"
                     )));
                 }
-                self.tested.extend(tests_idle.then_some(id));
+                self.has_tested_idle |= tests_idle;
                 return Ok(Verdict::Inconclusive(match is_busy {
                     true => {
                         "its first partition was being written, but has committed no record \

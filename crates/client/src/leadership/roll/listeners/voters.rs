@@ -1,20 +1,16 @@
-//! Compares each voter's controller listeners before and after its restart.
-//!
-//! A voter fetches from the quorum leader, so it catches up even if its own listener is broken. The
-//! fault shows only in the next election, in which it receives no Vote request. Firewalls often hide
-//! these listeners from clients, so only those that responded before the roll are compared.
+//! Compares each voter's controller listeners before and after its restart. Firewalls often hide
+//! these listeners from clients, so only those that responded before the roll must respond again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
-use tokio::task::JoinSet;
 
-use super::probe::probe_voter;
 use super::{LISTENER_TIMEOUT, Rejection, Roll, RollEvent, Run, WaitReason};
 use crate::ClientError;
 use crate::leadership::LeadershipError;
 use crate::leadership::read::view::forwarder;
+use crate::leadership::read::voters::{probe_voters, unreachable_voters};
 use crate::retry::Deadline;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -43,7 +39,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
-    /// Records the responding controller listeners of the voters that are yet to restart.
+    /// Records the responding controller listeners of the voters that have not restarted.
     pub(crate) async fn record_voter_listeners(&mut self) -> Result<(), ClientError> {
         let voters = self.nodes().iter().filter(|it| {
             it.is_controller && !it.is_touched() && self.plan.voter_listeners.of(it.id).is_none()
@@ -61,43 +57,42 @@ impl Roll<'_> {
         Ok(())
     }
 
+    /// Calls [`unreachable_voters`], unless that would only wait for a firewall again.
+    pub(crate) async fn doubtful_voters(&self, step: &BTreeSet<BrokerId>) -> Vec<Unverified> {
+        if step
+            .iter()
+            .all(|&id| self.plan.voter_listeners.of(id).is_none())
+        {
+            return Vec::new();
+        }
+        unreachable_voters(self.admin, step, |it| self.checks_listener(it)).await
+    }
+
     async fn compare_voter_listeners(&self, id: BrokerId) -> Result<Vec<Unverified>, Rejection> {
         let subject = format!("the controller listener of node {id}");
         let baseline = &self.plan.voter_listeners;
-        let Some(before) = baseline.of(id) else {
+        if baseline.of(id).is_none() {
             let reason = "klamm could not connect to it before the roll";
             return Ok(vec![Unverified::new(Some(id), subject, reason)]);
-        };
+        }
         let unlisted = |error: ClientError| {
             Rejection::unlisted(Unverified::new(Some(id), subject, error.to_string()))
         };
         let mut unverified = Vec::new();
         for (_, current) in self.probe_voters([id].into()).await.map_err(unlisted)? {
-            for name in before.keys().filter(|it| self.checks_listener(it)) {
-                let compared = baseline.compare_as("controller", id, &current, |it| it == name);
+            for name in current.keys().filter(|it| self.checks_listener(it)) {
+                let compared = baseline.compare_voter(id, &current, name);
                 unverified.extend(compared.map_err(|it| Rejection::broken(name, it))?);
             }
         }
         Ok(unverified)
     }
 
-    /// Probes the endpoints that the quorum leader knows. It reports none before Kafka 3.9.
     async fn probe_voters(
         &self,
         ids: BTreeSet<BrokerId>,
-    ) -> Result<Vec<(BrokerId, Listeners)>, ClientError> {
+    ) -> Result<BTreeMap<BrokerId, Listeners>, ClientError> {
         let quorum = forwarder(self.admin).describe_quorum().await?;
-        let voters = quorum.voters.into_iter().filter(|it| ids.contains(&it.id));
-        let probes = voters.map(|voter| {
-            let admin = self.admin.clone();
-            async move {
-                let mut listeners = Listeners::new();
-                for (name, address) in voter.endpoints {
-                    listeners.insert(name.to_uppercase(), probe_voter(&admin, &address).await);
-                }
-                (voter.id, listeners)
-            }
-        });
-        Ok(JoinSet::from_iter(probes).join_all().await)
+        Ok(probe_voters(self.admin, quorum, &ids).await)
     }
 }

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
-use crate::leadership::read::view::{Identity, evidence_timeout, forwarder, identify};
+use super::view::{Identity, evidence_timeout, forwarder, identify};
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
 
 /// Limits a whole TLS probe, which may have to load the trusted roots. Each read has a shorter limit.
@@ -32,15 +32,15 @@ const KEYS: [&str; 4] = [
 ];
 
 /// Why a broker's listeners are unknown.
-pub(super) struct Unlisted {
-    pub(super) item: Unverified,
+pub(crate) struct Unlisted {
+    pub(crate) item: Unverified,
     /// Whether the request failed, so that another one may succeed.
-    pub(super) is_transient: bool,
+    pub(crate) is_transient: bool,
 }
 
 /// Probes each advertised listener of a broker. The one that `admin` uses is probed only if its
 /// address differs from that in the `baseline`.
-pub(super) fn probe(
+pub(crate) fn probe(
     admin: &Admin,
     view: &View,
     id: BrokerId,
@@ -105,7 +105,8 @@ pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Liste
     let (limit, mut listener) = (evidence_timeout(admin), Listener::default());
     listener.address = address.to_string();
     let result = match negotiate(admin, address, limit).await {
-        Ok(_) => Ok(None),
+        Ok(versions) if versions.apis.contains_key(&ApiKey::VOTE) => Ok(None),
+        Ok(_) => Err("the server there is not a controller".to_owned()),
         Err(VersionsError::Net(NetError {
             cause: cause @ (Cause::Frame(_) | Cause::Closed { .. }),
             ..
