@@ -3,6 +3,11 @@
 //!
 //! Each size and backoff has its own cluster, on which the methods take turns. Only the return is
 //! measured: on the way out, two brokers share the work, and neither has other traffic.
+//!
+//! With the default backoff, `--check` allows `--pace` 1.5 times the peer's slow sends. Under the
+//! large load, it also allows half the longest send, a third of the delay, and 45 s. With 50 ms,
+//! the longest send must be under 0.5 s. No move may skip a partition. With 50 ms and the large
+//! load, `roll --drain` may have a third of the longest send of `--no-pace`, apart from the starts.
 
 mod clients;
 mod cluster;
