@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use klamm_client::leadership::{
-    Poller, ViewOptions, ViewPoller, compare_followers, read_view, unreachable_voters,
+    LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, read_view,
+    unreachable_voters,
 };
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Unverified, View};
+use klamm_plan::{Controllers, Unverified, View};
 
 use report::Report;
 
@@ -168,22 +169,33 @@ async fn read<'a>(
             // This saves the poller's copy of the view.
             return read_view(admin, ViewOptions::HEALTH).await;
         }
-        let stop = args.stop.iter().copied().collect();
-        let (view, voters) = tokio::join!(
-            views.poll(admin, &stop),
-            unreachable_voters(admin, &stop, |_| true)
-        );
-        let mut view = view?.clone();
-        // These concern the whole quorum, even if the stop needs no replica on those nodes.
-        view.unverified.extend(
-            voters
-                .into_iter()
-                .map(|it| Unverified::new(None, it.subject, it.reason)),
-        );
-        Ok(view)
+        poll_view(admin, views, &args.stop.iter().copied().collect()).await
     };
     let view = reading(admin, out, view).await.map_err(read_problem)?;
     Ok((admin, view))
+}
+
+/// Polls the view. If a voter is to `stop`, adds the voters that may be unable to vote.
+async fn poll_view(
+    admin: &Admin,
+    views: &mut ViewPoller,
+    stop: &BTreeSet<BrokerId>,
+) -> Result<View, LeadershipError> {
+    let mut view = views.poll(admin, stop).await?.clone();
+    if !matches!(&view.controllers, Controllers::Quorum(it) if !it.voters.is_disjoint(stop)) {
+        return Ok(view);
+    }
+    let started = Instant::now();
+    let voters = unreachable_voters(admin, stop, |_| true).await;
+    // The verdict must not rest on a view from before a probe that waited for a firewall.
+    if !views.is_partial() && started.elapsed() > SETTLE_INTERVAL {
+        views.reset();
+        view.clone_from(views.poll(admin, stop).await?);
+    }
+    // These concern the whole quorum, even if the stop needs no replica on those nodes.
+    let general = |it: Unverified| Unverified::new(None, it.subject, it.reason);
+    view.unverified.extend(voters.into_iter().map(general));
+    Ok(view)
 }
 
 async fn assess(

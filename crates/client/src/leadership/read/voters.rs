@@ -20,14 +20,8 @@ pub async fn unreachable_voters(
     stopping: &BTreeSet<BrokerId>,
     is_checked: impl Fn(&str) -> bool,
 ) -> Vec<Unverified> {
-    if stopping.is_empty() {
-        return Vec::new();
-    }
     // The view reports a quorum that cannot be read.
-    let described = forwarder(admin).describe_quorum().await.ok();
-    let Some(described) =
-        described.filter(|it| it.voters.iter().any(|it| stopping.contains(&it.id)))
-    else {
+    let Ok(described) = forwarder(admin).describe_quorum().await else {
         return Vec::new();
     };
     let mut quorum = Quorum::from(&described);
