@@ -5,6 +5,7 @@
 mod certificate;
 mod replicas;
 mod slow;
+mod voters;
 
 use std::process::{Command, ExitCode};
 
@@ -45,10 +46,10 @@ fn stop_producer(cluster: &Cluster, topic: &str) {
 }
 
 fn main() -> ExitCode {
-    let mut tests = vec![Test(
-        "certificate::rejection_is_a_fault",
-        certificate::rejected,
-    )];
+    let mut tests = vec![
+        Test("certificate::rejection_is_a_fault", certificate::rejected),
+        Test("voters::broken_listener_is_named", voters::broken_listener),
+    ];
     if is_full() {
         tests.push(Test("slow::only_a_slow_follower_is_named", slow::follower));
     }
