@@ -9,8 +9,8 @@
 //! - `--jobs N`: Runs N plans concurrently.
 //! - `--seed N`, `--times N`: Runs or repeats one plan, and prints each step.
 //! - `--cases N`: The number of schedules, states or histories in a plan; the default is 10.
-//! - `--nodes NAME`: `klamm` or `apache`; for `recover` also `zookeeper`, which is Apache Kafka
-//!   3.6.2.
+//! - `--nodes NAME`: `klamm` or `apache`; for `stop` and `recover` also `zookeeper`, which is
+//!   Apache Kafka 3.6.2.
 //! - `--faults LIST`: `compare` runs this schedule instead of seeded ones. Give the option once for
 //!   each schedule.
 //! - `--tool PATH`: `stop` and `recover` test this binary's commands. The nodes still run `KLAMM`.
@@ -106,8 +106,8 @@ impl Args {
             Scenario::Faults | Scenario::Lifecycle if toolkit != Options::default() => {
                 return Err("--nodes and --cases need --scenario compare, stop or recover".into());
             }
-            Scenario::Stop | Scenario::Compare if toolkit.nodes == Implementation::ZooKeeper => {
-                return Err("--nodes zookeeper needs --scenario recover".into());
+            Scenario::Compare if toolkit.nodes == Implementation::ZooKeeper => {
+                return Err("--nodes zookeeper needs --scenario stop or recover".into());
             }
             _ => {}
         }
@@ -165,7 +165,7 @@ mod tests {
             "--scenario compare --faults kill:1:0-1000 --cases 10",
             "--scenario compare --tool klamm",
             "--scenario stop --cases 0",
-            "--scenario stop --nodes zookeeper",
+            "--scenario compare --nodes zookeeper",
         ] {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }

@@ -227,7 +227,7 @@ impl Cluster {
     }
 }
 
-async fn agreed_metadata(
+pub(super) async fn agreed_metadata(
     nodes: &Nodes,
     brokers: impl IntoIterator<Item = u32>,
 ) -> Attempt<Metadata> {

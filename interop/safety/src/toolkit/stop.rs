@@ -7,9 +7,11 @@
 //! follows the next steps that `klamm check` prints instead. They must not make a working partition
 //! unwritable, or lose an `acks=all` record.
 //!
-//! `bash .ci/full toolkit` runs 300 states on klamm's nodes and 20 on Apache Kafka's.
+//! `bash .ci/full toolkit` runs 300 states on klamm's nodes, 20 on Apache Kafka's, and 13 in
+//! ZooKeeper mode, which leaves out the states that need a quorum or ACLs.
 
 mod advice;
+mod control_plane;
 mod plan;
 mod quorum;
 mod testbed;
@@ -58,7 +60,7 @@ struct Drained {
 
 /// Runs the states of a seed on one cluster.
 pub(crate) fn run(seed: u64, options: &Options, is_verbose: bool) -> Report {
-    let plan = Plan::new(seed, options.cases);
+    let plan = Plan::new(seed, options.cases, options.nodes);
     if is_verbose {
         println!("{plan}");
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::plan::CONTROLLERS;
-use crate::toolkit::BROKERS;
 use crate::toolkit::cluster::VISIBLE_PREFIX;
+use crate::toolkit::{BROKERS, Implementation};
 
 /// One cluster, and the states that it passes through.
 #[derive(Debug)]
@@ -100,6 +100,15 @@ const KINDS: [Kind; 18] = [
     Kind::StartingBroker,
 ];
 
+/// The kinds that need a quorum, or the authorizer that only the KRaft clusters have.
+const KRAFT_KINDS: [Kind; 5] = [
+    Kind::HiddenTopic,
+    Kind::IsolatedBroker,
+    Kind::StartingBroker,
+    Kind::FrozenVoter,
+    Kind::StoppedVoter,
+];
+
 /// The faults that may affect a second broker.
 const SECOND_FAULTS: [Kind; 6] = [
     Kind::ShrunkIsr,
@@ -111,23 +120,26 @@ const SECOND_FAULTS: [Kind; 6] = [
 ];
 
 impl Plan {
-    pub(super) fn new(seed: u64, cases: u64) -> Self {
+    pub(super) fn new(seed: u64, cases: u64, nodes: Implementation) -> Self {
+        let is_kraft = nodes != Implementation::ZooKeeper;
+        let mut kinds = Vec::from(KINDS);
+        kinds.retain(|kind| is_kraft || !KRAFT_KINDS.contains(kind));
         let rng = &mut Rng::with_seed(seed);
         let state = |index, rng: &mut Rng| {
-            let position = seed.wrapping_mul(cases).wrapping_add(index) % KINDS.len() as u64;
-            State::new(KINDS[position as usize], index, rng)
+            let position = seed.wrapping_mul(cases).wrapping_add(index) % kinds.len() as u64;
+            State::new(kinds[position as usize], index, is_kraft, rng)
         };
         Self {
             early_fencing: rng.u8(..3) == 0,
-            elr: rng.bool(),
-            separate_metadata_dir: rng.u8(..3) != 0,
+            elr: is_kraft && rng.bool(),
+            separate_metadata_dir: is_kraft && rng.u8(..3) != 0,
             states: (0..cases).map(|index| state(index, rng)).collect(),
         }
     }
 }
 
 impl State {
-    fn new(kind: Kind, index: u64, rng: &mut Rng) -> Self {
+    fn new(kind: Kind, index: u64, is_kraft: bool, rng: &mut Rng) -> Self {
         let faults = faults(kind, rng);
         let topics = topics(kind, &faults, index, rng);
         let pick = |nodes: &[u32], excluded: &dyn Fn(u32) -> bool, rng: &mut Rng| {
@@ -143,6 +155,7 @@ impl State {
         };
         let is_silent = |id| is_gone(id) || has(id, &[Kind::FrozenBroker]);
         let stops_voter = match kind {
+            _ if !is_kraft => false,
             Kind::FrozenVoter | Kind::StoppedVoter => rng.u8(..4) != 0,
             Kind::Healthy => rng.u8(..4) == 0,
             _ => rng.u8(..16) == 0,

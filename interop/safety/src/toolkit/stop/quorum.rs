@@ -1,13 +1,10 @@
-//! Reads from and writes to the controller quorum directly.
+//! Reads from the controller quorum directly.
 
 use std::time::Duration;
 
 use klamm_client::TopicPartition;
 use klamm_protocol::messages::describe_quorum::ResponsePartitionData;
-use klamm_protocol::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
-use klamm_testkit::{Error, MetadataFollower, Poll};
+use klamm_testkit::{MetadataFollower, Poll};
 
 use crate::plan::CONTROLLERS;
 use crate::testbed::Attempt;
@@ -84,32 +81,9 @@ pub(super) async fn wait_until_replicated(cluster: &Cluster) {
     .await;
 }
 
-/// Sets a dynamic config of one broker, or the cluster default. It succeeds once it is committed.
-pub(super) async fn set_broker_config(
-    cluster: &Cluster,
-    broker: Option<u32>,
-    key: &str,
-    value: u32,
-) -> Attempt {
-    const BROKER: i8 = 4;
-    let name = broker.map(|id| id.to_string()).unwrap_or_default();
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: BROKER,
-            resource_name: name.as_str().into(),
-            configs: vec![AlterableConfig {
-                name: key.into(),
-                value: Some(value.to_string().as_str().into()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+pub(super) async fn leader_address(cluster: &Cluster) -> Attempt<String> {
     let leader = describe(cluster).await?.leader_id.unsigned_abs();
-    let response = call(&cluster.nodes.controller(leader), 1, &request).await?;
-    let code = response.responses[0].error_code;
-    Ok(Error::check::<IncrementalAlterConfigsRequest>(code)?)
+    Ok(cluster.nodes.controller(leader))
 }
 
 /// Returns the response of the running leader with the highest epoch.

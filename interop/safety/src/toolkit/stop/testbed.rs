@@ -10,8 +10,8 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::control_plane::ControlPlane;
 use super::plan::{Kind, Plan, State};
-use super::quorum::{MetadataLog, set_broker_config, wait_until_replicated};
 use crate::plan::CONTROLLERS;
 use crate::testbed::Attempt;
 use crate::toolkit::cluster::{Cluster, INTERVAL, POLL, spec};
@@ -27,7 +27,7 @@ const ISR_SHRINK: Poll = Poll::within(Duration::from_secs(8)).every(INTERVAL);
 
 pub(super) struct Testbed {
     pub(super) cluster: Cluster,
-    log: MetadataLog,
+    control_plane: ControlPlane,
     elr: bool,
     /// The number of writes to the quorum, which makes each one a change.
     quorum_writes: u32,
@@ -53,10 +53,13 @@ impl Testbed {
             spec = spec.separate_metadata_dir();
         }
         let cluster = Cluster::start(spec, runtime);
-        runtime.block_on(cluster.authorize_limited_user());
+        let control_plane = ControlPlane::new(nodes);
+        if !control_plane.is_zookeeper() {
+            runtime.block_on(cluster.authorize_limited_user());
+        }
         Self {
             cluster,
-            log: MetadataLog::default(),
+            control_plane,
             elr: plan.elr,
             quorum_writes: 0,
         }
@@ -64,7 +67,7 @@ impl Testbed {
 
     /// Returns the active controller's state.
     pub(super) async fn metadata(&mut self) -> Metadata {
-        self.log.read(&self.cluster).await
+        self.control_plane.metadata(&self.cluster).await
     }
 
     /// Creates the state's topics, and waits until the cluster is healthy.
@@ -85,7 +88,9 @@ impl Testbed {
             pending.is_empty()
         })
         .await;
-        wait_until_replicated(&self.cluster).await;
+        self.control_plane
+            .wait_until_replicated(&self.cluster)
+            .await;
     }
 
     /// Writes to every partition in the background until the result is dropped.
@@ -111,6 +116,8 @@ impl Testbed {
     }
 
     pub(super) async fn inject(&mut self, state: &State) {
+        let outdated = state.nodes_with(&[Kind::StaleBroker, Kind::HungDisk]);
+        self.control_plane.set_outdated(outdated);
         let mut stale_at = Instant::now();
         for &(kind, node) in &state.faults {
             if kind >= Kind::HungDisk {
@@ -129,8 +136,16 @@ impl Testbed {
             Kind::Healthy | Kind::SingleReplica | Kind::HiddenTopic => {}
             Kind::MinIsr => self.set_min_isr(node, 3).await,
             Kind::Reassignment => {
-                self.links(node, &BROKERS).for_each(Proxy::close);
+                self.block_fetches(node, &BROKERS, Proxy::close);
                 self.reassign_to(state, node).await;
+            }
+            Kind::StaleBroker if self.control_plane.is_zookeeper() => {
+                for controller in BROKERS {
+                    let link = self.cluster.nodes.link(controller, node);
+                    link.stall_api(ApiKey::UPDATE_METADATA);
+                }
+                // Unlike a metadata log, this controller sends nothing until something changes.
+                self.reverse_replicas(state).await;
             }
             Kind::StaleBroker => {
                 let links = self.links(node, &CONTROLLERS);
@@ -144,12 +159,12 @@ impl Testbed {
             }
             Kind::UnreachableLeader => {
                 for follower in BROKERS {
-                    self.links(follower, &[node]).for_each(Proxy::stall);
+                    self.block_fetches(follower, &[node], Proxy::stall);
                 }
                 self.advance_leaders().await;
             }
             Kind::ShrunkIsr => {
-                self.links(node, &BROKERS).for_each(Proxy::close);
+                self.block_fetches(node, &BROKERS, Proxy::close);
                 self.advance_leaders().await;
                 let has_left = async || {
                     let mut states = self.metadata().await.partitions.into_values();
@@ -166,7 +181,7 @@ impl Testbed {
                 self.advance_leaders().await;
             }
             Kind::LaggingFollower => {
-                self.links(node, &BROKERS).for_each(Proxy::stall);
+                self.block_fetches(node, &BROKERS, Proxy::stall);
                 self.advance_leaders().await;
             }
             Kind::FrozenBroker | Kind::FrozenVoter => self.cluster.pause(node),
@@ -177,14 +192,21 @@ impl Testbed {
 
     /// Removes the state's faults and topics, and restarts the stopped nodes.
     pub(super) async fn heal(&mut self, state: &State) {
+        if self.control_plane.is_zookeeper() {
+            // A broker exits if it starts before its previous session has expired.
+            self.wait_until_fenced(&state.nodes_with(&[Kind::DeadBroker]))
+                .await;
+        }
+        self.control_plane.set_outdated(Vec::new());
+        let voters = self.control_plane.voters();
         for node in state.nodes_with(&[Kind::HungDisk]) {
             self.cluster.nodes.resume_disk(node);
         }
         for broker in BROKERS {
             self.links(broker, &BROKERS).for_each(Proxy::open);
-            self.links(broker, &CONTROLLERS).for_each(Proxy::open);
+            self.links(broker, voters).for_each(Proxy::open);
         }
-        for node in CONTROLLERS.into_iter().chain(BROKERS) {
+        for &node in voters.iter().chain(&BROKERS) {
             self.cluster.revive(node);
         }
         self.cluster.wait_for("all brokers", |_| true).await;
@@ -216,7 +238,9 @@ impl Testbed {
     pub(super) async fn write_to_quorum(&mut self) -> Attempt {
         self.quorum_writes += 1;
         let value = 1_000_000 + self.quorum_writes;
-        set_broker_config(&self.cluster, None, "message.max.bytes", value).await
+        self.control_plane
+            .set_broker_config(&self.cluster, None, "message.max.bytes", value)
+            .await
     }
 
     /// Writes once through the leaders that the controller names, and removes the acknowledged
@@ -235,11 +259,15 @@ impl Testbed {
     }
 
     /// Sets the min ISR of one broker, or of all if Kafka requires that.
-    async fn set_min_isr(&self, broker: u32, value: u32) {
+    async fn set_min_isr(&mut self, broker: u32, value: u32) {
         let (cluster, broker) = (&self.cluster, (!self.elr).then_some(broker));
-        let set = async || set_broker_config(cluster, broker, "min.insync.replicas", value).await;
+        let set = async || {
+            self.control_plane
+                .set_broker_config(cluster, broker, "min.insync.replicas", value)
+                .await
+        };
         POLL.eventually("setting the min ISR", set).await;
-        wait_until_replicated(cluster).await;
+        self.control_plane.wait_until_replicated(cluster).await;
     }
 
     /// Starts to move a replica of the first partition to a broker.
@@ -247,13 +275,39 @@ impl Testbed {
         let partition = TopicPartition::new(&*state.topics[0].name, 0);
         let mut replicas = state.topics[0].assignment[0].clone();
         replicas[0] = broker;
-        let targets = [(partition.clone(), replicas)];
+        self.reassign(&partition, &replicas).await;
+        let has_started = |it: &Metadata| it.partitions[&partition].replicas.contains(&broker);
+        self.cluster.wait_for("the reassignment", has_started).await;
+    }
+
+    /// Reverses the replicas of the first partition.
+    async fn reverse_replicas(&mut self, state: &State) {
+        let partition = TopicPartition::new(&*state.topics[0].name, 0);
+        let mut replicas = state.topics[0].assignment[0].clone();
+        replicas.reverse();
+        self.reassign(&partition, &replicas).await;
+        POLL.eventually("the reversed replicas", async || {
+            self.metadata().await.partitions[&partition].replicas == replicas
+        })
+        .await;
+    }
+
+    async fn reassign(&self, partition: &TopicPartition, replicas: &[u32]) {
+        let targets = [(partition.clone(), replicas.to_vec())];
         POLL.eventually("starting a reassignment", async || -> Attempt {
             Ok(reassign(&self.cluster.admin().await?, &targets).await?)
         })
         .await;
-        let has_started = |it: &Metadata| it.partitions[&partition].replicas.contains(&broker);
-        self.cluster.wait_for("the reassignment", has_started).await;
+    }
+
+    /// Keeps a follower from replicating. In ZooKeeper mode, the same links carry the controller's
+    /// requests, so only the fetches stall.
+    fn block_fetches(&self, follower: u32, leaders: &[u32], fault: fn(&Proxy)) {
+        let links = self.links(follower, leaders);
+        match self.control_plane.is_zookeeper() {
+            true => links.for_each(|link| link.stall_api(ApiKey::FETCH)),
+            false => links.for_each(fault),
+        }
     }
 
     fn links(&self, from: u32, to: &[u32]) -> impl Iterator<Item = &Proxy> {
