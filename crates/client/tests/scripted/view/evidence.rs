@@ -140,6 +140,30 @@ async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn last_records_before_a_cut_do_not_clear_the_leader() {
+    let stalled = Cause::ReplicationStalled {
+        leader: BrokerId(1),
+        follower: BrokerId(2),
+    };
+    // Broker 3's end offset in each sample. The leader's grows from 1,000, and broker 2 is stuck.
+    let cases: [(&[i64], Cause); 4] = [
+        (&[1_000], stalled.clone()),
+        (&[999, 1_000], stalled),
+        (&[1_000, 1_001], faulty(2, Hung)),
+        (&[999, 1_000, 1_001], faulty(2, Hung)),
+    ];
+    for (ends, cause) in cases {
+        let cluster = replicating(&[(1, ALL, [Level, Stuck, Level])]);
+        let (mut leader, mut follower) = (1_000.., ends.iter());
+        set_end_offset(&cluster, 1, move || leader.next().unwrap());
+        set_end_offset(&cluster, 3, move || {
+            *follower.next().or(ends.last()).unwrap()
+        });
+        assert_eq!(causes(&view(&cluster).await), [cause], "{ends:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_stalled_by_a_replication_throttle_is_not_reported_as_hung() {
     let (throttled, hung) = (Cause::Throttled(BrokerId(2)), faulty(2, Hung));
     let (follower, leader) = (FOLLOWER_THROTTLE, LEADER_THROTTLE);

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 pub use self::followers::compare_followers;
 
-use self::links::{Behind, Link, Links};
-use self::sampler::Sampler;
+use self::links::{Behind, Delivery, Link, Links};
+use self::sampler::{Sample, Sampler};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
@@ -59,14 +59,12 @@ pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> F
     links.drop_inconclusive();
     let mut poller = Poller::new(timeout);
     while !links.behind.is_empty() && poller.tick().await {
-        let replicas = links.replicas().flat_map(|(link, replica)| {
-            let TopicPartition { topic, partition } = &replica.partition;
-            [link.leader, link.follower].map(|id| (topic, partition.0, id))
-        });
-        let replicas = Vec::from_iter(BTreeSet::from_iter(replicas));
+        let behind = Vec::from_iter(links.replicas().map(|(link, it)| (link, &it.partition)));
         let is_late = started.elapsed() > MAX_DELAY;
-        let sample = sampler.read(&replicas).await;
-        links.update(|broker, id| sample.get(&id.topic, id.partition.0, broker));
+        let sample = read_links(&mut sampler, &behind).await;
+        links.update(is_late, |broker, id| {
+            sample.get(&id.topic, id.partition.0, broker)
+        });
         links.drop_inconclusive();
         for (link, replica) in links.replicas().filter(|(_, it)| is_late && it.is_in_sync) {
             let lagging = findings.lagging.entry(link.follower).or_default();
@@ -77,6 +75,9 @@ pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> F
             }
         }
     }
+    let contested = Vec::from_iter(links.contested().map(|(link, it)| (link, &it.partition)));
+    let sample = read_links(&mut sampler, &contested).await;
+    links.drop_outdated(|broker, id| sample.get(&id.topic, id.partition.0, broker));
     let throttled = throttles::mark(&forwarder, &mut links, |it| it.is_in_sync).await;
     findings.throttled.extend(throttled);
     findings.faults = links.blame(timeout);
@@ -107,6 +108,17 @@ pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &
         .map(|id| (id.topic.clone(), id.partition.0));
     let scope = Scope::Partitions(ids.collect());
     check(Brokers::of(admin, &view.cluster, works), view, &scope).await;
+}
+
+/// Reads each partition's end offset on the leader and the follower of its link.
+async fn read_links(sampler: &mut Sampler<'_>, links: &[(Link, &TopicPartition)]) -> Sample {
+    let replicas = links
+        .iter()
+        .flat_map(|&(link, TopicPartition { topic, partition })| {
+            [link.leader, link.follower].map(|id| (topic, partition.0, id))
+        });
+    let replicas = Vec::from_iter(BTreeSet::from_iter(replicas));
+    sampler.read(&replicas).await
 }
 
 async fn find_behind(
@@ -147,7 +159,7 @@ async fn find_behind(
             // An earlier view has already waited for a slow broker.
             let is_slow = || view.status(follower) == Some(BrokerStatus::Slow);
             if lag == 0 {
-                has_reached.push(link);
+                has_reached.extend(end.iter().map(|&end| (link, end)));
             } else if (is_in_sync || end.is_ok()) && !is_slow() {
                 is_contested |= is_in_sync;
                 links.behind.entry(link).or_default().push(Behind {
@@ -162,7 +174,10 @@ async fn find_behind(
         // These followers have received records that are recent enough for another in-sync replica
         // to lack them. Without that, a follower without lag proves nothing.
         if is_contested {
-            links.recent.extend(has_reached);
+            for (link, end) in has_reached {
+                let partition = TopicPartition::new(name.clone(), partition.index);
+                links.recent.insert(link, Delivery { partition, end });
+            }
         }
     }
     links

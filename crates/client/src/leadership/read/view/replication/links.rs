@@ -34,13 +34,20 @@ pub(super) struct Behind {
     pub(super) end: EndOffset,
 }
 
+/// A replica that had reached its target around the time of the first sample.
+pub(super) struct Delivery {
+    pub(super) partition: TopicPartition,
+    /// The replica's end offset at that time.
+    pub(super) end: ReplicaOffset,
+}
+
 #[derive(Default)]
 pub(super) struct Links {
     pub(super) behind: BTreeMap<Link, Vec<Behind>>,
     /// The brokers that lead a partition.
     pub(super) leaders: BTreeSet<BrokerId>,
-    /// The links that carried records shortly before the first sample.
-    pub(super) recent: BTreeSet<Link>,
+    /// The links that carried records shortly before or after the first sample.
+    pub(super) recent: BTreeMap<Link, Delivery>,
     /// The links that have carried records since the first sample.
     advanced: BTreeSet<Link>,
 }
@@ -64,6 +71,7 @@ impl Links {
     /// target is no longer valid, because the leader has changed or a broker has failed.
     pub(super) fn update<'a>(
         &mut self,
+        is_late: bool,
         end_of: impl Fn(BrokerId, &TopicPartition) -> Option<&'a EndOffset>,
     ) {
         self.behind.retain(|&link, replicas| {
@@ -77,12 +85,48 @@ impl Links {
                 if has_reached || matches!((&before, end), (Ok(a), Ok(b)) if a.offset != b.offset) {
                     self.advanced.insert(link);
                 }
+                match end {
+                    Ok(end) if has_reached && !is_late => {
+                        let (partition, end) = (replica.partition.clone(), *end);
+                        self.recent.insert(link, Delivery { partition, end });
+                    }
+                    _ if has_reached => drop(self.recent.remove(&link)),
+                    _ => {}
+                }
                 !has_reached
                     && leader.leader_epoch == replica.target.leader_epoch
                     && leader.offset >= replica.target.offset
             });
             !replicas.is_empty()
         });
+    }
+
+    /// Returns the recent deliveries that speak for a leader whose other followers are behind.
+    pub(super) fn contested(&self) -> impl Iterator<Item = (Link, &Delivery)> {
+        let leaders = BTreeSet::from_iter(self.behind.keys().map(|link| link.leader));
+        let recent = self.recent.iter().map(|(&link, it)| (link, it));
+        recent.filter(move |(link, _)| {
+            leaders.contains(&link.leader) && !self.behind.contains_key(link)
+        })
+    }
+
+    /// Forgets each [contested](Self::contested) delivery after which the follower has copied none
+    /// of the leader's newer records. It may have been the last one before the leader was cut off.
+    pub(super) fn drop_outdated<'a>(
+        &mut self,
+        end_of: impl Fn(BrokerId, &TopicPartition) -> Option<&'a EndOffset>,
+    ) {
+        let outdated = self
+            .contested()
+            .filter_map(|(link, Delivery { partition, end })| {
+                let offset = |id| Some(end_of(id, partition)?.as_ref().ok()?.offset);
+                (offset(link.follower)? == end.offset && offset(link.leader)? > end.offset)
+                    .then_some(link)
+            });
+        for link in Vec::from_iter(outdated) {
+            self.recent.remove(&link);
+            self.advanced.remove(&link);
+        }
     }
 
     /// Removes the replicas outside the ISR that can no longer show a fault. They only wait for
@@ -171,7 +215,7 @@ impl Links {
 
     /// Whether a leader has delivered records, on a link that has not stalled since.
     fn serves(&self, leader: BrokerId) -> bool {
-        let recent = (self.recent.iter()).filter(|link| !self.behind.contains_key(link));
+        let recent = (self.recent.keys()).filter(|link| !self.behind.contains_key(link));
         recent.chain(&self.advanced).any(|it| it.leader == leader)
     }
 }
