@@ -254,7 +254,11 @@ impl Testbed {
 
     /// Appends a record on the leaders. Until then, a follower that cannot replicate is in sync.
     async fn advance_leaders(&mut self) {
-        let mut partitions = self.metadata().await.partitions.into_keys().collect();
+        let mut partitions = BTreeSet::from_iter(self.metadata().await.partitions.into_keys());
+        if self.control_plane.is_zookeeper() {
+            // The fetches that were waiting when their links stalled still return a record.
+            self.write(&mut partitions.clone(), Acks::Leader).await;
+        }
         self.write(&mut partitions, Acks::Leader).await;
     }
 
