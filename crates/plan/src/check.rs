@@ -59,7 +59,7 @@ pub struct Finding {
 pub enum FindingKind {
     /// The caught-up voters are not a majority.
     NoQuorum,
-    /// A partition has no leader.
+    /// A partition has no leader, or its leader does not serve it.
     Offline,
     /// A partition rejects writes with `acks=all`.
     UnderMinIsr,

@@ -277,6 +277,7 @@ impl RollPlan {
 fn impaired_brokers(view: &View) -> BTreeSet<BrokerId> {
     let mut impaired = BTreeSet::from_iter(view.faulty_brokers().map(|(id, _)| id));
     for (_, _, it) in view.cluster.partitions() {
+        impaired.extend(it.leader.filter(|&id| view.unserved(id).next().is_some()));
         if it.leader.is_some_and(|id| view.is_usable(id)) && !it.reassigning {
             impaired.extend(it.replicas.iter().filter(|id| !it.isr.contains(id)));
         }

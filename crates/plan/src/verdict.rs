@@ -71,6 +71,8 @@ pub enum Cause {
     Throttled(BrokerId),
     /// With all replicas in sync, each node could stop alone, but not all of them together.
     TooManyNodes,
+    /// The broker rejects the requests for partitions that it leads.
+    LeaderNotServing(BrokerId),
 }
 
 impl Assessment {
@@ -142,6 +144,10 @@ impl View {
                 None => problems.push(self.absence(id)),
                 Some(broker) => {
                     problems.extend(faulty(id, broker));
+                    problems.extend(
+                        self.unserved(id)
+                            .map(|it| (Cause::LeaderNotServing(id), it)),
+                    );
                     problems.extend(failed_log_dirs(id, broker));
                     problems.extend(hidden(id, broker));
                 }
@@ -193,6 +199,12 @@ impl View {
             }
             if nodes.contains(&id) {
                 problems.extend(hidden(id, broker));
+            } else if needed.contains(&id) {
+                // It may fail to take over further partitions too.
+                problems.extend(
+                    self.unserved(id)
+                        .map(|it| (Cause::LeaderNotServing(id), it)),
+                );
             }
         }
         problems.extend(self.unreadable(|name| topics.contains(name)));
@@ -257,6 +269,21 @@ impl View {
         first.unwrap_or(match partition.leader {
             Some(_) => Cause::TooFewReplicas,
             None => Cause::NoEligibleLeader,
+        })
+    }
+
+    /// Describes the partitions that a broker leads, but does not serve.
+    pub(crate) fn unserved(&self, id: BrokerId) -> impl Iterator<Item = Finding> {
+        let partitions = self
+            .brokers
+            .get(&id)
+            .into_iter()
+            .flat_map(|it| &it.unserved);
+        let detail =
+            move || format!("offline: its leader, broker {id}, returns NOT_LEADER_OR_FOLLOWER");
+        partitions.map(move |partition| Finding {
+            partition: Some(partition.clone()),
+            ..Finding::general(FindingKind::Offline, detail())
         })
     }
 

@@ -75,6 +75,9 @@ pub struct BrokerState {
     /// The leaders of the partitions in which this broker keeps trailing the other in-sync
     /// followers. Empty unless a comparison of the followers has singled the broker out.
     pub trails_on: BTreeSet<BrokerId>,
+    /// The partitions that the broker leads, but for which it keeps returning NOT_LEADER_OR_FOLLOWER.
+    /// Only the view for a health check has them.
+    pub unserved: BTreeSet<PartitionId>,
 }
 
 /// Whether a broker that the metadata lists as live really works.
@@ -248,6 +251,7 @@ impl View {
         self.reassignments.retain(|(name, _), _| keep(name));
         for broker in self.brokers.values_mut() {
             broker.hidden.retain(|(name, _)| keep(name));
+            broker.unserved.retain(|(name, _)| keep(name));
         }
     }
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
 mod certificate;
+mod leaders;
 mod replicas;
 mod slow;
 mod voters;
@@ -52,6 +53,10 @@ fn main() -> ExitCode {
     ];
     if is_full() {
         tests.push(Test("slow::only_a_slow_follower_is_named", slow::follower));
+        tests.push(Test(
+            "leaders::unserved_partition_is_repaired",
+            leaders::leftover_directory,
+        ));
     }
     tests.extend([
         Test(

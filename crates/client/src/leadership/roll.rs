@@ -358,7 +358,9 @@ impl<'a> Roll<'a> {
         };
         let was_in_sync = |name: &str| {
             let topic = self.view.cluster.topics.get(name);
+            let mut unserved = self.view.brokers.values().flat_map(|it| &it.unserved);
             topic.is_some_and(|topic| topic.partitions.iter().all(is_in_sync))
+                && unserved.all(|it| *it.0 != *name)
         };
         view.retain_topics(|name| {
             (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)

@@ -5,6 +5,7 @@ mod large;
 mod offsets;
 mod pace;
 mod states;
+mod unserved;
 mod waves;
 
 use std::sync::{Arc, Mutex};

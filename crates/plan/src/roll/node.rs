@@ -173,6 +173,9 @@ impl RollNode {
         if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
             return Some(reason);
         }
+        if let Some(finding) = view.unserved(id).next() {
+            return Some(finding.to_string());
+        }
         // After a crash, the metadata lists the old process until its session expires.
         if self.is_reachable && view.status(id) == Some(BrokerStatus::Unreachable) {
             let reason = &view.brokers[&id].reason;

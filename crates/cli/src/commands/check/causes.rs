@@ -37,7 +37,10 @@ impl Diagnosis {
             }
             _ => next.into(),
         }];
-        let will_return = matches!(cause, Cause::MissingListener | Cause::BrokerStarting(_));
+        let will_return = matches!(
+            cause,
+            Cause::MissingListener | Cause::BrokerStarting(_) | Cause::LeaderNotServing(_)
+        );
         if kinds.contains(&FindingKind::Offline) && stop.is_empty() && !will_return {
             let recover = "run 'klamm recover --dry-run' to see which replicas could bring the \
                            offline partitions back";
@@ -135,6 +138,16 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             format!(
                 "check the disks of broker {follower}, the inter-broker listener of broker \
                  {leader}, and the network between them"
+            ),
+        ),
+        Cause::LeaderNotServing(id) => (
+            "leader_not_serving",
+            Some(id),
+            format!("broker {id} does not serve partitions that it leads"),
+            format!(
+                "run 'klamm check --wait 2m'; if that fails, search the log of broker {id} for \
+                 errors about these partitions; {}",
+                if_safe(id, "restart it gracefully")
             ),
         ),
         Cause::Throttled(id) => (

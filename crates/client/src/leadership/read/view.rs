@@ -19,6 +19,7 @@ mod replication;
 mod round;
 mod scope;
 mod starting;
+mod unserved;
 
 use std::collections::BTreeSet;
 
@@ -134,8 +135,7 @@ async fn read_scope(
     let known = previous.into_iter().flat_map(|view| &view.brokers);
     let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
     // Boxing keeps this large future out of those of all callers.
-    let (mut view, reader) =
-        Box::pin(read_brokers(admin, options.replication, scope, &known)).await?;
+    let (mut view, reader) = Box::pin(read_brokers(admin, options, scope, &known)).await?;
     if options.is_unprivileged {
         require_current(&mut view, &reader)?;
         return Ok(view);
@@ -172,7 +172,7 @@ async fn read_scope(
 /// Reads the metadata and each broker's status.
 async fn read_brokers<'a>(
     admin: &'a Admin,
-    replication: bool,
+    options: ViewOptions,
     scope: &Scope,
     known: &[(&BrokerId, &BrokerState)],
 ) -> Result<(View, MetadataReader<'a>), ClientError> {
@@ -191,13 +191,16 @@ async fn read_brokers<'a>(
         reader.faults.extend(identities.faults);
         view = reader.read().await?;
     }
-    if replication {
+    if options.replication {
         let mut findings =
             replication::check(Brokers::responding(admin, &view), &view, scope).await;
-        if !findings.faults.is_empty() {
+        (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
+        let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
+        if !findings.faults.is_empty() || !rejected.is_empty() {
             // The metadata may have changed while the faults were established.
             reader.faults.extend(findings.faults);
-            view = reader.read().await?;
+            let before = std::mem::replace(&mut view, reader.read().await?);
+            unserved::record(rejected, &before, &mut view);
         }
         view.unverified.extend(findings.unverified);
         for (id, broker) in &mut view.brokers {

@@ -33,7 +33,7 @@ pub async fn probe_brokers(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, BrokerState> {
-    let read = read_brokers(admin, false, &Scope::Everything, &[]).await;
+    let read = read_brokers(admin, ViewOptions::METADATA, &Scope::Everything, &[]).await;
     let state = |id| match &read {
         Ok((view, _)) => match view.brokers.get(id) {
             Some(state) if cluster.brokers.contains_key(id) => state.clone(),

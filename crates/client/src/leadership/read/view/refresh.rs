@@ -170,6 +170,7 @@ impl Refresher {
         }));
         for broker in previous.brokers.values() {
             partitions.extend(broker.lagging_replicas.keys().cloned());
+            partitions.extend(broker.unserved.iter().cloned());
         }
         // A request by name would fail for a topic that is hidden from this user.
         partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));

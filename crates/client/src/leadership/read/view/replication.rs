@@ -21,6 +21,7 @@ use self::sampler::{Sample, Sampler};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
+use super::unserved::{Led, is_rejection};
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, PartitionError, ReplicaOffset, TopicPartition};
 
@@ -39,6 +40,8 @@ pub(super) struct Findings {
     pub(super) lagging: BTreeMap<BrokerId, BTreeMap<PartitionId, u64>>,
     /// The brokers with a throttled replica that is behind.
     pub(super) throttled: BTreeSet<BrokerId>,
+    /// The partitions whose leaders had no replica of them, or an earlier leader epoch.
+    pub(super) unapplied: Led,
     pub(super) unverified: Vec<Unverified>,
 }
 
@@ -52,7 +55,7 @@ pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> F
         failures: BTreeMap::new(),
     };
     let mut findings = Findings::default();
-    let mut links = find_behind(&mut sampler, view, scope, &mut findings.lags).await;
+    let mut links = find_behind(&mut sampler, view, scope, &mut findings).await;
     let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
     let forwarder = sampler.brokers.forwarder();
     findings.throttled = throttles::mark(&forwarder, &mut links, |it| !it.is_in_sync).await;
@@ -125,7 +128,9 @@ async fn find_behind(
     sampler: &mut Sampler<'_>,
     view: &View,
     scope: &Scope,
-    lags: &mut BTreeMap<BrokerId, u64>,
+    Findings {
+        lags, unapplied, ..
+    }: &mut Findings,
 ) -> Links {
     let led = (scope.select(&view.cluster).into_iter())
         .filter_map(|(name, partition)| Some((name, partition.leader?, partition)));
@@ -140,7 +145,15 @@ async fn find_behind(
     let mut links = Links::default();
     for (name, leader, partition) in led {
         links.leaders.insert(leader);
-        let Some(&Ok(target)) = sample.get(name, partition.index, leader) else {
+        let target = sample.get(name, partition.index, leader);
+        let is_outdated = |it: &ReplicaOffset| {
+            it.leader_epoch.is_some() && it.leader_epoch < partition.leader_epoch
+        };
+        if target.is_some_and(|it| it.as_ref().map_or_else(is_rejection, is_outdated)) {
+            let id = TopicPartition::new(name.clone(), partition.index);
+            unapplied.entry(leader).or_default().push(id);
+        }
+        let Some(&Ok(target)) = target else {
             continue;
         };
         let (mut is_contested, mut has_reached) = (false, Vec::new());
