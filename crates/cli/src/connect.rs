@@ -153,6 +153,12 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
     let problem = Problem::failure(what).because(error.to_string());
     match error {
         _ if has_cause(error, is_security_mismatch) => problem.next(SECURITY_ADVICE),
+        ClientError::GaveUp {
+            last: Some(last), ..
+        } if matches!(**last, ClientError::ZooKeeperTimeout { .. }) => problem.next(
+            "check ZooKeeper, and do not repeat this command while it is down: each run blocks \
+             request handlers on the brokers; if the cluster is only slow, raise --timeout",
+        ),
         // Brokers forward this request, so they do not respond while no controller is active.
         ClientError::GaveUp {
             api: ApiKey::LIST_PARTITION_REASSIGNMENTS,

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use klamm_net::{NetError, ServerAddress};
-use klamm_protocol::{ErrorCode, VersionRange};
+use klamm_protocol::{ApiKey, ErrorCode, VersionRange};
 use tokio::time::{Instant, sleep_until};
 
 use crate::ClientError;
@@ -28,6 +28,8 @@ pub(crate) struct Call {
     pub(crate) deadline: Deadline,
     pub(crate) needed: VersionRange,
     pub(crate) reason: Option<&'static str>,
+    /// Whether the request can block a broker in ZooKeeper mode; see [`crate::zookeeper`].
+    pub(crate) reads_zookeeper: bool,
 }
 
 /// What to do with a response: return it to the caller, or retry the request.
@@ -80,6 +82,7 @@ impl Call {
             deadline,
             needed,
             reason: None,
+            reads_zookeeper: false,
         }
     }
 
@@ -188,6 +191,14 @@ impl Call {
         let request = build(version, server_timeout_ms(at));
         let pause = move |response: &_| R::pause(version, response);
         let server = peer.connection.server().clone();
+        let blocked = &client.pool().blocked_reads;
+        let may_block =
+            self.reads_zookeeper && peer.versions.offered(ApiKey::DESCRIBE_QUORUM).is_empty();
+        if may_block {
+            blocked
+                .require_none(&server)
+                .inspect_err(|_| failed.push(server.clone()))?;
+        }
         let connection = peer.connection.extending_by(match client.extends_timeouts {
             true => client.config().request_timeout.min(self.deadline.total()),
             false => Duration::ZERO,
@@ -207,7 +218,15 @@ impl Call {
                 if error.sent || peer.connection.is_closed() {
                     client.pool().retire(&peer);
                     client.invalidate_cluster();
-                    failed.push(server);
+                    failed.push(server.clone());
+                }
+                if may_block
+                    && error.sent
+                    && peer.connection.in_flight() > 0
+                    && !peer.connection.is_closed()
+                {
+                    blocked.insert(peer);
+                    return Err(ClientError::ZooKeeperTimeout { server });
                 }
                 Err(self.deadline.round_up_elapsed(error).into())
             }

@@ -102,6 +102,13 @@ pub enum ClientError {
     /// The call was cancelled, or the async runtime shut down, before the call completed.
     #[error("the client was stopped before the call completed")]
     Stopped,
+    /// A broker in ZooKeeper mode has not responded to a request that reads ZooKeeper.
+    #[error("{server}: no response to DescribeConfigs, which this broker serves from ZooKeeper")]
+    #[non_exhaustive]
+    ZooKeeperTimeout {
+        /// The broker.
+        server: ServerAddress,
+    },
 }
 
 impl From<VersionsError> for ClientError {
@@ -157,7 +164,7 @@ impl ClientError {
         match self {
             Self::Net(error) => error.cause.is_retriable(),
             Self::Server { code, .. } => code.is_retriable(),
-            Self::NoController { .. } => true,
+            Self::NoController { .. } | Self::ZooKeeperTimeout { .. } => true,
             Self::NoServer { failures } => Self::are_retriable(failures.iter()),
             _ => false,
         }

@@ -62,6 +62,7 @@ pub mod properties;
 mod retry;
 mod single_flight;
 mod types;
+mod zookeeper;
 
 pub use admin::{
     Admin, AlterConfigsOptions, AlterReassignmentsOptions, ApiVersionsOptions, BrokerDescription,

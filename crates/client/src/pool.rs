@@ -10,6 +10,7 @@ use klamm_protocol::{Request, SmallString, VersionRange};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::retry::{Backoff, Deadline};
+use crate::zookeeper::BlockedReads;
 use crate::{ClientConfig, ClientError};
 
 /// A connection with negotiated API versions.
@@ -61,6 +62,7 @@ pub(crate) struct Pool {
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
     /// The bytes that were received on connections that no longer exist.
     retired_bytes: Arc<AtomicU64>,
+    pub(crate) blocked_reads: BlockedReads,
 }
 
 /// One server's reconnect backoff state. It is locked while connecting, so that concurrent calls
@@ -91,6 +93,7 @@ impl Pool {
             peers: Mutex::default(),
             gates: Mutex::default(),
             retired_bytes: Arc::default(),
+            blocked_reads: BlockedReads::default(),
         }
     }
 
@@ -263,7 +266,7 @@ impl Pool {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics while it holds one of these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

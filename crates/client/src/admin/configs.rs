@@ -15,7 +15,9 @@ use crate::ClientError;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::error::ItemError;
-use crate::retry::Deadline;
+
+/// The configuration of each resource, or the reason why it is unknown.
+type Described = BTreeMap<ConfigResource, Result<BTreeMap<SmallString, ConfigEntry>, ItemError>>;
 
 /// A resource that has a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -255,8 +257,29 @@ impl Admin {
         let deadline = self.deadline(options.timeout);
         let mut results = placeholders(resources);
         for (route, resources) in by_route(resources, Route::Any) {
-            self.describe_some(route, &resources, options, deadline, &mut results)
+            let call = Call::new(route, Effect::Read, deadline);
+            self.describe_some(call, &resources, options, &mut results)
                 .await?;
+        }
+        Ok(results)
+    }
+
+    /// Like [`Self::describe_configs`] for `topics`, but safe to repeat while ZooKeeper is down.
+    #[cfg(feature = "leadership")]
+    pub(crate) async fn poll_topic_configs(
+        &self,
+        topics: &[ConfigResource],
+        options: &DescribeConfigsOptions,
+    ) -> Result<Described, ClientError> {
+        let mut call = Call::new(Route::Any, Effect::Read, self.deadline(options.timeout));
+        call.reads_zookeeper = true;
+        let mut results = placeholders(topics);
+        if !topics.is_empty() {
+            self.describe_some(call, topics, options, &mut results)
+                .await?;
+        }
+        if results.values().any(Result::is_ok) {
+            self.client.pool().blocked_reads.clear();
         }
         Ok(results)
     }
@@ -311,14 +334,10 @@ impl Admin {
 
     async fn describe_some(
         &self,
-        route: Route,
+        mut call: Call,
         resources: &[ConfigResource],
         options: &DescribeConfigsOptions,
-        deadline: Deadline,
-        results: &mut BTreeMap<
-            ConfigResource,
-            Result<BTreeMap<SmallString, ConfigEntry>, ItemError>,
-        >,
+        results: &mut Described,
     ) -> Result<(), ClientError> {
         let wire: Vec<_> = resources
             .iter()
@@ -329,7 +348,6 @@ impl Admin {
                 ..Default::default()
             })
             .collect();
-        let mut call = Call::new(route, Effect::Read, deadline);
         if options.documentation {
             call = call.needing(3, "documentation");
         }

@@ -7,6 +7,7 @@ mod pace;
 mod states;
 mod unserved;
 mod waves;
+mod zookeeper;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -170,7 +170,7 @@ async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, Clien
     let mut values = Values::new();
     for topics in topics.chunks(MAX_TOPICS_PER_REQUEST) {
         let resources = Vec::from_iter(topics.iter().cloned().map(ConfigResource::topic));
-        for (resource, configs) in admin.describe_configs(&resources, &options).await? {
+        for (resource, configs) in admin.poll_topic_configs(&resources, &options).await? {
             let value = match configs {
                 Ok(configs) => (configs.get(MIN_ISR).and_then(parse))
                     .ok_or_else(|| "the response has no valid value".to_owned()),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::links::{Behind, Links};
-use crate::{Admin, ConfigEntry, ConfigResource, DescribeConfigsOptions};
+use crate::{Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError};
 
 /// The topic config that lists the throttled replicas, and the broker config with their rate.
 struct Keys {
@@ -37,7 +37,8 @@ pub(super) async fn mark(
     let selected = Vec::from_iter(links.replicas().filter(|(_, replica)| select(replica)));
     let topics = BTreeSet::from_iter(selected.iter().map(|(_, it)| &it.partition.topic));
     let topics = Vec::from_iter(topics.into_iter().cloned().map(ConfigResource::topic));
-    let lists = describe(admin, &topics, [LEADER.replicas, FOLLOWER.replicas]).await;
+    let keys = only([LEADER.replicas, FOLLOWER.replicas]);
+    let lists = readable(admin.poll_topic_configs(&topics, &keys).await);
 
     // A reassignment often leaves its lists behind. They have no effect without a rate.
     let has_list = (lists.values().flat_map(BTreeMap::values))
@@ -47,7 +48,8 @@ pub(super) async fn mark(
         .flat_map(|(link, _)| [link.leader, link.follower]);
     let ends = BTreeSet::from_iter(ends.filter(|_| has_list));
     let ends = Vec::from_iter(ends.into_iter().map(ConfigResource::broker));
-    let rates = describe(admin, &ends, [LEADER.rate, FOLLOWER.rate]).await;
+    let keys = only([LEADER.rate, FOLLOWER.rate]);
+    let rates = readable(admin.describe_configs(&ends, &keys).await);
 
     let mut brokers = BTreeSet::new();
     for (link, replicas) in &mut links.behind {
@@ -84,12 +86,16 @@ fn may_have_rate(rates: &Configs, broker: BrokerId, keys: &Keys) -> bool {
     configs.is_none_or(|configs| configs.get(keys.rate).is_some_and(is_limit))
 }
 
-async fn describe(admin: &Admin, resources: &[ConfigResource], keys: [&'static str; 2]) -> Configs {
-    let options = DescribeConfigsOptions {
+fn only(keys: [&'static str; 2]) -> DescribeConfigsOptions {
+    DescribeConfigsOptions {
         keys: Some(keys.map(SmallString::from).to_vec()),
         ..Default::default()
-    };
-    let described = admin.describe_configs(resources, &options).await;
+    }
+}
+
+fn readable<T>(
+    described: Result<BTreeMap<ConfigResource, Result<T, ItemError>>, ClientError>,
+) -> BTreeMap<ConfigResource, T> {
     let described = described.into_iter().flatten();
     let readable = described.filter_map(|(resource, configs)| Some((resource, configs.ok()?)));
     readable.collect()
