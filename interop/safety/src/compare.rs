@@ -4,6 +4,10 @@
 //! Timing still differs between them, so a schedule in which klamm does worse is repeated, and the
 //! majority of three runs decides. Timing never excuses a lost `acks=all` record.
 //!
+//! Each cluster has one controller and three brokers. A Java producer with `acks=1` and one with
+//! `acks=all` write four records a second to each of six partitions, with three replicas and min
+//! ISR 2.
+//!
 //! A schedule has one fault, three of a kind, or faults of two nodes. A broker is killed, stopped,
 //! paused or cut off from the controller, its disk stalls, or the controller restarts. A fault
 //! lasts 3 to 6 s or 12 to 17 s.
@@ -21,6 +25,7 @@
 //! milliseconds. The kinds for brokers 1 to 3 are `kill`, `stop`, `pause`, `cut` and `diskstall`;
 //! node 101 has only `controllerrestart`. At the end of a `stop`, the broker is killed if it still
 //! runs, and restarted. A node's fault must not overlap a kill, or another fault of its kind.
+//! `--nodes apache --faults kill:1:0-14000,pause:2:500-14500` shows the fourth trade.
 //!
 //! `bash .ci/full compare` runs 30 schedules on klamm's brokers and 5 on Apache Kafka's, and prints
 //! each side's sums over their first runs. A graceful stop, or a pause beyond the session timeout,

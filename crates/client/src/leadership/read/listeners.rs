@@ -100,17 +100,29 @@ pub(crate) fn probe(
     }
 }
 
-/// Probes a controller's endpoint, whose security protocol DescribeQuorum does not report.
+/// Probes a controller's endpoint, whose security protocol DescribeQuorum does not report. To this
+/// probe, SASL_SSL looks like SSL.
 pub(super) async fn probe_voter(admin: &Admin, address: &ServerAddress) -> Listener {
     let (limit, mut listener) = (evidence_timeout(admin), Listener::default());
     listener.address = address.to_string();
+    listener.protocol = "PLAINTEXT".to_owned();
     let result = match negotiate(admin, address, limit).await {
-        Ok(versions) if versions.apis.contains_key(&ApiKey::VOTE) => Ok(None),
+        Ok((connection, versions)) if versions.apis.contains_key(&ApiKey::VOTE) => {
+            let sasl = connection.check_sasl_is_not_required(&versions, Instant::now() + limit);
+            if sasl
+                .await
+                .is_err_and(|it| matches!(it.cause, Cause::Security(_)))
+            {
+                listener.protocol = "SASL_PLAINTEXT".to_owned();
+            }
+            Ok(None)
+        }
         Ok(_) => Err("the server there is not a controller".to_owned()),
         Err(VersionsError::Net(NetError {
             cause: cause @ (Cause::Frame(_) | Cause::Closed { .. }),
             ..
         })) => {
+            listener.protocol = "SSL".to_owned();
             let report = handshake(admin, address.clone(), limit).await;
             report
                 .map(Some)
@@ -176,7 +188,7 @@ async fn connect(
     if listener.protocol.ends_with("SSL") {
         return handshake(admin, address, limit).await.map(Some);
     }
-    let versions = negotiate(admin, &address, limit).await.map_err(describe)?;
+    let (_, versions) = negotiate(admin, &address, limit).await.map_err(describe)?;
     match versions.apis.contains_key(&ApiKey::METADATA) {
         true => Ok(None),
         false => Err("the server there is not a broker".to_owned()),
@@ -187,10 +199,9 @@ async fn negotiate(
     admin: &Admin,
     address: &ServerAddress,
     limit: Duration,
-) -> Result<ServerVersions, VersionsError> {
+) -> Result<(Connection, ServerVersions), VersionsError> {
     let (connector, options) = (admin.client.pool().unsecured(), Default::default());
-    let opened = Connection::open_negotiated(connector, address, &options, Instant::now() + limit);
-    opened.await.map(|(_, versions)| versions)
+    Connection::open_negotiated(connector, address, &options, Instant::now() + limit).await
 }
 
 fn describe(error: VersionsError) -> String {

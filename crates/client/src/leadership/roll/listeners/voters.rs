@@ -83,6 +83,13 @@ impl Roll<'_> {
             for name in current.keys().filter(|it| self.checks_listener(it)) {
                 let compared = baseline.compare_voter(id, &current, name);
                 unverified.extend(compared.map_err(|it| Rejection::broken(name, it))?);
+                if current[name].protocol != "PLAINTEXT" {
+                    let subject =
+                        format!("that the controllers can authenticate on listener {name}");
+                    let reason =
+                        "klamm lacks their credentials, so only a verify command can test it";
+                    unverified.push(Unverified::new(Some(id), subject, reason));
+                }
             }
         }
         Ok(unverified)
