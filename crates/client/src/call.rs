@@ -1,11 +1,12 @@
 use std::time::Duration;
 
-use klamm_net::{NetError, ServerAddress};
-use klamm_protocol::{ApiKey, ErrorCode, VersionRange};
+use klamm_net::{Cause, NetError, ServerAddress};
+use klamm_protocol::{ErrorCode, VersionRange};
 use tokio::time::{Instant, sleep_until};
 
 use crate::ClientError;
 use crate::api::ClientRequest;
+use crate::blocked::may_block;
 use crate::client::{Client, Route};
 use crate::retry::{Backoff, Deadline, server_timeout_ms};
 
@@ -28,8 +29,8 @@ pub(crate) struct Call {
     pub(crate) deadline: Deadline,
     pub(crate) needed: VersionRange,
     pub(crate) reason: Option<&'static str>,
-    /// Whether the request can block a broker in ZooKeeper mode; see [`crate::zookeeper`].
-    pub(crate) reads_zookeeper: bool,
+    /// Whether the caller polls, so that its timeouts must be [limited](crate::blocked).
+    pub(crate) is_polled: bool,
 }
 
 /// What to do with a response: return it to the caller, or retry the request.
@@ -82,7 +83,7 @@ impl Call {
             deadline,
             needed,
             reason: None,
-            reads_zookeeper: false,
+            is_polled: false,
         }
     }
 
@@ -191,13 +192,11 @@ impl Call {
         let request = build(version, server_timeout_ms(at));
         let pause = move |response: &_| R::pause(version, response);
         let server = peer.connection.server().clone();
-        let blocked = &client.pool().blocked_reads;
-        let may_block =
-            self.reads_zookeeper && peer.versions.offered(ApiKey::DESCRIBE_QUORUM).is_empty();
-        if may_block {
-            blocked
-                .require_none(&server)
-                .inspect_err(|_| failed.push(server.clone()))?;
+        let (api, blocked) = (R::KEY, &client.pool().blocked);
+        let is_limited = self.is_polled && may_block(&peer, api);
+        if is_limited && !blocked.allows(&server, api) {
+            failed.push(server.clone());
+            return Err(ClientError::Blocked { api, server });
         }
         let connection = peer.connection.extending_by(match client.extends_timeouts {
             true => client.config().request_timeout.min(self.deadline.total()),
@@ -206,6 +205,9 @@ impl Call {
         match connection.call(version, &request, at, pause).await {
             Ok(response) => {
                 client.pool().record_response();
+                if is_limited {
+                    blocked.record_response(&server, api);
+                }
                 Ok(Answer {
                     response,
                     version,
@@ -220,13 +222,9 @@ impl Call {
                     client.invalidate_cluster();
                     failed.push(server.clone());
                 }
-                if may_block
-                    && error.sent
-                    && peer.connection.in_flight() > 0
-                    && !peer.connection.is_closed()
-                {
-                    blocked.insert(peer);
-                    return Err(ClientError::ZooKeeperTimeout { server });
+                if is_limited && error.sent && matches!(error.cause, Cause::Timeout { .. }) {
+                    blocked.record_timeout(peer, api);
+                    return Err(ClientError::Blocked { api, server });
                 }
                 Err(self.deadline.round_up_elapsed(error).into())
             }

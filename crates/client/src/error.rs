@@ -102,10 +102,15 @@ pub enum ClientError {
     /// The call was cancelled, or the async runtime shut down, before the call completed.
     #[error("the client was stopped before the call completed")]
     Stopped,
-    /// A broker in ZooKeeper mode has not responded to a request that reads ZooKeeper.
-    #[error("{server}: no response to DescribeConfigs, which this broker serves from ZooKeeper")]
+    /// A request that waits for a broker's disks or for ZooKeeper has timed out, in this call or an
+    /// earlier one.
+    #[error(
+        "{server}: no response to {api}, which is rarely retried because it blocks a request handler"
+    )]
     #[non_exhaustive]
-    ZooKeeperTimeout {
+    Blocked {
+        /// The request's API.
+        api: ApiKey,
         /// The broker.
         server: ServerAddress,
     },
@@ -164,7 +169,7 @@ impl ClientError {
         match self {
             Self::Net(error) => error.cause.is_retriable(),
             Self::Server { code, .. } => code.is_retriable(),
-            Self::NoController { .. } | Self::ZooKeeperTimeout { .. } => true,
+            Self::NoController { .. } | Self::Blocked { .. } => true,
             Self::NoServer { failures } => Self::are_retriable(failures.iter()),
             _ => false,
         }

@@ -45,6 +45,7 @@
 
 mod admin;
 mod api;
+mod blocked;
 mod builder;
 mod call;
 mod canonical_names;
@@ -62,7 +63,6 @@ pub mod properties;
 mod retry;
 mod single_flight;
 mod types;
-mod zookeeper;
 
 pub use admin::{
     Admin, AlterConfigsOptions, AlterReassignmentsOptions, ApiVersionsOptions, BrokerDescription,

@@ -9,8 +9,8 @@ use klamm_net::{
 use klamm_protocol::{Request, SmallString, VersionRange};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::blocked::BlockedRequests;
 use crate::retry::{Backoff, Deadline};
-use crate::zookeeper::BlockedReads;
 use crate::{ClientConfig, ClientError};
 
 /// A connection with negotiated API versions.
@@ -62,7 +62,7 @@ pub(crate) struct Pool {
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
     /// The bytes that were received on connections that no longer exist.
     retired_bytes: Arc<AtomicU64>,
-    pub(crate) blocked_reads: BlockedReads,
+    pub(crate) blocked: BlockedRequests,
 }
 
 /// One server's reconnect backoff state. It is locked while connecting, so that concurrent calls
@@ -93,7 +93,7 @@ impl Pool {
             peers: Mutex::default(),
             gates: Mutex::default(),
             retired_bytes: Arc::default(),
-            blocked_reads: BlockedReads::default(),
+            blocked: BlockedRequests::default(),
         }
     }
 

@@ -272,14 +272,11 @@ impl Admin {
         options: &DescribeConfigsOptions,
     ) -> Result<Described, ClientError> {
         let mut call = Call::new(Route::Any, Effect::Read, self.deadline(options.timeout));
-        call.reads_zookeeper = true;
+        call.is_polled = true;
         let mut results = placeholders(topics);
         if !topics.is_empty() {
             self.describe_some(call, topics, options, &mut results)
                 .await?;
-        }
-        if results.values().any(Result::is_ok) {
-            self.client.pool().blocked_reads.clear();
         }
         Ok(results)
     }

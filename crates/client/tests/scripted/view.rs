@@ -1,5 +1,6 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
+mod blocked;
 mod evidence;
 mod large;
 mod offsets;
@@ -7,7 +8,6 @@ mod pace;
 mod states;
 mod unserved;
 mod waves;
-mod zookeeper;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

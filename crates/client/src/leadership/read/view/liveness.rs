@@ -66,6 +66,7 @@ impl Failure {
             ClientError::GaveUp {
                 last: Some(last), ..
             } => return Self::new(last),
+            ClientError::Blocked { .. } => Symptom::NoResponse,
             ClientError::Net(NetError { cause, .. }) => match cause {
                 Cause::Timeout { .. } => Symptom::NoResponse,
                 Cause::Refused | Cause::Closed { .. } | Cause::Io(_) => Symptom::Refused,

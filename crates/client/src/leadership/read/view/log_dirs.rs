@@ -114,7 +114,8 @@ async fn describe_log_dirs(
         topics: topics.clone(),
         ..Default::default()
     };
-    let call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
+    let mut call = Call::new(Route::Any, Effect::Read, broker.deadline(None));
+    call.is_polled = true;
     let reply = call.make(&broker.client, request, |_, response| {
         Verdict::of(response.error_code)
     });
