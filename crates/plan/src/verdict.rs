@@ -71,8 +71,8 @@ pub enum Cause {
     Throttled(BrokerId),
     /// With all replicas in sync, each node could stop alone, but not all of them together.
     TooManyNodes,
-    /// The broker rejects the requests for partitions that it leads.
-    LeaderNotServing(BrokerId),
+    /// The broker rejects the requests for partitions in whose ISRs it is.
+    NotServing(BrokerId),
 }
 
 impl Assessment {
@@ -144,10 +144,7 @@ impl View {
                 None => problems.push(self.absence(id)),
                 Some(broker) => {
                     problems.extend(faulty(id, broker));
-                    problems.extend(
-                        self.unserved(id)
-                            .map(|it| (Cause::LeaderNotServing(id), it)),
-                    );
+                    problems.extend(self.unserved(id).map(|it| (Cause::NotServing(id), it)));
                     problems.extend(failed_log_dirs(id, broker));
                     problems.extend(hidden(id, broker));
                 }
@@ -199,17 +196,14 @@ impl View {
             }
             if nodes.contains(&id) {
                 problems.extend(hidden(id, broker));
-            } else if needed.contains(&id) {
-                // It may fail to take over further partitions too.
-                problems.extend(
-                    self.unserved(id)
-                        .map(|it| (Cause::LeaderNotServing(id), it)),
-                );
             }
         }
         problems.extend(self.unreadable(|name| topics.contains(name)));
         let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
         let mut unverified = self.unverified_about(matters);
+        let unserved = self.check_unserved(nodes, &needed);
+        problems.extend(unserved.problems);
+        unverified.extend(unserved.unverified);
         unverified.extend(unlisted.into_iter().map(|id| {
             let subject = format!("that broker {id} has no hidden partition");
             let reason = "it lacks the listener to which this client is connected";
@@ -272,19 +266,52 @@ impl View {
         })
     }
 
-    /// Describes the partitions that a broker leads, but does not serve.
+    /// Describes the partitions that a broker does not serve.
     pub(crate) fn unserved(&self, id: BrokerId) -> impl Iterator<Item = Finding> {
         let partitions = self
             .brokers
             .get(&id)
             .into_iter()
             .flat_map(|it| &it.unserved);
-        let detail =
-            move || format!("offline: its leader, broker {id}, returns NOT_LEADER_OR_FOLLOWER");
-        partitions.map(move |partition| Finding {
-            partition: Some(partition.clone()),
-            ..Finding::general(FindingKind::Offline, detail())
+        partitions.filter_map(move |key| {
+            let (kind, subject) = match self.cluster.partition(&key.0, key.1)?.leader == Some(id) {
+                true => (FindingKind::Offline, "offline: its leader"),
+                false => (
+                    FindingKind::UnderReplicated,
+                    "under-replicated: an in-sync follower",
+                ),
+            };
+            let detail = format!("{subject}, broker {id}, returns NOT_LEADER_OR_FOLLOWER");
+            Some(Finding {
+                partition: Some(key.clone()),
+                ..Finding::general(kind, detail)
+            })
         })
+    }
+
+    /// A `needed` broker that does not serve some partitions may fail to take over others. But two
+    /// such brokers must not prevent each other's repair over a partition that is offline anyway.
+    fn check_unserved(
+        &self,
+        nodes: &BTreeSet<BrokerId>,
+        needed: &BTreeSet<BrokerId>,
+    ) -> Assessment {
+        let is_repair = nodes.iter().all(|&id| self.unserved(id).next().is_some());
+        let all = self.brokers.keys().flat_map(|&id| self.unserved(id));
+        let offline = all.filter(|it| is_repair && it.kind == FindingKind::Offline);
+        let exempt = BTreeSet::from_iter(offline.map(|it| it.partition));
+        let mut assessment = Assessment::default();
+        for &id in needed {
+            let (doubts, problems): (Vec<_>, Vec<_>) = self
+                .unserved(id)
+                .partition(|it| exempt.contains(&it.partition));
+            (assessment.problems)
+                .extend(problems.into_iter().map(|it| (Cause::NotServing(id), it)));
+            assessment.unverified.extend(doubts.first().map(|it| {
+                Unverified::new(Some(id), format!("that broker {id} can take over"), it)
+            }));
+        }
+        assessment
     }
 
     /// Describes a broker that the metadata does not list as live.

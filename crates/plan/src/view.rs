@@ -75,8 +75,8 @@ pub struct BrokerState {
     /// The leaders of the partitions in which this broker keeps trailing the other in-sync
     /// followers. Empty unless a comparison of the followers has singled the broker out.
     pub trails_on: BTreeSet<BrokerId>,
-    /// The partitions that the broker leads, but for which it keeps returning NOT_LEADER_OR_FOLLOWER.
-    /// Only the view for a health check has them.
+    /// The partitions for which the broker keeps returning NOT_LEADER_OR_FOLLOWER, although it is in
+    /// their ISRs. Only the view for a health check has them.
     pub unserved: BTreeSet<PartitionId>,
 }
 

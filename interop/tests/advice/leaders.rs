@@ -15,10 +15,7 @@ pub(crate) fn leftover_directory(cluster: &mut Cluster) {
     cluster.create_topic("reused", &[&[1, 2, 3]], &[]);
     for args in [&[][..], &["--stop", "2"]] {
         let report = check(cluster, args);
-        assert_eq!(
-            report["causes"][0]["cause"], "leader_not_serving",
-            "{report}"
-        );
+        assert_eq!(report["causes"][0]["cause"], "not_serving", "{report}");
     }
 
     let report = check(cluster, &["--stop", "1"]);

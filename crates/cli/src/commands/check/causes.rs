@@ -39,7 +39,7 @@ impl Diagnosis {
         }];
         let will_return = matches!(
             cause,
-            Cause::MissingListener | Cause::BrokerStarting(_) | Cause::LeaderNotServing(_)
+            Cause::MissingListener | Cause::BrokerStarting(_) | Cause::NotServing(_)
         );
         if kinds.contains(&FindingKind::Offline) && stop.is_empty() && !will_return {
             let recover = "run 'klamm recover --dry-run' to see which replicas could bring the \
@@ -140,10 +140,10 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
                  {leader}, and the network between them"
             ),
         ),
-        Cause::LeaderNotServing(id) => (
-            "leader_not_serving",
+        Cause::NotServing(id) => (
+            "not_serving",
             Some(id),
-            format!("broker {id} does not serve partitions that it leads"),
+            format!("broker {id} does not serve some of its partitions"),
             format!(
                 "run 'klamm check --wait 2m'; if that fails, search the log of broker {id} for \
                  errors about these partitions; {}",

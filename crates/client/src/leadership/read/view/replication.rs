@@ -21,7 +21,7 @@ use self::sampler::{Sample, Sampler};
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
 use super::scope::Scope;
-use super::unserved::{Led, is_rejection};
+use super::unserved::{Replicas, is_rejection};
 use crate::leadership::Poller;
 use crate::{Admin, ClientError, PartitionError, ReplicaOffset, TopicPartition};
 
@@ -40,8 +40,8 @@ pub(super) struct Findings {
     pub(super) lagging: BTreeMap<BrokerId, BTreeMap<PartitionId, u64>>,
     /// The brokers with a throttled replica that is behind.
     pub(super) throttled: BTreeSet<BrokerId>,
-    /// The partitions whose leaders had no replica of them, or an earlier leader epoch.
-    pub(super) unapplied: Led,
+    /// The in-sync replicas that did not exist, or that lead but had an earlier leader epoch.
+    pub(super) unapplied: Replicas,
     pub(super) unverified: Vec<Unverified>,
 }
 
@@ -145,15 +145,19 @@ async fn find_behind(
     let mut links = Links::default();
     for (name, leader, partition) in led {
         links.leaders.insert(leader);
-        let target = sample.get(name, partition.index, leader);
-        let is_outdated = |it: &ReplicaOffset| {
-            it.leader_epoch.is_some() && it.leader_epoch < partition.leader_epoch
-        };
-        if target.is_some_and(|it| it.as_ref().map_or_else(is_rejection, is_outdated)) {
-            let id = TopicPartition::new(name.clone(), partition.index);
-            unapplied.entry(leader).or_default().push(id);
+        for &id in &partition.isr {
+            let is_outdated = |it: &ReplicaOffset| {
+                id == leader
+                    && it.leader_epoch.is_some()
+                    && it.leader_epoch < partition.leader_epoch
+            };
+            let end = sample.get(name, partition.index, id);
+            if end.is_some_and(|it| it.as_ref().map_or_else(is_rejection, is_outdated)) {
+                let replica = TopicPartition::new(name.clone(), partition.index);
+                unapplied.entry(id).or_default().push(replica);
+            }
         }
-        let Some(&Ok(target)) = target else {
+        let Some(&Ok(target)) = sample.get(name, partition.index, leader) else {
             continue;
         };
         let (mut is_contested, mut has_reached) = (false, Vec::new());
