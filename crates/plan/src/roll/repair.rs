@@ -61,7 +61,7 @@ impl RollNode {
     }
 
     /// Removes from `view` the [unwritable](Self::unwritable) partitions that a responding replica
-    /// can take over, and records the risk. `with_elr` has their eligible leader replicas.
+    /// would take over, and records the risk. `with_elr` has their eligible leader replicas.
     pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
         let mut exempt = self.unwritable(view);
         exempt.retain(|(name, index)| {
@@ -70,16 +70,17 @@ impl RollNode {
                 .partition(name, *index)
                 .zip(with_elr.partition(name, *index));
             partitions.is_some_and(|(partition, described)| {
-                let can_lead = |&id: &BrokerId| {
-                    id != self.id
-                        && view.status(id) == Some(BrokerStatus::Responding)
-                        && view.cluster.is_online(partition, id)
+                // The controller elects the first live candidate, even if that broker hangs.
+                let candidates = match partition.isr == [self.id] {
+                    true => described.elr.as_deref().unwrap_or_default(),
+                    false => &partition.isr,
                 };
-                partition
-                    .isr
-                    .iter()
-                    .chain(described.elr.iter().flatten())
-                    .any(can_lead)
+                let successor = partition.replicas.iter().find(|&&id| {
+                    id != self.id
+                        && candidates.contains(&id)
+                        && view.cluster.is_online(partition, id)
+                });
+                successor.and_then(|&id| view.status(id)) == Some(BrokerStatus::Responding)
             })
         });
         let Some((name, index)) = exempt.first() else {

@@ -188,6 +188,8 @@ fn unwritable_leader_stops_only_with_a_successor() {
     for (elr, status, can_stop) in [
         (Some(&[2][..]), BrokerStatus::Responding, true),
         (Some(&[2]), BrokerStatus::Unreachable, false),
+        (Some(&[3, 2]), BrokerStatus::Hung, false),
+        (Some(&[3]), BrokerStatus::Hung, true),
         (Some(&[]), BrokerStatus::Responding, false),
         (None, BrokerStatus::Responding, false),
     ] {
