@@ -154,9 +154,12 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
     match error {
         _ if has_cause(error, is_security_mismatch) => problem.next(SECURITY_ADVICE),
         ClientError::GaveUp {
-api: ApiKey::DESCRIBE_CONFIGS, last: Some(last), .. } if matches!(**last, ClientError::Blocked { .. }) => problem.next(
-            "the brokers serve this request from ZooKeeper, so check ZooKeeper, and run the command \
-             again only once it works; if the cluster is only slow, raise --timeout",
+            api: ApiKey::DESCRIBE_CONFIGS,
+            last: Some(last),
+            ..
+        } if matches!(**last, ClientError::Blocked { .. }) => problem.next(
+            "the brokers serve this request from ZooKeeper, so check ZooKeeper, and run the \
+             command again only once it works; if the cluster is only slow, raise --timeout",
         ),
         // Brokers forward this request, so they do not respond while no controller is active.
         ClientError::GaveUp {
