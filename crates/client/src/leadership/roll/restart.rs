@@ -260,8 +260,8 @@ impl Roll<'_> {
             {
                 let detail = format!(
                     "node {first} cannot stop: {finding}; no other responding replica is known to \
-                     have its committed records and to be next in an election, so they may be lost if \
-                     the node does not return"
+                     have its committed records and to be next in an election, so they may be \
+                     lost if the node does not return"
                 );
                 return Err(WaitReason::NoSuccessor.at(first, detail));
             }
