@@ -276,8 +276,8 @@ impl RollPlan {
 /// Returns the running brokers that are faulty, or are missing from an ISR outside a reassignment.
 fn impaired_brokers(view: &View) -> BTreeSet<BrokerId> {
     let mut impaired = BTreeSet::from_iter(view.faulty_brokers().map(|(id, _)| id));
-    let brokers = view.brokers.keys();
-    impaired.extend(brokers.filter(|&&id| view.unserved(id).next().is_some()));
+    let not_serving = view.brokers.iter().filter(|it| !it.1.unserved.is_empty());
+    impaired.extend(not_serving.map(|(id, _)| id));
     for (_, _, it) in view.cluster.partitions() {
         if it.leader.is_some_and(|id| view.is_usable(id)) && !it.reassigning {
             impaired.extend(it.replicas.iter().filter(|id| !it.isr.contains(id)));

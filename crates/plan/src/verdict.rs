@@ -6,8 +6,8 @@ use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
 use crate::check::{broker_down, check_majority, check_partition, is_exposed, voter_lagging};
 use crate::{
-    BrokerState, BrokerStatus, Controllers, Finding, FindingKind, Partition, PlanError, Topic,
-    Unverified, View,
+    BrokerState, BrokerStatus, Controllers, Finding, FindingKind, Partition, PartitionId,
+    PlanError, Topic, Unverified, View,
 };
 
 /// The result of a check.
@@ -196,14 +196,16 @@ impl View {
             }
             if nodes.contains(&id) {
                 problems.extend(hidden(id, broker));
+            } else if needed.contains(&id) {
+                // Kafka abandons the rest of a metadata change at the first partition that fails,
+                // so even an excluded topic can keep this broker from taking over others.
+                let findings = broker.unserved.iter().map(|it| self.rejection(id, it));
+                problems.extend(findings.map(|it| (Cause::NotServing(id), it)));
             }
         }
         problems.extend(self.unreadable(|name| topics.contains(name)));
         let matters = |id| nodes.contains(&id) || needed.contains(&id) && self.is_usable(id);
         let mut unverified = self.unverified_about(matters);
-        let unserved = self.check_unserved(nodes, &needed);
-        problems.extend(unserved.problems);
-        unverified.extend(unserved.unverified);
         unverified.extend(unlisted.into_iter().map(|id| {
             let subject = format!("that broker {id} has no hidden partition");
             let reason = "it lacks the listener to which this client is connected";
@@ -266,52 +268,30 @@ impl View {
         })
     }
 
-    /// Describes the partitions that a broker does not serve.
+    /// Describes the partitions that a broker does not serve, apart from excluded ones.
     pub(crate) fn unserved(&self, id: BrokerId) -> impl Iterator<Item = Finding> {
-        let partitions = self
-            .brokers
-            .get(&id)
-            .into_iter()
-            .flat_map(|it| &it.unserved);
-        partitions.filter_map(move |key| {
-            let (kind, subject) = match self.cluster.partition(&key.0, key.1)?.leader == Some(id) {
-                true => (FindingKind::Offline, "offline: its leader"),
-                false => (
-                    FindingKind::UnderReplicated,
-                    "under-replicated: an in-sync follower",
-                ),
-            };
-            let detail = format!("{subject}, broker {id}, returns NOT_LEADER_OR_FOLLOWER");
-            Some(Finding {
-                partition: Some(key.clone()),
-                ..Finding::general(kind, detail)
-            })
-        })
+        let broker = self.brokers.get(&id).into_iter();
+        broker
+            .flat_map(|it| &it.unserved)
+            .filter(|(name, index)| self.cluster.partition(name, *index).is_some())
+            .map(move |it| self.rejection(id, it))
     }
 
-    /// A `needed` broker that does not serve some partitions may fail to take over others. But two
-    /// such brokers must not prevent each other's repair over a partition that is offline anyway.
-    fn check_unserved(
-        &self,
-        nodes: &BTreeSet<BrokerId>,
-        needed: &BTreeSet<BrokerId>,
-    ) -> Assessment {
-        let is_repair = nodes.iter().all(|&id| self.unserved(id).next().is_some());
-        let all = self.brokers.keys().flat_map(|&id| self.unserved(id));
-        let offline = all.filter(|it| is_repair && it.kind == FindingKind::Offline);
-        let exempt = BTreeSet::from_iter(offline.map(|it| it.partition));
-        let mut assessment = Assessment::default();
-        for &id in needed {
-            let (doubts, problems): (Vec<_>, Vec<_>) = self
-                .unserved(id)
-                .partition(|it| exempt.contains(&it.partition));
-            (assessment.problems)
-                .extend(problems.into_iter().map(|it| (Cause::NotServing(id), it)));
-            assessment.unverified.extend(doubts.first().map(|it| {
-                Unverified::new(Some(id), format!("that broker {id} can take over"), it)
-            }));
+    fn rejection(&self, id: BrokerId, key: &PartitionId) -> Finding {
+        use FindingKind::{Offline, UnderReplicated};
+        let (kind, subject) = match self.cluster.partition(&key.0, key.1) {
+            Some(it) if it.leader == Some(id) => (Offline, "offline: its leader"),
+            Some(_) => (UnderReplicated, "under-replicated: an in-sync follower"),
+            None => (
+                UnderReplicated,
+                "excluded, but can block other failovers: a replica",
+            ),
+        };
+        let detail = format!("{subject}, broker {id}, returns NOT_LEADER_OR_FOLLOWER");
+        Finding {
+            partition: Some(key.clone()),
+            ..Finding::general(kind, detail)
         }
-        assessment
     }
 
     /// Describes a broker that the metadata does not list as live.

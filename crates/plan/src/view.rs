@@ -243,7 +243,8 @@ impl View {
         described.chain(hidden.map(|(name, _)| name))
     }
 
-    /// Removes the topics for which `keep` returns false, including hidden ones.
+    /// Removes the topics for which `keep` returns false, including hidden ones. They remain in
+    /// [`BrokerState::unserved`], because that fault spreads to other topics.
     pub fn retain_topics(&mut self, keep: impl Fn(&str) -> bool) {
         self.cluster.topics.retain(|name, _| keep(name));
         self.cluster.topic_errors.retain(|name, _| keep(name));
@@ -251,7 +252,6 @@ impl View {
         self.reassignments.retain(|(name, _), _| keep(name));
         for broker in self.brokers.values_mut() {
             broker.hidden.retain(|(name, _)| keep(name));
-            broker.unserved.retain(|(name, _)| keep(name));
         }
     }
 }

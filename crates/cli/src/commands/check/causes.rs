@@ -146,7 +146,8 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             format!("broker {id} does not serve some of its partitions"),
             format!(
                 "run 'klamm check --wait 2m'; if that fails, search the log of broker {id} for \
-                 errors about these partitions; {}",
+                 errors about these partitions; {}; otherwise, expect its restart to interrupt \
+                 writes to other partitions",
                 if_safe(id, "restart it gracefully")
             ),
         ),

@@ -90,9 +90,22 @@ async fn follower_without_a_replica_is_no_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_failed_brokers_can_be_repaired() {
+async fn failed_brokers_cannot_replace_each_other() {
     let cluster = rejecting(FOREVER, false);
     reject(&cluster, 2, FOREVER, false);
     let view = view(&cluster).await;
-    assert_eq!([1, 2].map(|id| stop(&view, id)), [Verdict::Unverified; 2]);
+    assert_eq!([1, 2].map(|id| stop(&view, id)), [Verdict::Unsafe; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn excluded_topic_still_prevents_a_stop() {
+    let mut view = view(&rejecting(FOREVER, false)).await;
+    let other = view.cluster.topics["t"].clone();
+    view.cluster.topics.insert("other".into(), other);
+    view.retain_topics(|name| name != "t");
+    assert_eq!(view.check_health().verdict(), Verdict::Safe);
+    assert_eq!(
+        [1, 2].map(|id| stop(&view, id)),
+        [Verdict::Safe, Verdict::Unsafe]
+    );
 }
