@@ -176,12 +176,15 @@ impl View {
     pub fn check_stop(&self, nodes: &BTreeSet<BrokerId>) -> Assessment {
         let mut problems = Vec::from_iter(self.quorum_problem(nodes));
         let (mut needed, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        let mut failing_over = BTreeSet::new();
         let unlisted = &self.cluster.unlisted_brokers() & nodes;
         for (name, topic, partition) in self.cluster.partitions() {
             let mut reported_isr = partition.reported_isr.iter();
             if is_exposed(partition, nodes) || reported_isr.any(|id| unlisted.contains(id)) {
                 topics.insert(name);
                 needed.extend(partition.in_sync().filter(|id| !nodes.contains(id)));
+                let leader = partition.leader.filter(|id| nodes.contains(id));
+                failing_over.extend(leader.filter(|_| partition.isr.len() > 1));
                 problems.extend(self.stop_problem(name, topic, partition, nodes));
             }
         }
@@ -191,7 +194,9 @@ impl View {
             let mut at_fault = [id].into_iter().chain(broker.suspect);
             // Two brokers with bad certificates must not prevent each other's repair.
             let is_no_worse = has_tls_fault(&id) && nodes.iter().all(has_tls_fault);
-            if at_fault.any(|id| needed.contains(&id)) && !is_no_worse || !is_current {
+            let is_needed = at_fault.any(|id| needed.contains(&id)) && !is_no_worse;
+            let needs_drain = broker.serves_no_follower && failing_over.contains(&id);
+            if is_needed || needs_drain || !is_current {
                 problems.extend(faulty(id, broker));
             }
             if nodes.contains(&id) {

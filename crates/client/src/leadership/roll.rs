@@ -366,6 +366,10 @@ impl<'a> Roll<'a> {
             (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)
         });
         if let Some(node) = self.next_repeat(&view) {
+            // This restart is the repair, and waiting would only let the ISRs shrink.
+            if let Some(broker) = view.brokers.get_mut(&node.id) {
+                broker.serves_no_follower = false;
+            }
             let names = BTreeSet::from_iter(node.unwritable(&view).into_iter().map(|it| it.0));
             if !names.is_empty() {
                 let with_elr = observe_with_elr(self.admin, &TopicSelection::named(names)).await?;

@@ -257,7 +257,9 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
         let partition = partition.and_then(|(name, index)| view.cluster.partition(name, *index));
         partition.is_some_and(|it| it.isr == [id])
     };
-    let problems = view.check_stop(&[id].into()).problems;
+    let mut problems = view.check_stop(&[id].into()).problems;
+    // The drain resolves this one.
+    problems.retain(|(cause, _)| *cause != Cause::BrokerFaulty(id, BrokerStatus::Hung));
     let only = "it is the only in-sync replica of some partitions";
     let then = if !problems.iter().any(is_only_in_sync) {
         if_safe(id, &format!("{stop} it, and check {suspects}"))

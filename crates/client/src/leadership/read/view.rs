@@ -181,6 +181,7 @@ async fn read_brokers<'a>(
         if !broker.status.is_usable() {
             let mut fault = BrokerState::new(broker.status, &broker.reason);
             (fault.suspect, fault.is_unconfirmed) = (broker.suspect, broker.is_unconfirmed);
+            fault.serves_no_follower = broker.serves_no_follower;
             reader.faults.insert(id, fault);
         }
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));

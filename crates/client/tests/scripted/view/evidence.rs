@@ -140,6 +140,19 @@ async fn health_check_identifies_the_broker_that_causes_stalled_replication() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn isolated_leader_must_be_drained_before_a_stop() {
+    let mut view = view(&replicating(&[(1, ALL, [Level, Stuck, Stuck])])).await;
+    let problems = view.check_stop(&[BrokerId(1)].into()).problems;
+    assert_eq!(
+        Vec::from_iter(problems.into_iter().map(|it| it.0)),
+        [faulty(1, Hung)]
+    );
+
+    view.cluster.topics.get_mut("t").unwrap().partitions[0].leader = Some(BrokerId(2));
+    assert_eq!(view.check_stop(&[BrokerId(1)].into()).problems, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn last_records_before_a_cut_do_not_clear_the_leader() {
     let stalled = Cause::ReplicationStalled {
         leader: BrokerId(1),

@@ -150,7 +150,9 @@ impl Links {
         let mut faults = BTreeMap::new();
         for &leader in &stalls.hung_leaders {
             let reason = format!("its followers received no records for {waited}");
-            faults.insert(leader, BrokerState::new(BrokerStatus::Hung, reason));
+            let mut state = BrokerState::new(BrokerStatus::Hung, reason);
+            state.serves_no_follower = true;
+            faults.insert(leader, state);
         }
         for (Link { leader, follower }, replica) in self.replicas() {
             let counts = replica.is_in_sync || self.stands_still(follower, &stalls);
