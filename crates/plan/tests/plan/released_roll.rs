@@ -1,7 +1,8 @@
-//! Roll plans of the releases 568e74e4 and bb36cddf, which must never be regenerated. The
-//! restart command failed for broker 2, and a second run then finished the roll.
+//! Roll plans of the releases 568e74e4, bb36cddf and 51d25270, which must never be regenerated. The
+//! restart command failed for broker 2. A second run then wrote the finished plans.
 //!
-//! The plans of bb36cddf come from a build of its child, 2b2ff7f9, which only moves modules.
+//! The plans of bb36cddf come from a build of its child, 2b2ff7f9, which only moves modules. That of
+//! 51d25270 comes from its child 697b653f, which only changes the version.
 
 use std::num::NonZeroUsize;
 
@@ -57,4 +58,24 @@ fn finished_roll_with_listeners_restarts_nothing() {
     let plan = RollPlan::from_json(text).unwrap();
     let last = plan.nodes[2].finished_at_ms.unwrap();
     assert_eq!(plan.finished_at_ms(), Some(last));
+}
+
+#[test]
+fn partial_roll_restores_its_drain() {
+    let text = include_str!("51d25270/roll-drained.json");
+    assert_eq!(remaining_restarts(text), [2, 3]);
+    let mut plan = RollPlan::from_json(text).unwrap();
+    let drained = plan.drained();
+    assert_eq!(drained, [BrokerId(2)].into());
+
+    let cluster = |assignment: &[&[i32]]| {
+        let mut cluster = crate::cluster(3, assignment);
+        cluster.topics.get_mut("t").unwrap().id = Some("s6Ip8fOoQtqcP2q4Y8d9qg".parse().unwrap());
+        cluster
+    };
+    let restore = plan.plan_restore(&drained, |_, _| true).unwrap();
+    let restored = restore.forecast(&cluster(&[&[1, 3, 2], &[3, 1, 2], &[3, 1, 2]]));
+    assert_eq!(restored, cluster(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]));
+    plan.finish_restore(&drained);
+    assert_eq!(plan.drained(), [].into());
 }
