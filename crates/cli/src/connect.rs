@@ -17,8 +17,8 @@ use klamm_security::SecurityError;
 
 pub(crate) use args::ConnectionArgs;
 
+use crate::ui::command;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::output::Output;
 use crate::ui::properties;
 
@@ -69,17 +69,50 @@ impl Target {
         }
         let variable =
             |name| std::env::var_os(name).filter(|value| use_environment && !value.is_empty());
-        let properties = match (config_flag(args), variable(CONFIG_VARIABLE)) {
-            (Some(path), _) => properties::read(path, "--command-config")?,
-            (None, Some(path)) => properties::read(path.as_ref(), CONFIG_VARIABLE)?,
-            (None, None) => Properties::empty(),
+        let (config, origin) = match config_flag(args) {
+            Some(path) => (Some(path.to_owned()), "--command-config"),
+            None => (variable(CONFIG_VARIABLE).map(Into::into), CONFIG_VARIABLE),
+        };
+        let properties = match &config {
+            Some(path) => properties::read(path, origin)?,
+            None => Properties::empty(),
         };
         let default_servers = variable(BOOTSTRAP_VARIABLE).map(|list| list.display().to_string());
         let target = Self::merge(args, &properties, default_servers.as_deref())?;
         for warning in &target.client.warnings {
             out.warn(&warning.to_string());
         }
+        let servers = target.servers();
+        if target.variable_overrides_file(args, &properties) {
+            out.warn(&format!(
+                "connecting to {servers}, because {BOOTSTRAP_VARIABLE} overrides the servers in \
+                 the file that {CONFIG_VARIABLE} names; to use those, unset {BOOTSTRAP_VARIABLE}"
+            ));
+        }
+        command::set_connection(command::Connection {
+            servers,
+            is_controllers: target.is_controllers(),
+            config,
+        });
         Ok(target)
+    }
+
+    /// Whether the properties file names other servers than those in use, and no flag is the reason.
+    fn variable_overrides_file(&self, args: &ConnectionArgs, properties: &Properties) -> bool {
+        let has_flag = args.bootstrap_server.is_some() || args.bootstrap_controller.is_some();
+        let used = self.client.config.bootstrap.servers();
+        let lists = ["bootstrap.servers", "bootstrap.controllers"].map(|key| properties.get(key));
+        let mut lists = lists
+            .into_iter()
+            .flatten()
+            .flat_map(|it| ServerAddress::parse_list(&it.value));
+        !has_flag && lists.any(|list| !used.iter().all(|server| list.contains(server)))
+    }
+
+    /// The bootstrap addresses, separated by commas.
+    pub(crate) fn servers(&self) -> String {
+        let servers = self.client.config.bootstrap.servers().iter();
+        Vec::from_iter(servers.map(ToString::to_string)).join(",")
     }
 
     /// Combines the connection flags with the client properties file. Flags take precedence.
@@ -279,19 +312,6 @@ pub(crate) fn broker_target(args: &ConnectionArgs, out: &Output) -> Result<Targe
         );
     }
     Ok(target)
-}
-
-/// Returns the flags with which klamm and Apache Kafka's tools connect as this command does.
-pub(crate) fn connection_flags(args: &ConnectionArgs, target: &Target) -> String {
-    let servers = target.client().config.bootstrap.servers().iter();
-    let servers = Vec::from_iter(servers.map(ToString::to_string)).join(",");
-    let mut flags = format!("--bootstrap-server {}", quoted(&servers));
-    let file = args.command_config.clone().or(args.admin_config.clone());
-    let default = std::env::var_os(CONFIG_VARIABLE).filter(|it| !it.is_empty());
-    if let Some(file) = file.or(default.map(Into::into)) {
-        flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
-    }
-    flags
 }
 
 pub(crate) fn read_problem(error: LeadershipError) -> Problem {

@@ -47,8 +47,9 @@ async fn preferred_election_of_all_partitions_reports_elected_and_failed_partiti
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
-          then run the election again.
+          broker, wait until the replica is in the ISR
+          ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
+          election again.
 
         preferred election: 2 elected, 0 not needed, 1 failed
         --- stderr
@@ -165,8 +166,8 @@ async fn elect_reads_the_json_partition_list_from_stdin() {
         --- stderr
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           nosuch-7
-          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
-          --partitions', and omit deleted topics.
+          What to do: The topic or partition does not exist. Check the name and number with
+          'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT', and omit deleted topics.
         preferred election: 1 elected, 1 not needed, 1 failed
         --- exit 1
     "#]].assert_eq(&klamm_with_input(&line, list).await.shown(cluster.port()));
@@ -205,7 +206,7 @@ async fn unmatched_topic_pattern_fails_before_any_election() {
         --- stderr
         error: no topic matches no*, none
           cause: no such topic exists, or this user lacks DESCRIBE on it; nothing was elected
-          next step: list topics with 'klamm leaders --partitions'
+          next step: list topics with 'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT'
         --- exit 1
     "#]]
     .assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -234,8 +235,9 @@ async fn election_dry_run_changes_nothing() {
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
-          then run the election again.
+          broker, wait until the replica is in the ISR
+          ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
+          election again.
 
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 1 would fail
         --- stderr
@@ -263,8 +265,9 @@ async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_te
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
-          then run the election again.
+          broker, wait until the replica is in the ISR
+          ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
+          election again.
         preferred election: 2 elected, 0 not needed, 1 failed
         Waves and dry runs cover only the topics that this user may describe.
         --- exit 1
@@ -339,8 +342,9 @@ async fn election_through_bootstrap_controller_works_without_the_metadata_api() 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
-          then run the election again.
+          broker, wait until the replica is in the ISR
+          ('klamm leaders --partitions --under-replicated --bootstrap-server HOST:PORT'), then run the
+          election again.
 
         preferred election: 2 elected, 0 not needed, 1 failed
         --- stderr
@@ -433,11 +437,12 @@ async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
             cluster.fail_during_election(broker);
         }
         let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
-        let run = klamm(&format!(
+        let mut run = klamm(&format!(
             "elect {} {flags} --output plain {flag}",
             cluster.flag()
         ))
         .await;
+        run.stderr = run.stderr.replace(&cluster.flag(), "FLAG");
         (run, cluster.elections().len())
     };
     for (flag, failing) in [("", Some(3)), ("--stop-if-degraded", None)] {
@@ -467,7 +472,7 @@ async fn batched_election_stops_on_broker_failure_only_with_stop_if_degraded() {
         Waves and dry runs cover only the topics that this user may describe.
         error: the election ended early
           cause: the cluster got worse: broker 3 is down
-          next step: run 'klamm check', then repeat this command to finish
+          next step: run 'klamm check FLAG', then repeat this command to finish
         --- exit 1
     "#]].assert_eq(&stopped.to_string());
 }

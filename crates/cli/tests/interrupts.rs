@@ -139,8 +139,8 @@ async fn ctrl_c_before_the_elect_leaders_response_reports_the_results_as_unknown
           a-1
           a-2
           What to do: The request has no confirmed result, so the leaders may have changed or may still
-          change. Check them with 'klamm leaders --partitions', then retry; completed elections are not
-          repeated.
+          change. Check them with 'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT', then
+          retry; completed elections are not repeated.
         preferred election: 0 elected, 0 not needed, 3 failed (of these 3 unknown); interrupted before the end
         --- exit 130
     "#]].assert_eq(&finished.shown(cluster.port()));

@@ -142,8 +142,9 @@ pub(crate) fn unknown(context: &mut Context) {
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           nowhere-0
           Server message: No such topic as nowhere
-          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
-          --partitions', and omit deleted topics.
+          What to do: The topic or partition does not exist. Check the name and number with
+          'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT',
+          and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
         --- exit status 1
@@ -163,8 +164,9 @@ pub(crate) fn unknown(context: &mut Context) {
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           known-7
           Server message: No such partition as known-7
-          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
-          --partitions', and omit deleted topics.
+          What to do: The topic or partition does not exist. Check the name and number with
+          'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT',
+          and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
         --- exit status 1
@@ -190,8 +192,9 @@ pub(crate) fn unknown(context: &mut Context) {
         UNKNOWN_TOPIC_OR_PARTITION (3): 2 partitions
           known-7: No such partition as known-7
           nowhere-0: No such topic as nowhere
-          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
-          --partitions', and omit deleted topics.
+          What to do: The topic or partition does not exist. Check the name and number with
+          'klamm leaders --partitions --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT',
+          and omit deleted topics.
         preferred election: 0 elected, 1 not needed, 2 failed
         --- exit status 1
     "#]].assert_eq(&listed.shown());
@@ -251,7 +254,8 @@ pub(crate) fn preferred_replica_down_is_reported(context: &mut Context) {
           waiting-0: preferred broker 3 is down
           Server message: The preferred leader was not available.
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
+          broker, wait until the replica is in the ISR
+          ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT,127.0.0.1:PORT,127.0.0.1:PORT'),
           then run the election again.
 
         preferred election: 0 elected, 0 not needed, 1 failed

@@ -11,6 +11,8 @@ enum Scope {
     Product,
     /// Non-test Rust code of the [`PURE`] crates.
     Pure,
+    /// Non-test Rust code of the binary, with its strings.
+    Messages,
 }
 
 struct Ban {
@@ -57,6 +59,26 @@ const BANS: &[Ban] = &[
         instead: "use a B-tree, whose iteration order is deterministic",
         scope: Scope::Pure,
     },
+    Ban {
+        rule: "printed-command",
+        words: &[
+            "\"klamm apply",
+            "\"klamm balance",
+            "\"klamm check",
+            "\"klamm drain",
+            "\"klamm elect",
+            "\"klamm quorum",
+            "\"klamm reassignments",
+            "\"klamm recover",
+            "\"klamm restore",
+            "\"klamm roll",
+            "\"klamm transfer",
+            ".sh {",
+            ".sh --",
+        ],
+        instead: "build the command with `ui::command`, which adds the connection flags",
+        scope: Scope::Messages,
+    },
 ];
 
 /// The crates without clock, socket, file, thread or randomness.
@@ -91,11 +113,16 @@ pub(super) fn check(source: &Source, findings: &mut Vec<Finding>) {
         && !IMPURE.contains(&source.path.as_str());
     for (number, line) in source.lines() {
         let product_code = (crate_name.is_some() && !source.is_test(number)).then(|| code(line));
+        let has_messages = crate_name == Some("cli")
+            && product_code
+                .as_ref()
+                .is_some_and(|it| !it.trim().is_empty());
         for ban in BANS {
             let text = match ban.scope {
                 Scope::AllText => Some(line),
                 Scope::Product => product_code.as_deref(),
                 Scope::Pure => product_code.as_deref().filter(|_| is_pure),
+                Scope::Messages => has_messages.then_some(line),
             };
             let Some(text) = text else { continue };
             for word in ban.words.iter().filter(|word| contains(text, word)) {
@@ -130,7 +157,11 @@ mod tests {
     #[test]
     fn bans_apply_only_in_their_scope() {
         let pure = "crates/raft/src/lib.rs";
+        let cli = "crates/cli/src/main.rs";
         for (path, text, expected) in [
+            (cli, r#"say("klamm drain 1");"#, Some("printed-command")),
+            (cli, r#"say("run 'klamm drain 1'");"#, None),
+            (cli, "/// Like kafka-topics.sh --list.", None),
             (pure, "use std::collections::HashMap;", Some("pure")),
             (pure, "let now = Instant::now();", Some("pure")),
             (pure, "let operand = 1; // HashMap", None),

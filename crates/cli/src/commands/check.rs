@@ -18,7 +18,7 @@ use klamm_plan::{Controllers, Unverified, View};
 
 use report::Report;
 
-use crate::connect::{ConnectionArgs, Target, broker_target, connection_flags, read_problem};
+use crate::connect::{ConnectionArgs, Target, broker_target, read_problem};
 use crate::engines::leadership::require_matches;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
@@ -112,13 +112,12 @@ async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report,
     let mut poller = Poller::new(args.wait.unwrap_or_default());
     let mut unannounced = args.wait;
     let mut admin = None;
-    let flags = connection_flags(&args.connection, target);
     // When the check began to pass, and for how long it must.
     let (mut passing_since, mut settle) = (None, Duration::ZERO);
     let mut views = ViewPoller::new(ViewOptions::HEALTH);
     loop {
         let result = match read(args, target, &mut admin, &mut views, out).await {
-            Ok((admin, view)) => Ok(assess(args, admin, view, views.is_partial(), &flags).await?),
+            Ok((admin, view)) => Ok(assess(args, admin, view, views.is_partial()).await?),
             Err(problem) => Err(problem),
         };
         let is_over = if result.as_ref().is_ok_and(|report| report.ok) {
@@ -203,7 +202,6 @@ async fn assess(
     admin: &Admin,
     mut view: View,
     is_partial: bool,
-    flags: &str,
 ) -> Result<Report, Problem> {
     // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
     let stop: BTreeSet<_> = args.stop.iter().copied().collect();
@@ -227,7 +225,7 @@ async fn assess(
         view.check_stop(&stop)
     };
     let (unfiltered, strict) = (unfiltered.as_ref().unwrap_or(&view), args.evidence.strict);
-    let mut report = Report::new(&view, unfiltered, assessment, &args.stop, strict, flags);
+    let mut report = Report::new(&view, unfiltered, assessment, &args.stop, strict);
     report.warnings.extend(warnings);
     Ok(report)
 }

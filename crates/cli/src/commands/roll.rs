@@ -18,7 +18,7 @@ pub(crate) use args::RollArgs;
 use report::{Progress, Report};
 use shell::Shell;
 
-use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
+use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{
     conclude, execution_problem, note_backoff, open_problem, save_problem, warn_if_unmatched,
 };
@@ -53,14 +53,13 @@ async fn roll(
     let admin = admin.map_err(interrupted)??;
     let resolved = args.resolve_racks(&admin, file.as_ref());
     let args = &interrupt.race(resolved).await.map_err(interrupted)??;
-    let mut advisor = Advisor {
+    let advisor = Advisor {
         args,
         admin: &admin,
-        flags: connection_flags(&args.connection, target),
     };
     let planned = interrupt.race(plan(&advisor, file.as_ref(), out)).await;
     let mut roll = planned.map_err(interrupted)??;
-    advisor.add_bootstrap_servers(target, roll.view());
+    Advisor::add_bootstrap_servers(target, roll.view());
 
     if let (Some(at_ms), Some(path)) = (roll.finished_at_ms(), &args.plan) {
         let report = Report::new(roll.nodes(), &[], args.dry_run);

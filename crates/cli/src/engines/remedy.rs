@@ -7,10 +7,11 @@ use klamm_plan::{
     BrokerId, Controllers, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
 };
 
+use crate::ui::command;
 use crate::ui::escape::quoted;
 use crate::ui::table::abridged;
 
-const GENERATE: &str = "klamm reassignments --generate";
+const GENERATE: &str = "reassignments --generate";
 /// The number of topics that a sentence names.
 const MAX_TOPICS: usize = 20;
 
@@ -29,8 +30,7 @@ impl From<String> for Remedy {
 }
 
 /// Returns the next step for the topics that have too few replicas for one of `nodes` to stop.
-/// `flags` are the connection flags.
-pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>, flags: &str) -> Remedy {
+pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>) -> Remedy {
     let blockers = view.roll_blockers(nodes);
     let mut by_factor: BTreeMap<usize, BTreeSet<&str>> = BTreeMap::new();
     for (topic, &factor) in &blockers {
@@ -61,8 +61,10 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>, flags: &str)
         }
         if !topics.is_empty() {
             let topics = Vec::from_iter(topics.into_iter().map(topic_flag)).join(" ");
+            let args = format!("{GENERATE} --replication-factor {factor} {topics}");
             commands.push(format!(
-                "{GENERATE} --replication-factor {factor} {topics} {flags} > replicas-{factor}.json"
+                "{} > replicas-{factor}.json",
+                command::klamm(&args)
             ));
         }
     }
@@ -75,8 +77,8 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>, flags: &str)
 }
 
 /// Returns the next step in case a broker that is down never returns, unless its replicas are
-/// already being replaced. `view` must have all topics, and `flags` are the connection flags.
-pub(crate) fn remove_broker(view: &View, id: BrokerId, flags: &str) -> Option<Remedy> {
+/// already being replaced. `view` must have all topics.
+pub(crate) fn remove_broker(view: &View, id: BrokerId) -> Option<Remedy> {
     let mut options = PlacementOptions::default();
     options.remove.insert(id);
     let obstacles = place_replicas(view, &options, |_, _| true)
@@ -104,16 +106,16 @@ pub(crate) fn remove_broker(view: &View, id: BrokerId, flags: &str) -> Option<Re
         }
         _ => "",
     };
-    let mut command = vec![format!("{GENERATE} --remove-broker {id}")];
-    command.extend(
+    let mut args = vec![format!("{GENERATE} --remove-broker {id}")];
+    args.extend(
         blocked
             .iter()
             .map(|name| format!("--exclude-topic={}", quoted(name))),
     );
-    command.push(format!("{flags} > remove-{id}.json"));
+    let command = format!("{} > remove-{id}.json", command::klamm(&args.join(" ")));
     Some(Remedy {
         advice: format!("if broker {id} is lost for good, {caution}{step}"),
-        commands: Vec::from_iter(can_move.then(|| command.join(" "))),
+        commands: Vec::from_iter(can_move.then_some(command)),
     })
 }
 
@@ -163,7 +165,7 @@ mod tests {
         let lost = Controllers::Unavailable("timeout".into());
         for controllers in [Controllers::Quorum(quorum), lost] {
             view.controllers = controllers;
-            let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
+            let remedy = remove_broker(&view, BrokerId(3)).unwrap();
             assert!(remedy.advice.contains("also a controller"), "{remedy:?}");
         }
     }
@@ -177,9 +179,9 @@ mod tests {
         ];
         let mut view = View::new(cluster(&[1, 2], &partitions));
         view.cluster.topics.get_mut("strict").unwrap().min_isr = 3;
-        let Remedy { advice, commands } = add_replicas(&view, &view.cluster.broker_ids(), "FLAGS");
+        let Remedy { advice, commands } = add_replicas(&view, &view.cluster.broker_ids());
         let command =
-            format!("{GENERATE} --replication-factor 2 --topic=-a FLAGS > replicas-2.json");
+            format!("klamm {GENERATE} --replication-factor 2 --topic=-a > replicas-2.json");
         assert_eq!(commands, [command]);
         for text in ["to lost later", "min.insync.replicas to 2 for strict"] {
             assert!(advice.contains(text), "{advice}");
@@ -195,7 +197,7 @@ mod tests {
             (&[1], -1, &[3], &[], "lose all their records", 0),
         ] {
             let view = View::new(cluster(up, &[("t", 0, leader, replicas, isr)]));
-            let remedy = remove_broker(&view, BrokerId(3), "").unwrap();
+            let remedy = remove_broker(&view, BrokerId(3)).unwrap();
             assert!(remedy.advice.contains(text), "{remedy:?}");
             assert_eq!(remedy.commands.len(), commands);
         }

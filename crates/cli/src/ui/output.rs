@@ -4,6 +4,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use clap::ValueEnum;
 use terminal_size::{Height, Width};
 
+use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::table::{Look, Style, command_lines, printable, reflowed};
 
@@ -135,9 +136,10 @@ impl Output {
     /// Prints word-wrapped text, styling the label before the first colon.
     fn prose(&self, text: &str, style: Style) {
         let look = self.talk_look();
-        let text = look
-            .width
-            .map_or(text.to_owned(), |width| reflowed(text, width));
+        let mut text = command::complete(text);
+        if let Some(width) = look.width {
+            text = reflowed(&text, width);
+        }
         match text.split_once(':') {
             Some((word, rest)) => {
                 self.talk(&format!("{}{rest}", style.paint(&format!("{word}:"), look)));
@@ -146,9 +148,12 @@ impl Output {
         }
     }
 
-    /// Prompts on standard error; only `y` and `yes` confirm. A separate thread reads the reply, so
-    /// that signals are still handled.
+    /// Names the cluster and prompts on standard error; only `y` and `yes` confirm. A separate thread
+    /// reads the reply, so that signals are still handled.
     pub(crate) async fn confirm(&self, question: &str) -> bool {
+        if let Some(servers) = command::servers() {
+            self.talk(&format!("Cluster: {}", printable(&servers)));
+        }
         let mut stderr = io::stderr().lock();
         let asked = write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush());
         drop(stderr);

@@ -1,9 +1,10 @@
 //! Tables and text wrapping for terminal output.
 
 pub(crate) use klamm_explain::text::Look;
+use klamm_explain::text::table::display_width;
 pub(crate) use klamm_explain::text::table::{Align, Cell, Style, Table};
-use klamm_explain::text::table::{display_width, wrap};
 
+use crate::ui::command;
 pub(crate) use crate::ui::escape::{printable, word};
 
 /// Formats a count with its singular or plural noun: `1 topic`, `2 topics`.
@@ -15,13 +16,40 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
     }
 }
 
-/// Wraps a paragraph to the terminal width, at most 100 columns, and indents every line.
+/// Wraps a paragraph to the terminal width, at most 100 columns, and indents every line. Quoted
+/// commands are [completed](command::complete).
 pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String {
     const MAX_WIDTH: usize = 100;
     const MIN_WIDTH: usize = 20;
     let width = width.unwrap_or(MAX_WIDTH).min(MAX_WIDTH);
-    let lines = wrap(text, width.saturating_sub(indent.len()).max(MIN_WIDTH));
-    lines.iter().flat_map(|line| [indent, line, "\n"]).collect()
+    let width = width.saturating_sub(indent.len()).max(MIN_WIDTH);
+    let mut lines: Vec<String> = Vec::new();
+    for word in words(text) {
+        match lines.last_mut() {
+            Some(line) if display_width(line) + 1 + display_width(&word) <= width => {
+                line.extend([" ", &word]);
+            }
+            _ => lines.push(word),
+        }
+    }
+    format!("{indent}{}\n", lines.join(&format!("\n{indent}")))
+}
+
+/// Splits prose at whitespace. A command stays whole, because the first line of a wrapped one would
+/// run without its connection flags when pasted.
+fn words(text: &str) -> Vec<String> {
+    let (text, commands) = command::complete_and_locate(text);
+    let gaps = text.match_indices(char::is_whitespace);
+    let gaps = gaps.filter(|(at, _)| !commands.iter().any(|command| command.contains(at)));
+    let mut words = Vec::new();
+    let mut start = 0;
+    for (end, gap) in gaps.chain([(text.len(), "")]) {
+        if start < end {
+            words.push(text[start..end].to_owned());
+        }
+        start = end + gap.len();
+    }
+    words
 }
 
 /// Indents shell commands, one per line. They are not wrapped, so that they can be copied.

@@ -47,8 +47,11 @@ async fn hung_disk_fails_the_health_check() {
     expect![[r#"
         broker 3 is hung
           its replica of t-0 stayed at offset 0 for 5 s, while the leader, broker 1, was at 1
-          next step: run 'klamm drain 3 --plan drain-3.json', which can lose its latest acks=1 writes; if
-          'klamm check --stop 3' then passes, kill it, and check its disks and inter-broker listener
+          next step: run
+          'klamm drain 3 --plan drain-3.json --bootstrap-server SERVERS',
+          which can lose its latest acks=1 writes; if
+          'klamm check --stop 3 --bootstrap-server SERVERS' then
+          passes, kill it, and check its disks and inter-broker listener
 
         BROKER  STATE       LEADS  OUT OF SYNC  LAG
              1  responding      1            0    0
@@ -57,7 +60,7 @@ async fn hung_disk_fails_the_health_check() {
 
         not healthy: 1 problem (1 broker_hung)
     "#]]
-    .assert_eq(&without_risks(health));
+    .assert_eq(&without_risks(health).replace(&f.cluster.bootstrap_servers(), "SERVERS"));
     f.cluster.resume_disk(BrokerId(3)).unwrap();
     f.expect("check --wait 2m --settle 0s", 0, "healthy").await;
 }

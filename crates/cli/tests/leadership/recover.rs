@@ -209,7 +209,7 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
     f.expect(
         elect,
         0,
-        "2 partitions would not get the best replica; use 'klamm recover'",
+        "2 partitions would not get the best replica; use 'klamm recover --bootstrap-server",
     )
     .await;
 

@@ -252,7 +252,7 @@ async fn rolling_restart_blocked_by_another_down_broker_advises_running_the_chec
     let mut f = Fixture::rollable().await;
     f.stop_node(BrokerId(3)).await;
     let roll = "roll 1 --restart false --plan @roll.json --wait 1s";
-    f.expect(roll, 1, "'klamm check' and 'klamm check --stop 1'")
+    f.expect(roll, 1, "' and 'klamm check --stop 1 --bootstrap-server")
         .await;
 }
 

@@ -28,12 +28,11 @@ impl Diagnosis {
         cause: &Cause,
         kinds: &[FindingKind],
         stop: &[BrokerId],
-        flags: &str,
     ) -> Self {
         let (name, node, summary, next) = describe(view, cause);
         let mut steps = vec![match cause {
             Cause::TooFewReplicas if !stop.is_empty() => {
-                add_replicas(view, &stop.iter().copied().collect(), flags)
+                add_replicas(view, &stop.iter().copied().collect())
             }
             _ => next.into(),
         }];
@@ -47,7 +46,7 @@ impl Diagnosis {
             steps.push(recover.to_owned().into());
         }
         if let Cause::BrokerDown(id) = *cause {
-            steps.extend(remove_broker(view, id, flags));
+            steps.extend(remove_broker(view, id));
         }
         Self {
             cause: name,

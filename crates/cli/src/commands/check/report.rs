@@ -70,7 +70,6 @@ impl Report {
         assessment: Assessment,
         stop: &[BrokerId],
         strict: bool,
-        flags: &str,
     ) -> Self {
         let verdict = assessment.verdict();
         let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
@@ -85,7 +84,7 @@ impl Report {
                 Cause::BrokerDown(_) => unfiltered,
                 _ => view,
             };
-            Diagnosis::new(view, cause, kinds, stop, flags)
+            Diagnosis::new(view, cause, kinds, stop)
         });
         let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
         let is_unsupported = view.controllers == Controllers::Unknown;
@@ -104,7 +103,7 @@ impl Report {
             brokers: broker_rows(view),
             counts,
             risks: match stop {
-                [] => Risks::new(view, verdict, flags),
+                [] => Risks::new(view, verdict),
                 _ => Risks::default(),
             },
             warnings: Vec::from_iter(is_unsupported.then(|| warning.to_owned())),

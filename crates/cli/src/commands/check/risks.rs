@@ -28,7 +28,7 @@ struct Row {
 }
 
 impl Risks {
-    pub(super) fn new(view: &View, verdict: Verdict, flags: &str) -> Self {
+    pub(super) fn new(view: &View, verdict: Verdict) -> Self {
         let rows = view.risks().into_iter().map(|risk| Row {
             kind: risk.kind.name(),
             detail: risk.detail,
@@ -48,7 +48,7 @@ impl Risks {
             && brokers.len() > 1
             && !view.roll_blockers(&brokers).is_empty()
         {
-            let mut remedy = add_replicas(view, &brokers, flags);
+            let mut remedy = add_replicas(view, &brokers);
             remedy.advice.insert_str(0, "before a roll, ");
             steps.push(remedy);
         }
@@ -100,7 +100,7 @@ mod tests {
         ] {
             let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 3, replicas, replicas)]));
             view.brokers.get_mut(&BrokerId(3)).unwrap().trails_on = [1, 2].map(BrokerId).into();
-            let risks = Risks::new(&view, Verdict::Safe, "");
+            let risks = Risks::new(&view, Verdict::Safe);
             assert_eq!(risks.rows.last().unwrap().kind, "slow_follower");
             let step = &risks.steps.0[0];
             assert!(step.advice.contains(advice), "{step:?}");

@@ -4,6 +4,7 @@ use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 
 use crate::engines::remedy::Remedy;
+use crate::ui::command;
 use crate::ui::table::{Look, command_lines, printable, wrapped};
 
 /// In JSON, the advice is under `next_steps`, and the shell commands are under `commands`.
@@ -22,7 +23,7 @@ impl Steps {
 
 impl Serialize for Steps {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let advice = Vec::from_iter(self.0.iter().map(|it| &it.advice));
+        let advice = Vec::from_iter(self.0.iter().map(|it| command::complete(&it.advice)));
         let commands = Vec::from_iter(self.0.iter().flat_map(|it| &it.commands));
         let mut fields = serializer.serialize_struct("Steps", 2)?;
         fields.serialize_field("next_steps", &advice)?;

@@ -5,6 +5,7 @@ use klamm_client::leadership::Outcome;
 use serde::Serialize;
 
 use crate::ui::chart::{BrokerRow, chart};
+use crate::ui::command;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{
@@ -314,7 +315,7 @@ struct PartitionDocument<'a> {
     error_name: &'a str,
     error_message: Option<&'a str>,
     detail: Option<&'a str>,
-    advice: Option<&'static str>,
+    advice: Option<String>,
     leader_before: Option<i32>,
     leader_after: Option<i32>,
 }
@@ -331,7 +332,7 @@ fn json(report: &Report) -> String {
             error_name,
             error_message: failure.and_then(|failure| failure.message),
             detail: row.detail.as_deref(),
-            advice: failure.map(advice),
+            advice: failure.map(advice).map(command::complete),
             leader_before: row.before.id(),
             leader_after: row.after.id(),
         }

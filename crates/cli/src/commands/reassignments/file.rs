@@ -63,7 +63,7 @@ impl File {
         Err(
             Problem::misuse(format!("failed to read {}", path.display()))
                 .because(cause)
-                .next("pass the file that 'klamm reassignments --generate' printed"),
+                .next("pass the file that klamm reassignments --generate printed"),
         )
     }
 }

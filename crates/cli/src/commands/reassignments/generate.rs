@@ -16,7 +16,7 @@ use self::steps::Procedure;
 use self::volume::Volume;
 use super::ReassignmentsArgs;
 use super::file::File;
-use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
+use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::escape::json_line;
@@ -120,7 +120,6 @@ async fn generate(
         assignments: &assignments,
         overrides: &overrides,
         throttle: args.placement.throttle,
-        flags: &connection_flags(&args.connection, target),
     };
     let (look, partitions) = (out.talk_look(), plural(assignments.len(), "partition"));
     let text = format!(

@@ -4,6 +4,7 @@ use klamm_client::leadership::PartitionAftermath;
 use klamm_plan::RecoveryObstacle;
 
 use super::report::{Replica, Row, RowResult};
+use crate::ui::command;
 use crate::ui::escape::quoted;
 
 /// A note on one partition. The report groups the notes with the same [`Heading`].
@@ -34,7 +35,6 @@ pub(super) enum Section {
 pub(super) fn notes_on(
     row: &Row,
     aftermath: Option<&PartitionAftermath>,
-    flags: &str,
     dry_run: bool,
 ) -> Vec<Note> {
     let mut notes = Vec::from_iter(missing_logs(row, dry_run));
@@ -58,8 +58,8 @@ pub(super) fn notes_on(
         notes.push(Note::new(row, text, advice));
     }
     if let Some(aftermath) = aftermath {
-        notes.extend(below_min_isr(row, aftermath, flags));
-        for mut note in obstacles_to_consumers(row, aftermath, flags) {
+        notes.extend(below_min_isr(row, aftermath));
+        for mut note in obstacles_to_consumers(row, aftermath) {
             note.heading.section = Section::Consumers;
             notes.push(note);
         }
@@ -69,7 +69,7 @@ pub(super) fn notes_on(
         note.heading.section = Section::Failures;
         if row.reason == Some(RecoveryObstacle::NoLiveReplica.name()) {
             let (topic, index) = (quoted(&row.topic), row.partition);
-            let recover = format!("klamm recover {flags} --topic {topic} --partition {index}");
+            let recover = command::klamm(&format!("recover --topic {topic} --partition {index}"));
             note.commands.push(recover);
         }
         notes.push(note);
@@ -107,7 +107,7 @@ fn missing_logs(row: &Row, dry_run: bool) -> Option<Note> {
     Some(Note::new(row, text, advice))
 }
 
-fn below_min_isr(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Option<Note> {
+fn below_min_isr(row: &Row, aftermath: &PartitionAftermath) -> Option<Note> {
     let min_isr = aftermath.min_isr.filter(|_| aftermath.is_below_min_isr())?;
     let text = format!(
         "below min ISR {min_isr}, writes with acks=all fail and consumers may see no records"
@@ -120,10 +120,9 @@ fn below_min_isr(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Opti
          topic is offline: Kafka would forget which replicas it can elect cleanly"
     } else {
         // One value serves all partitions of the topic.
-        commands.push(format!(
-            "kafka-configs.sh {flags} --alter --topic {} --add-config min.insync.replicas=1",
-            quoted(&row.topic)
-        ));
+        let topic = quoted(&row.topic);
+        let args = format!("--alter --topic {topic} --add-config min.insync.replicas=1");
+        commands.push(command::kafka("kafka-configs.sh", &args));
         "start another replica's broker, and wait until it is in sync. Or accept fewer copies \
          until then, and set the old value again afterwards; this takes effect with the next write:"
     };
@@ -132,9 +131,9 @@ fn below_min_isr(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Opti
     Some(note)
 }
 
-fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str) -> Vec<Note> {
+fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath) -> Vec<Note> {
     let (topic, index) = (quoted(&row.topic), row.partition);
-    let transactions = format!("kafka-transactions.sh {flags}");
+    let transactions = |args: String| command::kafka("kafka-transactions.sh", &args);
     let partition = format!("--topic {topic} --partition {index}");
     let Some(end) = aftermath.end_offset else {
         let text = "the log at the election is unknown, so consumers were not checked";
@@ -150,8 +149,10 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
                       ids, and abort only those. That hides their records even if they had \
                       committed:";
         let mut note = Note::new(row, text, advice);
-        let find = format!("{transactions} find-hanging {partition} --max-transaction-timeout 0");
-        let abort = |start| format!("{transactions} abort {partition} --start-offset {start}");
+        let find = transactions(format!(
+            "find-hanging {partition} --max-transaction-timeout 0"
+        ));
+        let abort = |start| transactions(format!("abort {partition} --start-offset {start}"));
         note.commands.push(find);
         let starts = aftermath.open_transactions.iter();
         note.commands.extend(starts.map(|start| abort(start.0)));
@@ -163,7 +164,7 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
                       reset each that exceeds the offset above with --to-offset:";
         let mut note = Note::new(row, text, advice);
         note.subject += &format!(" at {}", end.0);
-        let describe = format!("kafka-consumer-groups.sh {flags} --describe --all-groups");
+        let describe = command::kafka("kafka-consumer-groups.sh", "--describe --all-groups");
         note.commands.push(describe);
         notes.push(note);
     }
@@ -172,12 +173,13 @@ fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath, flags: &str
         let advice = "stop the group's consumers and reset it, or it skips new records:";
         let mut note = Note::new(row, text, advice);
         note.subject += &format!(" at {}", committed.0);
-        note.commands.push(format!(
-            "kafka-consumer-groups.sh {flags} --group {} --topic {topic}:{index} \
-             --reset-offsets --to-offset {} --execute",
+        let args = format!(
+            "--group {} --topic {topic}:{index} --reset-offsets --to-offset {} --execute",
             quoted(group),
             end.0
-        ));
+        );
+        let reset = command::kafka("kafka-consumer-groups.sh", &args);
+        note.commands.push(reset);
         notes.push(note);
     }
     notes

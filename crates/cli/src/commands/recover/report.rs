@@ -79,12 +79,7 @@ pub(super) struct Group {
 
 impl Report {
     /// `flags` connect the suggested commands to the cluster.
-    pub(super) fn new(
-        recovery: &Recovery<'_>,
-        aftermath: &Aftermath,
-        flags: &str,
-        dry_run: bool,
-    ) -> Self {
+    pub(super) fn new(recovery: &Recovery<'_>, aftermath: &Aftermath, dry_run: bool) -> Self {
         let rows = recovery.partitions().iter().map(|(id, partition)| {
             let mut row = Row::new(id, partition, dry_run);
             if let Some(error) = recovery.predicted_error(id).filter(|_| dry_run) {
@@ -105,7 +100,7 @@ impl Report {
             if let Some(state) = state {
                 row.add_aftermath(state);
             }
-            row.notes = notes_on(&row, state, flags, dry_run);
+            row.notes = notes_on(&row, state, dry_run);
             row.commands = Vec::from_iter(row.notes.iter().flat_map(|it| it.commands.clone()));
             row
         });

@@ -12,7 +12,7 @@ use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, View};
 use super::args::RecoverArgs;
 use super::render;
 use super::report::Report;
-use crate::connect::{Target, block_on, broker_target, connection_flags, read_problem};
+use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{conclude, execution_problem, select};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -40,8 +40,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let planned = interrupt.race(plan(args, &admin, out)).await;
     let (mut recovery, expected, journal) = planned.map_err(interrupted)??;
 
-    let flags = connection_flags(&args.connection, target);
-    let forecast = Report::new(&recovery, &expected, &flags, true);
+    let forecast = Report::new(&recovery, &expected, true);
     if args.execution.dry_run {
         unverified::warn(&expected.unverified, out);
         return show(&forecast, args, out).map(|()| Exit::Done);
@@ -65,7 +64,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let aftermath = interrupt.race(recovery.aftermath(&expected)).await;
     let aftermath = aftermath.unwrap_or(expected);
     unverified::warn(&aftermath.unverified, out);
-    let mut report = Report::new(&recovery, &aftermath, &flags, false);
+    let mut report = Report::new(&recovery, &aftermath, false);
     report.interrupted = result.is_err();
     let shown = show(&report, args, out);
     if report.unrestored() > 0 {
@@ -211,7 +210,7 @@ fn open_journal(path: &Path) -> Result<JournalFile, Problem> {
         let what = format!("failed to open journal {}", path.display());
         let problem = match error {
             PlanFileError::Locked => {
-                Problem::failure(what).next("wait for the other 'klamm recover' to finish")
+                Problem::failure(what).next("wait for the other klamm recover to finish")
             }
             _ => Problem::misuse(what).next("check the file, or pass another one to --journal"),
         };

@@ -9,31 +9,27 @@ use klamm_plan::{Cause, RollNode, RollState, View};
 use super::args::{RollArgs, id_list};
 use crate::connect::Target;
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
+use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
     pub(super) admin: &'a Admin,
-    /// The connection flags.
-    pub(super) flags: String,
 }
 
 impl Advisor<'_> {
     /// Adds brokers to the printed commands, because a bad change may take the given ones down.
-    pub(super) fn add_bootstrap_servers(&mut self, target: &Target, view: &View) {
+    pub(super) fn add_bootstrap_servers(target: &Target, view: &View) {
         const ENOUGH: usize = 3;
         let given = target.client().config.bootstrap.servers().iter();
         let mut servers = Vec::from_iter(given.map(ToString::to_string));
-        let given = servers.join(",");
         for address in view.cluster.addresses.values().rev() {
             if servers.len() < ENOUGH && !servers.contains(address) {
                 servers.push(address.clone());
             }
         }
-        self.flags = self
-            .flags
-            .replacen(&*quoted(&given), &quoted(&servers.join(",")), 1);
+        command::set_servers(&servers.join(","));
     }
 
     /// Returns the next step for a node that could not stop even in a healthy cluster.
@@ -46,7 +42,7 @@ impl Advisor<'_> {
                 true => view.cluster.broker_ids(),
                 false => self.args.nodes.iter().copied().chain([node]).collect(),
             };
-            return add_replicas(&view, &nodes, &self.flags);
+            return add_replicas(&view, &nodes);
         }
         let alternative = match cause {
             Cause::NoQuorum => "leave that node out",
@@ -61,7 +57,7 @@ impl Advisor<'_> {
         let failed = select(nodes, |it| {
             it.failure.is_some() && it.state != RollState::Pending
         });
-        let mut commands = vec![format!("klamm check {}", self.flags)];
+        let mut commands = vec![command::klamm("check")];
         let next = if failed.contains(&node) {
             let is_restarted_broker =
                 |it: &RollNode| it.is_broker && it.state == RollState::Restarted;
@@ -72,7 +68,7 @@ impl Advisor<'_> {
                     format!(
                         "# if broker {node} runs but fails clients, drain it; restore it later"
                     ),
-                    format!("klamm drain {node} --plan drain-{node}.json {}", self.flags),
+                    command::klamm(&format!("drain {node} --plan drain-{node}.json")),
                 ]);
             }
             format!("read the log of node {node}, check the cluster, and choose how to continue:")
@@ -83,7 +79,7 @@ impl Advisor<'_> {
         commands.extend(self.choices(roll));
         let waiver = match roll.stop_cause() {
             Some(StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name)) => format!(
-                "\n'klamm check' does not test it; --exclude-listener {name} accepts the fault"
+                "\nklamm check does not test it; --exclude-listener {name} accepts the fault"
             ),
             Some(StopCause::Unverified | StopCause::Expired(WaitReason::Unverified)) => {
                 "\nto accept this, omit --strict".into()
@@ -124,7 +120,7 @@ impl Advisor<'_> {
     fn choices(&self, roll: &Roll<'_>) -> Vec<String> {
         let mut commands = vec![
             "# if the change is good and the nodes are running, continue".to_owned(),
-            self.args.continuation(&BTreeSet::new(), &self.flags),
+            self.args.continuation(&BTreeSet::new()),
         ];
         let changed = select(roll.nodes(), RollNode::is_touched);
         if !changed.is_empty() {
@@ -132,11 +128,11 @@ impl Advisor<'_> {
             commands.push(format!(
                 "# after correcting the change, restart {names} again and continue"
             ));
-            commands.push(self.args.continuation(&changed, &self.flags));
+            commands.push(self.args.continuation(&changed));
             commands.push(format!(
                 "# after reverting the change, restart only {names}"
             ));
-            commands.push(self.args.reversal(&changed, &self.flags));
+            commands.push(self.args.reversal(&changed));
         }
         // A node that has failed must pass the roll's checks before it leads again.
         let (drained, failed) = (
@@ -150,7 +146,7 @@ impl Advisor<'_> {
             let path = std::path::Path::new(".").join(plan).display().to_string();
             commands.extend([
                 "# or only restore the drained nodes, once they work".to_owned(),
-                format!("klamm restore {} --pace {}", quoted(&path), self.flags),
+                command::klamm(&format!("restore {} --pace", quoted(&path))),
             ]);
         }
         commands
@@ -167,7 +163,7 @@ impl Advisor<'_> {
             _ => None,
         }));
         let down = (&down - &select(nodes, RollNode::is_touched)).into_iter();
-        let remedies = down.filter_map(|id| remove_broker(&view, id, &self.flags));
+        let remedies = down.filter_map(|id| remove_broker(&view, id));
         let lines = |it: Remedy| [format!("# {}", it.advice)].into_iter().chain(it.commands);
         remedies.flat_map(lines).collect()
     }

@@ -12,6 +12,7 @@ use klamm_client::{Admin, BrokerId};
 
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::brokers_in_rack;
+use crate::ui::command;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -174,18 +175,18 @@ impl RollArgs {
     }
 
     /// The command that restarts some nodes `again`, and then the remaining ones.
-    pub(super) fn continuation(&self, again: &BTreeSet<BrokerId>, connection: &str) -> String {
+    pub(super) fn continuation(&self, again: &BTreeSet<BrokerId>) -> String {
         let mut words = Vec::from_iter(self.nodes.iter().map(ToString::to_string));
         words.extend(self.controllers.then(|| "--controllers".to_owned()));
         words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
         words.extend(self.common_flags());
-        format!("klamm roll {} {connection}", words.join(" "))
+        command::klamm(&format!("roll {}", words.join(" ")))
     }
 
     /// The command that restarts the `changed` nodes again, and no others.
-    pub(super) fn reversal(&self, changed: &BTreeSet<BrokerId>, connection: &str) -> String {
+    pub(super) fn reversal(&self, changed: &BTreeSet<BrokerId>) -> String {
         let (ids, flags) = (id_list(changed), self.common_flags().join(" "));
-        format!("klamm roll {ids} --again {ids} {flags} {connection}")
+        command::klamm(&format!("roll {ids} --again {ids} {flags}"))
     }
 
     /// Omits `--yes` and `--output`, because a person runs the command.
@@ -263,7 +264,7 @@ mod tests {
             --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
             --exclude-listener=A|--no-pace|--drain";
         let line = Line::parse_from(words.split('|'));
-        let printed = line.args.continuation(&[BrokerId(1)].into(), "");
+        let printed = line.args.continuation(&[BrokerId(1)].into());
         let script = printed.replacen("klamm", "printf '%s|'", 1);
         let output = std::process::Command::new("bash")
             .args(["-c", &script])

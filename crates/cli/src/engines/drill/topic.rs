@@ -7,7 +7,9 @@ use klamm_client::{
 };
 
 use crate::connect::client_problem;
+use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::table::plural;
 
 /// The replication factor of the drill's topic, unless the cluster has fewer brokers. It matches
@@ -127,7 +129,9 @@ impl DrillTopic {
     /// The warning for a topic that was not cleaned up.
     pub(super) fn leftover_warning(&self, why: &str) -> String {
         let name = &self.name;
-        format!("topic {name} may still exist: {why}; delete it with kafka-topics.sh --delete")
+        let args = format!("--delete --topic {}", quoted(name));
+        let delete = command::kafka("kafka-topics.sh", &args);
+        format!("topic {name} may still exist: {why}; delete it with {delete}")
     }
 }
 

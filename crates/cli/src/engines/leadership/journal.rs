@@ -6,8 +6,11 @@ use std::path::Path;
 use klamm_client::leadership::{PlanFile, PlanFileError};
 use klamm_plan::{Cluster, Plan, PlanError, State};
 
+use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::output::Output;
+use crate::ui::table::command_lines;
 
 /// The file in which a leadership plan is saved. Wraps [`PlanFile`] to add the path and advice for
 /// the user to each error.
@@ -54,9 +57,9 @@ impl<'a> Journal<'a> {
         if plan.state() == State::Planned {
             self.save(plan)?;
             let flag = if pace { " --pace" } else { "" };
-            out.talk(&format!(
-                "saved the plan; execute it with 'klamm apply {path}{flag}'"
-            ));
+            let apply = command::klamm(&format!("apply {}{flag}", quoted(&path.to_string())));
+            out.talk("saved the plan; execute it with:");
+            out.draw(&command_lines(&[apply]));
         } else {
             out.warn(&format!(
                 "{path} holds a plan that has been started, so this dry run is not saved"

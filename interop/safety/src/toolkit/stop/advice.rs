@@ -44,6 +44,10 @@ pub(super) async fn follow(testbed: &mut Testbed, state: &State, options: &Optio
             let quoted = step.split('\'').filter_map(|it| it.strip_prefix("klamm "));
             // Waiting changes nothing, and the faults stay.
             for command in quoted.filter(|command| !command.contains("--wait")) {
+                // The tool adds the connection flags itself.
+                let (command, _) = command
+                    .split_once(" --bootstrap-server ")
+                    .expect("the advice names its cluster");
                 let command =
                     command.replace("--plan ", &format!("--plan {}", state.topics[0].name));
                 let run = tool.run(&command);

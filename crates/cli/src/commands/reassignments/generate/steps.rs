@@ -4,6 +4,7 @@ use klamm_plan::{Assignment, BrokerId, BrokerStatus, View};
 
 use crate::commands::reassignments::file::Override;
 use crate::engines::remedy::Remedy;
+use crate::ui::command;
 use crate::ui::escape::quoted;
 use crate::ui::table::{Look, abridged, command_lines, wrapped};
 
@@ -18,8 +19,6 @@ pub(super) struct Procedure<'a> {
     pub(super) overrides: &'a [Override],
     /// In bytes per second.
     pub(super) throttle: i64,
-    /// The connection flags.
-    pub(super) flags: &'a str,
 }
 
 impl Procedure<'_> {
@@ -33,9 +32,7 @@ impl Procedure<'_> {
     }
 
     fn steps(&self, file: Option<&str>) -> Vec<Remedy> {
-        let Self {
-            flags, throttle, ..
-        } = *self;
+        let throttle = self.throttle;
         let mut steps = Vec::new();
         let mut step = |advice: &str, commands| {
             let advice = advice.to_owned();
@@ -45,7 +42,7 @@ impl Procedure<'_> {
             step(&format!("Save the JSON as {DEFAULT_FILE}."), Vec::new());
         }
         let file = quoted(file.unwrap_or(DEFAULT_FILE));
-        let klamm = |args: &str| vec![format!("klamm reassignments {args} {flags}")];
+        let klamm = |args: &str| vec![command::klamm(&format!("reassignments {args}"))];
         if !self.overrides.is_empty() {
             let topics = abridged(self.overrides.iter().map(|it| &it.topic), MAX_TOPICS);
             step(
@@ -57,7 +54,8 @@ impl Procedure<'_> {
                 klamm(&format!("--lower-min-isr {file}")),
             );
         }
-        let tool = format!("kafka-reassign-partitions.sh {flags} --reassignment-json-file {file}");
+        let file_flag = format!("--reassignment-json-file {file}");
+        let tool = command::kafka("kafka-reassign-partitions.sh", &file_flag);
         let mut execute = format!("{tool} --execute");
         if !self.view.reassignments.is_empty() {
             execute += " --additional";
@@ -94,7 +92,7 @@ impl Procedure<'_> {
                 klamm(&format!("--restore-min-isr {file}")),
             );
         }
-        step("Check the result:", vec![format!("klamm check {flags}")]);
+        step("Check the result:", vec![command::klamm("check")]);
         steps
     }
 

@@ -1,0 +1,170 @@
+//! The one place that builds the commands that klamm prints.
+//!
+//! A pasted command without connection flags would run on whichever cluster the environment names.
+//! Every printed command therefore has the flags of this run, even if they came from variables: the
+//! operator who reads the log of a scheduled run has other ones. Credentials stay in their file.
+//!
+//! [`klamm`] and [`kafka`] build a command for a line of its own. Prose puts a klamm command in
+//! single quotes, and the functions that print prose pass it through [`complete`].
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::ui::escape::{printable, quoted};
+
+/// The subcommands that connect only to brokers.
+const FOR_BROKERS: [&str; 10] = [
+    "apply",
+    "balance",
+    "check",
+    "drain",
+    "leaders",
+    "reassignments",
+    "recover",
+    "restore",
+    "roll",
+    "transfer",
+];
+/// The subcommands that connect to brokers or to controllers.
+const FOR_ANY_NODE: [&str; 3] = ["elect", "history", "quorum"];
+
+/// A process operates on at most one cluster.
+static CONNECTION: Mutex<Option<Connection>> = Mutex::new(None);
+
+/// How this run reaches its cluster.
+pub(crate) struct Connection {
+    /// The bootstrap addresses, separated by commas.
+    pub(crate) servers: String,
+    pub(crate) is_controllers: bool,
+    /// The client properties file.
+    pub(crate) config: Option<PathBuf>,
+}
+
+/// Records the connection for all later commands and prompts.
+pub(crate) fn set_connection(new: Connection) {
+    *connection() = Some(new);
+}
+
+/// Replaces the bootstrap addresses with others of the same cluster.
+pub(crate) fn set_servers(servers: &str) {
+    if let Some(connection) = connection().as_mut() {
+        servers.clone_into(&mut connection.servers);
+    }
+}
+
+/// Returns the bootstrap addresses, if this run has a cluster.
+pub(crate) fn servers() -> Option<String> {
+    connection().as_ref().map(|it| it.servers.clone())
+}
+
+/// Builds a klamm command. `args` start with the subcommand, and must be [`quoted`].
+pub(crate) fn klamm(args: &str) -> String {
+    format!("klamm {args}{}", flags(first_word(args)))
+}
+
+/// Builds a command of one of Apache Kafka's tools. `args` must be [`quoted`].
+pub(crate) fn kafka(tool: &str, args: &str) -> String {
+    // kafka-transactions.sh takes the connection flags only before its subcommand.
+    format!("{tool}{} {args}", flags(tool))
+}
+
+/// Adds the connection flags to each single-quoted klamm command in `prose` that lacks them. The
+/// arguments of such a command must not contain quotes.
+pub(crate) fn complete(prose: &str) -> String {
+    complete_and_locate(prose).0
+}
+
+/// Like [`complete`], but also returns the byte range of each command.
+pub(super) fn complete_and_locate(prose: &str) -> (String, Vec<Range<usize>>) {
+    match connection().as_ref() {
+        Some(connection) => connection.complete(prose),
+        None => (prose.to_owned(), Vec::new()),
+    }
+}
+
+impl Connection {
+    /// Returns the flags for a subcommand or a tool, each with a leading space.
+    fn flags(&self, command: &str) -> String {
+        let servers = quoted(&self.servers);
+        let mut flags = match self.is_controllers {
+            false => format!(" --bootstrap-server {servers}"),
+            true if FOR_ANY_NODE.contains(&command) => format!(" --bootstrap-controller {servers}"),
+            // No broker is known. The command fails until the operator names one.
+            true => " --bootstrap-server HOST:PORT".to_owned(),
+        };
+        if let Some(file) = &self.config {
+            flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
+        }
+        flags
+    }
+
+    fn complete(&self, prose: &str) -> (String, Vec<Range<usize>>) {
+        const OPENING: &str = "'klamm ";
+        let mut parts = prose.split(OPENING);
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        let mut commands = Vec::new();
+        for part in parts {
+            let start = text.len();
+            text += OPENING;
+            let name = first_word(part);
+            let connects = FOR_BROKERS.contains(&name) || FOR_ANY_NODE.contains(&name);
+            let ending = format!("{}'", printable(&self.flags(name)));
+            match part.split_once(&ending).or_else(|| part.split_once('\'')) {
+                Some((args, rest)) if connects && !args.contains("--bootstrap-") => {
+                    text.extend([args, &ending]);
+                    commands.push(start..text.len());
+                    text += rest;
+                }
+                _ => text += part,
+            }
+        }
+        (text, commands)
+    }
+}
+
+fn connection() -> MutexGuard<'static, Option<Connection>> {
+    CONNECTION.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn flags(command: &str) -> String {
+    let flags = connection().as_ref().map(|it| it.flags(command));
+    flags.unwrap_or_default()
+}
+
+fn first_word(args: &str) -> &str {
+    args.split([' ', '\'']).next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_commands_get_the_flags_once() {
+        let connection = Connection {
+            servers: "[::1]:9092".into(),
+            is_controllers: false,
+            config: Some("it's $HOME".into()),
+        };
+        let flags = r"--bootstrap-server '[::1]:9092' --command-config 'it'\''s $HOME'";
+        let prose = "if 'klamm check' finds the broker's fault, 'klamm drain 1'; see 'klamm help'";
+        let (text, commands) = connection.complete(prose);
+        let expected = ["check", "drain 1"].map(|args| format!("'klamm {args} {flags}'"));
+        let found = Vec::from_iter(commands.iter().map(|it| &text[it.clone()]));
+        assert_eq!(found, expected);
+        assert_eq!(text.replace(&format!(" {flags}"), ""), prose);
+        assert_eq!(connection.complete(&text), (text, commands));
+    }
+
+    #[test]
+    fn controllers_are_not_passed_as_brokers() {
+        let connection = Connection {
+            servers: "c:9093".into(),
+            is_controllers: true,
+            config: None,
+        };
+        assert_eq!(connection.flags("quorum"), " --bootstrap-controller c:9093");
+        assert_eq!(connection.flags("check"), " --bootstrap-server HOST:PORT");
+    }
+}
