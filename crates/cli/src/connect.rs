@@ -176,8 +176,12 @@ impl Target {
     /// Connects to the first server that responds.
     pub(crate) async fn connect(&self) -> Result<Admin, Problem> {
         let admin = self.client.admin().await;
-        admin.map_err(|error| client_problem("failed to connect to the cluster", &error))
+        admin.map_err(|error| connect_problem(&error))
     }
+}
+
+pub(crate) fn connect_problem(error: &ClientError) -> Problem {
+    client_problem("failed to connect to the cluster", error)
 }
 
 /// Converts a client error into a user-facing error with the headline `what`. Adds a next step for
@@ -192,7 +196,8 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
             ..
         } if matches!(**last, ClientError::Blocked { .. }) => problem.next(
             "the brokers serve this request from ZooKeeper, so check ZooKeeper, and run the \
-             command again only once it works; if the cluster is only slow, raise --timeout",
+             command again only once it works; give scheduled checks --no-topic-configs; if the \
+             cluster is only slow, raise --timeout",
         ),
         // Brokers forward this request, so they do not respond while no controller is active.
         ClientError::GaveUp {

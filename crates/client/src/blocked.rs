@@ -36,7 +36,7 @@ struct Blocked {
 /// Whether `peer` waits for a disk or for ZooKeeper to serve `api`.
 pub(crate) fn may_block(peer: &Peer, api: ApiKey) -> bool {
     match api {
-        ApiKey::DESCRIBE_CONFIGS => peer.versions.offered(ApiKey::DESCRIBE_QUORUM).is_empty(),
+        ApiKey::DESCRIBE_CONFIGS => peer.uses_zookeeper(),
         api => api == ApiKey::DESCRIBE_LOG_DIRS,
     }
 }

@@ -30,8 +30,10 @@
 //! ```
 //!
 //! Decisions need [`read_view`], which verifies the metadata. For display, [`observe()`] reads one
-//! broker's metadata, and [`observe_merged`] that of all brokers.
+//! broker's metadata, and [`observe_merged`] that of all brokers. [`Check`] decides whether a
+//! cluster is healthy, or whether nodes can stop.
 
+mod check;
 mod event;
 mod file;
 mod moves;
@@ -48,6 +50,7 @@ use std::time::Duration;
 use klamm_plan::{Finding, PlanError, Unverified};
 use thiserror::Error;
 
+pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_net::{
     Cause, Connection, ConnectionOptions, Connector, NetError, ServerAddress, ServerVersions,
 };
-use klamm_protocol::{Request, SmallString, VersionRange};
+use klamm_protocol::{ApiKey, Request, SmallString, VersionRange};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::blocked::BlockedRequests;
@@ -28,6 +28,16 @@ impl Drop for Peer {
 }
 
 impl Peer {
+    /// Whether the server advertises any version of `api`.
+    pub(crate) fn supports(&self, api: ApiKey) -> bool {
+        !self.versions.offered(api).is_empty()
+    }
+
+    /// Whether the server is a broker in ZooKeeper mode.
+    pub(crate) fn uses_zookeeper(&self) -> bool {
+        !self.supports(ApiKey::DESCRIBE_QUORUM)
+    }
+
     /// Returns the highest version of request `R` within `needed` that both the client and the
     /// server support. `reason` names the feature that requires those versions, for the error
     /// message.
@@ -123,6 +133,14 @@ impl Pool {
             // A wrapper hides the inner connector.
             (None, Some(_)) => &TCP,
         }
+    }
+
+    /// Whether an open connection leads to a broker in ZooKeeper mode.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn has_zookeeper_broker(&self) -> bool {
+        let peers = lock(&self.peers);
+        let mut open = peers.values().filter(|peer| !peer.connection.is_closed());
+        open.any(|peer| peer.uses_zookeeper())
     }
 
     /// The servers with an open connection, least busy first.

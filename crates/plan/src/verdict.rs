@@ -120,7 +120,8 @@ impl Verdict {
 }
 
 impl View {
-    /// Lists everything that makes the cluster unhealthy.
+    /// Lists everything that makes the cluster unhealthy, including the replicas that a
+    /// reassignment is still copying.
     pub fn check_health(&self) -> Assessment {
         let none = BTreeSet::new();
         let mut problems = Vec::from_iter(self.quorum_problem(&none));
@@ -156,6 +157,55 @@ impl View {
         }
         problems.extend(self.unreadable(|_| true));
         Assessment::new(problems, self.unverified_about(|id| self.is_usable(id)))
+    }
+
+    /// Like [`Self::check_health`], but passes the [healthy reassignments](Self::healthy_reassignments),
+    /// which Kafka does not count as under-replicated either (KIP-352).
+    pub fn check_health_allowing_reassignments(&self) -> Assessment {
+        let healthy = BTreeSet::from_iter(self.healthy_reassignments());
+        let mut assessment = self.check_health();
+        assessment.problems.retain(|(cause, finding)| {
+            let is_healthy = finding.partition.iter().any(|id| healthy.contains(id));
+            !(*cause == Cause::Reassignment && is_healthy)
+        });
+        assessment
+    }
+
+    /// Iterates over the reassignments that cost no redundancy: the partition has its leader and
+    /// its min ISR, and only new replicas on working brokers are out of sync.
+    pub fn healthy_reassignments(&self) -> impl Iterator<Item = &PartitionId> {
+        self.reassignments.iter().filter_map(|(id, reassignment)| {
+            let (name, index) = id;
+            let topic = self.cluster.topics.get(name)?;
+            let partition = topic.partition(*index)?;
+            let is_copying = |&broker: &BrokerId| {
+                reassignment.adding.contains(&broker)
+                    && self.is_usable(broker)
+                    && self.cluster.is_online(partition, broker)
+            };
+            let mut replicas = partition.replicas.iter();
+            let is_redundant = replicas.all(|it| partition.isr.contains(it) || is_copying(it));
+            let min_isr = self.cluster.min_isr(topic, partition, partition.leader);
+            let is_writable = partition.leader.is_some() && partition.isr.len() >= min_isr;
+            (is_redundant && is_writable).then_some(id)
+        })
+    }
+
+    /// Returns the writable partitions that would be under their min ISR after a drain of a faulty
+    /// `broker`. A broker that cannot follow may still work as a leader, but leaves the ISR once it
+    /// is drained. The view must have the min ISRs.
+    pub fn drain_blockers(&self, broker: BrokerId) -> BTreeSet<PartitionId> {
+        let blockers = self.cluster.partitions().filter(|(_, topic, partition)| {
+            let min_isr = self.cluster.min_isr(topic, partition, partition.leader);
+            let others = (partition.isr.iter()).filter(|&&id| id != broker && self.is_usable(id));
+            // Without another usable replica, the drain does not move the partition.
+            partition.leader == Some(broker)
+                && partition.isr.len() >= min_isr
+                && (1..min_isr).contains(&others.count())
+        });
+        blockers
+            .map(|(name, _, it)| (name.clone(), it.index))
+            .collect()
     }
 
     /// Fails if one of `nodes` is known to be neither a broker nor a controller.
@@ -216,6 +266,11 @@ impl View {
             let reason = "it lacks the listener to which this client is connected";
             Unverified::new(Some(id), subject, reason)
         }));
+        if self.assumes_default_min_isr && !topics.is_empty() {
+            let subject = "that each topic keeps its own min ISR";
+            let reason = "the topics' configurations were not read";
+            unverified.push(Unverified::new(None, subject, reason));
+        }
         Assessment::new(problems, unverified)
     }
 

@@ -33,6 +33,11 @@ pub struct View {
     pub reassignments: BTreeMap<PartitionId, Reassignment>,
     /// The topics whose `min.insync.replicas` could not be read, each with the reason.
     pub min_isr_errors: BTreeMap<SmallString, String>,
+    /// Whether the topics' configurations were not read, so that each min ISR is the brokers'
+    /// default. A topic's own value may differ.
+    pub assumes_default_min_isr: bool,
+    /// Whether a broker runs in ZooKeeper mode, as some do during a migration.
+    pub uses_zookeeper: bool,
     /// The evidence that could not be collected.
     pub unverified: Vec<Unverified>,
 }
@@ -60,6 +65,10 @@ pub struct BrokerState {
     pub lagging_replicas: BTreeMap<PartitionId, u64>,
     /// The broker's `replica.fetch.backoff.ms`, if it was read.
     pub fetch_backoff: Option<Duration>,
+    /// The broker's `min.insync.replicas`, if it was read. Topics without their own inherit it.
+    pub default_min_isr: Option<usize>,
+    /// Whether the broker reported a leader or follower replication throttle rate.
+    pub has_throttle_rate: bool,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.
     pub is_throttled: bool,
     /// The only leader behind which a hung broker stands still, if nothing shows that this leader
@@ -173,6 +182,8 @@ impl View {
             controllers: Controllers::Unknown,
             reassignments: BTreeMap::new(),
             min_isr_errors: BTreeMap::new(),
+            assumes_default_min_isr: false,
+            uses_zookeeper: false,
             just_fenced: BTreeSet::new(),
             starting: BTreeSet::new(),
             unlisted: BTreeSet::new(),

@@ -5,20 +5,15 @@ mod report;
 mod risks;
 mod steps;
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use klamm_client::leadership::{
-    LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, read_view,
-    unreachable_voters,
-};
-use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Controllers, Unverified, View};
+use klamm_client::BrokerId;
+use klamm_client::leadership::{Check, CheckEvent, CheckOptions, CheckOutcome, LeadershipError};
 
 use report::Report;
 
-use crate::connect::{ConnectionArgs, Target, broker_target, read_problem};
+use crate::connect::{ConnectionArgs, Target, broker_target, connect_problem, read_problem};
 use crate::engines::leadership::require_matches;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
@@ -27,11 +22,8 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
 use crate::ui::output::{Format, Output, show};
 use crate::ui::patterns::{TopicArg, any_matches, none_matches};
-use crate::ui::progress::reading;
+use crate::ui::progress::Progress;
 use crate::ui::unverified::{self, StrictArgs};
-
-/// The pause between the checks of a cluster that is settling.
-const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Check that the cluster is healthy, or that nodes can be stopped.
 ///
@@ -70,10 +62,20 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "PATTERN")]
     exclude_topic: Vec<TopicArg>,
 
+    /// Assume the brokers' default min ISR instead of reading each topic's.
+    ///
+    /// Use this for scheduled checks in ZooKeeper mode: while ZooKeeper is down, each request for a
+    /// topic's configuration blocks one of a broker's request handlers. Not with --stop, whose
+    /// verdict depends on each topic's own min ISR.
+    #[arg(long, conflicts_with = "stop")]
+    no_topic_configs: bool,
+
     #[command(flatten)]
     evidence: StrictArgs,
 
     /// Repeat the check until it passes, for up to this long: 30s, 10m.
+    ///
+    /// Without --stop, this also waits for running reassignments.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     wait: Option<Duration>,
 
@@ -93,7 +95,7 @@ pub(crate) struct CheckArgs {
 pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
     let target = broker_target(&args.connection, out)?;
     let report = crate::connect::block_on(async {
-        let result = Interrupt::new().race(poll(args, &target, out)).await;
+        let result = Interrupt::new().race(check(args, &target, out)).await;
         result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
     })?;
     for warning in &report.warnings {
@@ -104,128 +106,77 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
 
-/// Repeats the check until it passes or `--wait` expires. An unreachable cluster is retried too,
-/// because the bootstrap server may be the node that is restarting. A check that passes when the
-/// wait expires still gets its time to settle. The result always comes from a view of the whole
-/// cluster.
-async fn poll(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report, Problem> {
-    let mut poller = Poller::new(args.wait.unwrap_or_default());
-    let mut unannounced = args.wait;
-    let mut admin = None;
-    // When the check began to pass, and for how long it must.
-    let (mut passing_since, mut settle) = (None, Duration::ZERO);
-    let mut views = ViewPoller::new(ViewOptions::HEALTH);
-    loop {
-        let result = match read(args, target, &mut admin, &mut views, out).await {
-            Ok((admin, view)) => Ok(assess(args, admin, view, views.is_partial()).await?),
-            Err(problem) => Err(problem),
-        };
-        let is_over = if result.as_ref().is_ok_and(|report| report.ok) {
-            let passed_for = passing_since.get_or_insert_with(Instant::now).elapsed();
-            if passed_for < settle {
-                let pause = SETTLE_INTERVAL.max(views.pause());
-                tokio::time::sleep(pause.min(settle - passed_for)).await;
-                continue;
-            }
-            true
-        } else {
-            (passing_since, settle) = (None, args.settle);
-            poller.postpone(views.pause());
-            !poller.tick().await
-        };
-        if is_over && views.is_partial() {
-            views.reset();
-            continue;
-        } else if is_over {
-            return result;
-        }
+async fn check(args: &CheckArgs, target: &Target, out: &Output) -> Result<Report, Problem> {
+    let mut check = Check::new(args.options())
+        .with_topics(|name| {
+            any_matches(&args.topic, name) && none_matches(&args.exclude_topic, name)
+        })
+        .giving_up_if(|outcome| require_matches(outcome.unfiltered(), &args.topic).is_err());
+
+    // Only the first failure is shown, as the reason for the wait.
+    let mut unannounced = args.wait.map(Shown);
+    let announce = |wait| out.talk(&format!("waiting up to {wait} for the check to pass"));
+    let admin = check.connect(target.client(), |error| {
         if let Some(wait) = unannounced.take() {
-            match &result {
-                Ok(report) => out.talk(&report.summary()),
-                Err(problem) => out.problem(problem),
-            }
-            out.talk(&format!(
-                "waiting up to {} for the check to pass",
-                Shown(wait)
-            ));
+            out.problem(&connect_problem(error));
+            announce(wait);
         }
-    }
-}
-
-async fn read<'a>(
-    args: &CheckArgs,
-    target: &Target,
-    admin: &'a mut Option<Admin>,
-    views: &mut ViewPoller,
-    out: &Output,
-) -> Result<(&'a Admin, View), Problem> {
-    let admin = match admin {
-        Some(admin) => admin,
-        None => admin.insert(target.connect().await?),
-    };
-    let view = async {
-        if args.wait.is_none() && args.stop.is_empty() {
-            // This saves the poller's copy of the view.
-            return read_view(admin, ViewOptions::HEALTH).await;
-        }
-        poll_view(admin, views, &args.stop.iter().copied().collect()).await
-    };
-    let view = reading(admin, out, view).await.map_err(read_problem)?;
-    Ok((admin, view))
-}
-
-/// Polls the view. If a voter is to `stop`, adds the voters that may be unable to vote.
-async fn poll_view(
-    admin: &Admin,
-    views: &mut ViewPoller,
-    stop: &BTreeSet<BrokerId>,
-) -> Result<View, LeadershipError> {
-    let mut view = views.poll(admin, stop).await?.clone();
-    if !matches!(&view.controllers, Controllers::Quorum(it) if !it.voters.is_disjoint(stop)) {
-        return Ok(view);
-    }
-    let started = Instant::now();
-    let voters = unreachable_voters(admin, stop, |_| true).await;
-    // The verdict must not rest on a view from before a probe that waited for a firewall.
-    if !views.is_partial() && started.elapsed() > SETTLE_INTERVAL {
-        views.reset();
-        view.clone_from(views.poll(admin, stop).await?);
-    }
-    // These concern the whole quorum, even if the stop needs no replica on those nodes.
-    let general = |it: Unverified| Unverified::new(None, it.subject, it.reason);
-    view.unverified.extend(voters.into_iter().map(general));
-    Ok(view)
-}
-
-async fn assess(
-    args: &CheckArgs,
-    admin: &Admin,
-    mut view: View,
-    is_partial: bool,
-) -> Result<Report, Problem> {
-    // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
-    let stop: BTreeSet<_> = args.stop.iter().copied().collect();
-    view.require_nodes(&stop).map_err(plan_problem)?;
-    require_matches(&view, &args.topic)?;
-    let names: BTreeSet<_> = view.topic_names().cloned().collect();
-    let is_unmatched = |pattern: &&TopicArg| !names.iter().any(|name| pattern.matches(name));
-    let unmatched = args.exclude_topic.iter().filter(is_unmatched);
-    let warnings = unmatched.map(|pattern| format!("--exclude-topic {pattern} matches no topic"));
-    let unfiltered =
-        (!args.topic.is_empty() || !args.exclude_topic.is_empty()).then(|| view.clone());
-    view.retain_topics(|name| {
-        any_matches(&args.topic, name) && none_matches(&args.exclude_topic, name)
     });
-    let assessment = if stop.is_empty() {
-        if !is_partial {
-            compare_followers(admin, &mut view).await;
+    let admin = admin.await.map_err(|error| connect_problem(&error))?;
+
+    let mut progress = Progress::new(out);
+    let outcome = check.run(&admin, |event| {
+        if let CheckEvent::Progress(event) = event {
+            return progress.update(event);
         }
-        view.check_health()
-    } else {
-        view.check_stop(&stop)
-    };
-    let (unfiltered, strict) = (unfiltered.as_ref().unwrap_or(&view), args.evidence.strict);
-    let mut report = Report::new(&view, unfiltered, assessment, &args.stop, strict);
-    report.warnings.extend(warnings);
-    Ok(report)
+        // This erases the progress line of the read that has ended.
+        progress = Progress::new(out);
+        let Some(wait) = unannounced.take() else {
+            return;
+        };
+        match event {
+            CheckEvent::Failed(outcome) => out.talk(&report(args, outcome).summary()),
+            CheckEvent::Unreadable(error) => out.problem(&read_problem(error)),
+            _ => {}
+        }
+        announce(wait);
+    });
+    let outcome = outcome.await.map_err(|error| match error {
+        LeadershipError::Plan(error) => plan_problem(error),
+        error => read_problem(error),
+    })?;
+    require_matches(outcome.unfiltered(), &args.topic)?;
+    Ok(report(args, &outcome))
+}
+
+impl CheckArgs {
+    fn options(&self) -> CheckOptions {
+        let mut options = CheckOptions::default();
+        options.stop.extend(&self.stop);
+        options.strict = self.evidence.strict;
+        options.wait = self.wait;
+        options.settle = self.settle;
+        options.topic_configs = !self.no_topic_configs;
+        options
+    }
+}
+
+fn report(args: &CheckArgs, outcome: &CheckOutcome) -> Report {
+    let mut report = Report::new(outcome, &args.stop);
+    let view = outcome.unfiltered();
+    for pattern in &args.exclude_topic {
+        if !view.topic_names().any(|name| pattern.matches(name)) {
+            (report.warnings).push(format!("--exclude-topic {pattern} matches no topic"));
+        }
+    }
+    if view.assumes_default_min_isr {
+        let warning =
+            "topic configurations were not read, so the brokers' default min ISR is assumed";
+        report.warnings.push(warning.to_owned());
+    } else if view.uses_zookeeper && args.stop.is_empty() {
+        let warning = "if this check is scheduled, add --no-topic-configs: while ZooKeeper is down, \
+                       each run without it blocks request handlers on the brokers";
+        report.warnings.push(warning.to_owned());
+    }
+    report
 }

@@ -231,6 +231,7 @@ async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_
         strict.stdout.contains(r#""verdict":"unverified""#),
         "{strict}"
     );
+    assert!(strict.stderr.contains("add --no-topic-configs"), "{strict}");
     let quorum = klamm(&format!("quorum status {server}")).await;
     assert!(quorum.stderr.contains("ZooKeeper mode"), "{quorum}");
 }
@@ -254,4 +255,21 @@ async fn health_check_only_warns_about_a_risky_min_isr_or_a_broker_without_repli
     f.expect("check", 0, "topic t needs all 2 replicas").await;
     f.expect("check --output json", 0, r#"{"kind":"empty_broker""#)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_without_topic_configs_says_so() {
+    let f = Fixture::new(&[&[1, 2, 3]]).await;
+    f.expect(
+        "check --no-topic-configs --strict",
+        0,
+        "default min ISR is assumed",
+    )
+    .await;
+    f.expect(
+        "check --no-topic-configs --stop 1",
+        2,
+        "cannot be used with",
+    )
+    .await;
 }

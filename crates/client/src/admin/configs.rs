@@ -265,20 +265,33 @@ impl Admin {
     }
 
     /// Like [`Self::describe_configs`] for `topics`, but safe to repeat while ZooKeeper is down.
+    /// Many topics take several requests, each with its own timeout.
     #[cfg(feature = "leadership")]
     pub(crate) async fn poll_topic_configs(
         &self,
         topics: &[ConfigResource],
         options: &DescribeConfigsOptions,
     ) -> Result<Described, ClientError> {
-        let mut call = Call::new(Route::Any, Effect::Read, self.deadline(options.timeout));
-        call.is_polled = true;
         let mut results = placeholders(topics);
-        if !topics.is_empty() {
+        for topics in topics.chunks(self.max_polled_topics()) {
+            let mut call = Call::new(Route::Any, Effect::Read, self.deadline(options.timeout));
+            call.is_polled = true;
             self.describe_some(call, topics, options, &mut results)
                 .await?;
         }
         Ok(results)
+    }
+
+    /// The number of topics in one request of [`Self::poll_topic_configs`].
+    #[cfg(feature = "leadership")]
+    pub(crate) fn max_polled_topics(&self) -> usize {
+        if self.client.pool().has_zookeeper_broker() {
+            // The broker reads the topics from ZooKeeper one by one.
+            100
+        } else {
+            // This is small enough for a slow uplink.
+            5_000
+        }
     }
 
     /// Changes configurations (KIP-339), atomically for each resource.

@@ -1,6 +1,7 @@
 //! The verified view of three brokers and a topic `t` with replicas 1 and 2.
 
 mod blocked;
+mod check;
 mod evidence;
 mod large;
 mod offsets;

@@ -1,4 +1,4 @@
-use klamm_plan::BrokerStatus::{Hung, Silent, Slow, Stale, TlsFailed, Unreachable};
+use klamm_plan::BrokerStatus::{Hung, Responding, Silent, Slow, Stale, TlsFailed, Unreachable};
 use klamm_plan::{
     Assessment, BrokerId, BrokerState, BrokerStatus, Cause, Controllers, LogDir, Quorum,
     Reassignment, Unverified, Verdict, View,
@@ -199,4 +199,39 @@ fn forecast_does_not_read_as_an_outage() {
         "t-1 is offline: replicas [1], ISR []",
     ];
     assert_eq!(texts, expected);
+}
+
+#[test]
+fn reassignment_passes_only_if_it_costs_no_redundancy() {
+    for (isr, min_isr, status, is_healthy) in [
+        (&[1, 2][..], 2, Responding, true),
+        (&[1], 1, Responding, false),
+        (&[1, 2], 3, Responding, false),
+        (&[1, 2], 2, Hung, false),
+    ] {
+        let mut view = with_status(3, status);
+        view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
+        view.cluster.partition_mut("t", 0).unwrap().isr = ids(isr);
+        let reassignment = view.reassignments.entry(("t".into(), 0)).or_default();
+        reassignment.adding = ids(&[3]);
+        assert_eq!(view.healthy_reassignments().next().is_some(), is_healthy);
+        let problems = view.check_health_allowing_reassignments().problems;
+        assert_eq!(problems.is_empty(), is_healthy, "{problems:?}");
+    }
+}
+
+#[test]
+fn drain_is_blocked_only_by_partitions_that_it_makes_unwritable() {
+    for (isr, min_isr, third, blockers) in [
+        (&[1, 2, 3][..], 2, Responding, 0),
+        (&[1, 2, 3], 2, Hung, 1),
+        (&[1, 2], 2, Responding, 1),
+        (&[1, 2], 3, Responding, 0),
+        (&[1], 1, Responding, 0),
+    ] {
+        let mut view = with_status(3, third);
+        view.cluster.topics.get_mut("t").unwrap().min_isr = min_isr;
+        view.cluster.partition_mut("t", 0).unwrap().isr = ids(isr);
+        assert_eq!(view.drain_blockers(BrokerId(1)).len(), blockers, "{isr:?}");
+    }
 }

@@ -1,8 +1,6 @@
 //! The heading and the next step for each cause of a problem.
 
-use klamm_plan::{
-    BrokerId, BrokerStatus, Cause, Controllers, Finding, FindingKind, Partition, Topic, View,
-};
+use klamm_plan::{BrokerId, BrokerStatus, Cause, Controllers, Finding, FindingKind, View};
 use serde::Serialize;
 
 use super::steps::Steps;
@@ -236,15 +234,7 @@ fn if_safe(id: BrokerId, action: &str) -> String {
 
 /// Advises draining and stopping a faulty broker, as far as its partitions can do without it.
 fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
-    // A broker that cannot follow may still work as a leader, but then leaves the ISR after a drain.
-    let is_needed_as_leader = |topic: &Topic, partition: &Partition| {
-        let min_isr = view.cluster.min_isr(topic, partition, partition.leader);
-        let others = (partition.isr.iter()).filter(|&&it| it != id && view.is_usable(it));
-        partition.leader == Some(id)
-            && partition.isr.len() >= min_isr
-            && (1..min_isr).contains(&others.count())
-    };
-    if (view.cluster.partitions()).any(|(_, topic, it)| is_needed_as_leader(topic, it)) {
+    if !view.drain_blockers(id).is_empty() {
         return format!(
             "check {suspects}; do not drain or {stop} it while it accepts writes, because some \
              partitions that it leads need it for their min ISR"

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::{Assessment, BrokerId, Cause, Controllers, Finding, Unverified, Verdict, View};
+use klamm_client::leadership::CheckOutcome;
+use klamm_plan::{BrokerId, Cause, Controllers, Finding, Unverified, View};
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
@@ -63,14 +64,10 @@ struct BrokerRow {
 }
 
 impl Report {
-    /// `unfiltered` also has the topics that the flags have removed from `view`.
-    pub(super) fn new(
-        view: &View,
-        unfiltered: &View,
-        assessment: Assessment,
-        stop: &[BrokerId],
-        strict: bool,
-    ) -> Self {
+    pub(super) fn new(outcome: &CheckOutcome, stop: &[BrokerId]) -> Self {
+        let CheckOutcome {
+            view, assessment, ..
+        } = outcome;
         let verdict = assessment.verdict();
         let mut kinds: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
         let mut counts = BTreeMap::new();
@@ -81,7 +78,7 @@ impl Report {
         let causes = kinds.iter().map(|(cause, kinds)| {
             // Excluding a topic accepts its outage, but not the loss of its records.
             let view = match cause {
-                Cause::BrokerDown(_) => unfiltered,
+                Cause::BrokerDown(_) => outcome.unfiltered(),
                 _ => view,
             };
             Diagnosis::new(view, cause, kinds, stop)
@@ -92,13 +89,13 @@ impl Report {
         let warning =
             "the brokers do not support DescribeQuorum, so the controllers were not checked";
         Self {
-            ok: verdict == Verdict::Safe || verdict == Verdict::Unverified && !strict,
+            ok: outcome.passed,
             stop: stop.iter().map(|id| id.0).collect(),
             partitions_checked: view.cluster.partitions().count(),
             quorum_checked,
-            problems: assessment.problems.into_iter().map(row).collect(),
+            problems: assessment.problems.iter().cloned().map(row).collect(),
             verdict: verdict.name(),
-            unverified: assessment.unverified,
+            unverified: assessment.unverified.clone(),
             causes: causes.collect(),
             brokers: broker_rows(view),
             counts,

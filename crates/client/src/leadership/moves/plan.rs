@@ -373,7 +373,7 @@ impl<'a> Executor<'a> {
             focus.retested.extend(self.view.brokers.keys());
             let reading = self
                 .refresher
-                .read(self.admin, Default::default(), Some(&self.view), &focus)
+                .read(self.admin, ViewOptions::default(), Some(&self.view), &focus)
                 .await?;
             is_partial = self.adopt(reading).await?.is_partial();
         }

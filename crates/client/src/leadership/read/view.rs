@@ -18,6 +18,7 @@ mod refresh;
 mod replication;
 mod round;
 mod scope;
+mod settings;
 mod starting;
 mod unserved;
 
@@ -58,6 +59,13 @@ pub struct ViewOptions {
     /// and records a missing controller or an unreadable topic instead of failing. The default is
     /// false.
     pub health: bool,
+    /// Whether to read the topics' min ISRs and throttled replicas where they matter. If not, the
+    /// view assumes each broker's default min ISR, and that a broker's throttle rate applies to all
+    /// its replicas. The default is true.
+    ///
+    /// Turn this off for scheduled reads in ZooKeeper mode. While ZooKeeper is down, each request
+    /// for a topic's configuration blocks one of a broker's request handlers.
+    pub topic_configs: bool,
     /// Whether a broker lists its replicas only if one of its log directories has failed. The other
     /// brokers keep the hidden partitions of the previous view, and get no log directories.
     pub(crate) only_failed_log_dirs: bool,
@@ -71,6 +79,7 @@ impl ViewOptions {
         log_dirs: false,
         replication: false,
         health: false,
+        topic_configs: true,
         only_failed_log_dirs: false,
         is_unprivileged: false,
     };
@@ -87,6 +96,7 @@ impl ViewOptions {
     pub(crate) fn unprivileged(replication: bool) -> Self {
         Self {
             replication,
+            topic_configs: false,
             is_unprivileged: true,
             ..Self::METADATA
         }
@@ -110,7 +120,29 @@ impl Default for ViewOptions {
 /// least five seconds. Afterwards, `admin` prefers the brokers with current metadata for requests
 /// that any broker can serve.
 pub async fn read_view(admin: &Admin, options: ViewOptions) -> Result<View, LeadershipError> {
-    read_scope(admin, options, &Scope::Everything, None, &BTreeSet::new()).await
+    Query::from(options).read(admin).await
+}
+
+/// The options of a read, and the topics that its verdict is about.
+#[derive(Clone, Copy)]
+pub(crate) struct Query<'a> {
+    pub(crate) options: ViewOptions,
+    pub(crate) is_checked: &'a (dyn Fn(&str) -> bool + Sync),
+}
+
+impl From<ViewOptions> for Query<'_> {
+    fn from(options: ViewOptions) -> Self {
+        Self {
+            options,
+            is_checked: &|_| true,
+        }
+    }
+}
+
+impl Query<'_> {
+    pub(crate) async fn read(self, admin: &Admin) -> Result<View, LeadershipError> {
+        read_scope(admin, self, &Scope::Everything, None, &BTreeSet::new()).await
+    }
 }
 
 /// Tests the brokers again, and reads the metadata in `scope`. The faulty brokers of `previous` keep
@@ -120,18 +152,19 @@ pub(crate) async fn reread_brokers(
     scope: &Scope,
     previous: &View,
 ) -> Result<View, LeadershipError> {
-    let options = ViewOptions::unprivileged(false);
-    read_scope(admin, options, scope, Some(previous), &BTreeSet::new()).await
+    let query = ViewOptions::unprivileged(false).into();
+    read_scope(admin, query, scope, Some(previous), &BTreeSet::new()).await
 }
 
 /// The evidence in `previous` is kept, except that about the `retested` brokers.
 async fn read_scope(
     admin: &Admin,
-    options: ViewOptions,
+    query: Query<'_>,
     scope: &Scope,
     previous: Option<&View>,
     retested: &BTreeSet<BrokerId>,
 ) -> Result<View, LeadershipError> {
+    let options = query.options;
     let known = previous.into_iter().flat_map(|view| &view.brokers);
     let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
     // Boxing keeps this large future out of those of all callers.
@@ -155,7 +188,7 @@ async fn read_scope(
         log_dirs::read(&brokers, &mut view, previous).await;
     }
     if options.health {
-        min_isr::read(&brokers, &mut view).await?;
+        min_isr::read(&brokers, &mut view, query).await?;
         match read_controllers(&brokers, reader, &mut view).await {
             Ok(()) => {}
             Err(error @ (ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. })) => {
@@ -193,8 +226,8 @@ async fn read_brokers<'a>(
         view = reader.read().await?;
     }
     if options.replication {
-        let mut findings =
-            replication::check(Brokers::responding(admin, &view), &view, scope).await;
+        let brokers = Brokers::responding(admin, &view);
+        let mut findings = replication::check(brokers, &view, scope, options.topic_configs).await;
         (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
         let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
         if !findings.faults.is_empty() || !rejected.is_empty() {
@@ -212,7 +245,9 @@ async fn read_brokers<'a>(
         }
     }
     for (id, broker) in &mut view.brokers {
-        broker.fetch_backoff = identities.fetch_backoffs.get(id).copied();
+        if let Some(settings) = identities.settings.get(id) {
+            settings.apply_to(broker);
+        }
     }
     for &(id, earlier) in known {
         if let Some(broker) = view.brokers.get_mut(id) {

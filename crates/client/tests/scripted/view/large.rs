@@ -16,7 +16,7 @@ const WAVES: i32 = 5;
 
 /// Broker 2 leads the partitions of `t`, which prefer broker 1. The other topics need no election.
 /// The client takes the cluster to be `scale` times as large.
-async fn displaced(scale: usize) -> (Cluster, Admin) {
+pub(super) async fn displaced(scale: usize) -> (Cluster, Admin) {
     let cluster = healthy(&modern(), 0);
     cluster.metadata().topics.clear();
     cluster.add_topic("t", (0..WAVES).map(|_| 2));
@@ -56,7 +56,7 @@ async fn elect(admin: &Admin, pace: bool) -> (Option<FindingKind>, usize) {
     )
 }
 
-fn set_isr(cluster: &Cluster, topic: usize, isr: &[i32]) {
+pub(super) fn set_isr(cluster: &Cluster, topic: usize, isr: &[i32]) {
     cluster.metadata().topics[topic].partitions[0].isr_nodes = isr.iter().copied().collect();
 }
 

@@ -2,16 +2,14 @@
 //! a port forward or a load balancer, one broker would otherwise respond for several.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use klamm_plan::{BrokerState, Unverified, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::brokers::Brokers;
 use super::liveness::{Failure, diagnose};
+use super::settings::Settings;
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, TopicPartition};
-
-const FETCH_BACKOFF: &str = "replica.fetch.backoff.ms";
 
 /// The result of [`verify`].
 #[derive(Default)]
@@ -20,12 +18,12 @@ pub(super) struct Identities {
     pub(super) faults: BTreeMap<BrokerId, BrokerState>,
     pub(super) unverified: Vec<Unverified>,
     /// The configuration that the brokers returned as their proof.
-    pub(super) fetch_backoffs: BTreeMap<BrokerId, Duration>,
+    pub(super) settings: BTreeMap<BrokerId, Settings>,
 }
 
 /// Whether a connection leads to the expected broker.
 pub(crate) enum Identity {
-    Verified { fetch_backoff: Option<Duration> },
+    Verified { settings: Settings },
     OtherBroker,
     Unknown(String),
 }
@@ -46,8 +44,8 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
         let address = &addresses[&id];
         let is_shared = addresses.values().filter(|it| *it == address).count() > 1;
         let reason = match identity {
-            Identity::Verified { fetch_backoff } => {
-                (identities.fetch_backoffs).extend(fetch_backoff.map(|it| (id, it)));
+            Identity::Verified { settings } => {
+                identities.settings.insert(id, settings);
                 continue;
             }
             Identity::OtherBroker => format!("its address, {address}, leads to another broker"),
@@ -99,17 +97,15 @@ pub(crate) async fn read_setting(broker: Admin, id: BrokerId, key: &str) -> Opti
 /// request that only the leader of `led` serves is proof too.
 pub(crate) async fn identify(broker: Admin, id: BrokerId, led: Option<TopicPartition>) -> Identity {
     let options = DescribeConfigsOptions {
-        keys: Some(vec!["broker.id".into(), FETCH_BACKOFF.into()]),
+        keys: Some(Settings::KEYS.map(Into::into).to_vec()),
         ..Default::default()
     };
     let own = [ConfigResource::broker(id)];
     let reason = match broker.describe_configs(&own, &options).await {
         Ok(results) => match results.into_values().next().transpose() {
             Ok(configs) => {
-                let millis =
-                    configs.and_then(|it| it.get(FETCH_BACKOFF)?.value.as_ref()?.parse().ok());
-                let fetch_backoff = millis.map(|it: u32| Duration::from_millis(it.into()));
-                return Identity::Verified { fetch_backoff };
+                let settings = Settings(configs.unwrap_or_default());
+                return Identity::Verified { settings };
             }
             Err(error) => match error.code {
                 ErrorCode::INVALID_REQUEST => return Identity::OtherBroker,
@@ -129,7 +125,7 @@ pub(crate) async fn identify(broker: Admin, id: BrokerId, led: Option<TopicParti
         && offsets.values().all(Result::is_ok)
     {
         return Identity::Verified {
-            fetch_backoff: None,
+            settings: Settings::default(),
         };
     }
     Identity::Unknown(reason)

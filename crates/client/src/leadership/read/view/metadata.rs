@@ -271,6 +271,7 @@ impl<'a> MetadataReader<'a> {
     fn view(&self, cluster: Cluster) -> View {
         let mut view = View::new(cluster);
         view.unlisted = view.cluster.unlisted_brokers();
+        view.uses_zookeeper = self.admin.client.pool().has_zookeeper_broker();
         let faulty = self.faults.keys().copied();
         view.just_fenced = faulty.filter(|id| !view.brokers.contains_key(id)).collect();
         for (&id, broker) in &mut view.brokers {

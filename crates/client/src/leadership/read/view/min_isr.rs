@@ -8,21 +8,18 @@ use std::sync::Arc;
 use klamm_plan::{Cluster, Unverified, View};
 use klamm_protocol::{ApiKey, ErrorCode, SmallString};
 
+use super::Query;
 use super::brokers::Brokers;
 use super::liveness::Failure;
+use super::settings::MIN_ISR;
 use crate::leadership::LeadershipError;
 use crate::{
     Admin, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
 };
 
-const MIN_ISR: &str = "min.insync.replicas";
-
 /// The Produce version of Kafka 3.7, the first release that caps the min ISR at the replication
 /// factor. No API reports that rule or the release itself.
 const CAPPING_PRODUCE_VERSION: i16 = 10;
-
-/// Keeps a request small enough for a slow uplink.
-const MAX_TOPICS_PER_REQUEST: usize = 5_000;
 
 /// The min ISR of each existing topic, or the reason why it is unknown.
 type Values = BTreeMap<SmallString, Result<MinIsr, String>>;
@@ -47,7 +44,8 @@ struct OpenTopics {
 /// the topics.
 pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
     let mut view = View::new(cluster.clone());
-    read(&Brokers::responding(admin, &view), &mut view).await?;
+    let names = cluster.topics.keys().cloned().collect();
+    read_topics(&Brokers::responding(admin, &view), &mut view, names).await?;
     if let Some((name, error)) = view.min_isr_errors.pop_first() {
         let subject = format!("{MIN_ISR} of topic {name}");
         return Err(LeadershipError::unreadable(subject, error));
@@ -56,10 +54,49 @@ pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), Le
     Ok(())
 }
 
-/// Records the min ISRs in `view`. A broker that could not be asked is assumed to have the highest
-/// value that any other broker reported.
-pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View) -> Result<(), ClientError> {
-    let names = Vec::from_iter(view.cluster.topics.keys().cloned());
+/// Records the checked topics' min ISRs in `view`. A broker that could not be asked is assumed to have
+/// the highest value that any other broker reported.
+pub(super) async fn read(
+    brokers: &Brokers<'_>,
+    view: &mut View,
+    query: Query<'_>,
+) -> Result<(), ClientError> {
+    if !query.options.topic_configs {
+        assume_defaults(view);
+        return Ok(());
+    }
+    let mut names = Vec::from_iter(view.cluster.topics.keys().cloned());
+    names.retain(|name| (query.is_checked)(name));
+    read_topics(brokers, view, names).await
+}
+
+/// Gives every topic the brokers' defaults. They are capped at the replication factor on every
+/// release, because a working topic with fewer replicas has its own value.
+fn assume_defaults(view: &mut View) {
+    let mut defaults = BTreeMap::new();
+    for (&id, broker) in &view.brokers {
+        if let Some(value) = broker.default_min_isr {
+            defaults.insert(id, value);
+        } else if broker.status.responds() {
+            let subject = format!("{MIN_ISR} on broker {id}");
+            let reason = "the broker did not report it; this needs DESCRIBE_CONFIGS on the cluster";
+            (view.unverified).push(Unverified::new(Some(id), subject, reason));
+        }
+    }
+    let highest = defaults.values().copied().max();
+    defaults.retain(|_, value| Some(*value) < highest);
+    for topic in view.cluster.topics.values_mut() {
+        topic.min_isr = highest.unwrap_or(topic.min_isr);
+        topic.min_isr_by_broker.clone_from(&defaults);
+    }
+    view.assumes_default_min_isr = true;
+}
+
+async fn read_topics(
+    brokers: &Brokers<'_>,
+    view: &mut View,
+    names: Vec<SmallString>,
+) -> Result<(), ClientError> {
     let first = describe(&brokers.forwarder(), &names).await?;
     let open = Arc::new(OpenTopics::new(names, &first));
     let responses = brokers.spawn(|_, broker| {
@@ -168,7 +205,7 @@ async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, Clien
         ..Default::default()
     };
     let mut values = Values::new();
-    for topics in topics.chunks(MAX_TOPICS_PER_REQUEST) {
+    for topics in topics.chunks(admin.max_polled_topics()) {
         let resources = Vec::from_iter(topics.iter().cloned().map(ConfigResource::topic));
         for (resource, configs) in admin.poll_topic_configs(&resources, &options).await? {
             let value = match configs {

@@ -6,20 +6,20 @@ use std::time::Duration;
 use klamm_plan::{Cluster, View};
 use klamm_protocol::BrokerId;
 
-use super::ViewOptions;
 use super::refresh::{Coverage, Focus, Refresher};
 use super::scope::{Scope, partitions_where};
+use super::{Query, ViewOptions};
 use crate::Admin;
 use crate::leadership::LeadershipError;
 
 /// Repeats [`read_view`](super::read_view) for a caller that waits for a cluster to recover.
 ///
 /// On a large cluster, most polls read only the brokers, the under-replicated partitions and those
-/// of the watched brokers. The other topics keep their earlier state. A verdict needs a view that
-/// is not [partial](Self::is_partial).
+/// of the watched brokers. The other topics keep their earlier state. A verdict therefore needs the
+/// view that [`Self::confirm`] returns.
 #[derive(Debug)]
 pub struct ViewPoller {
-    options: ViewOptions,
+    pub(crate) options: ViewOptions,
     refresher: Refresher,
     view: Option<View>,
     is_partial: bool,
@@ -43,10 +43,38 @@ impl ViewPoller {
         admin: &Admin,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<&View, LeadershipError> {
-        let coverage = self.read(admin, watched).await?;
+        self.poll_query(admin, self.options.into(), watched).await
+    }
+
+    /// Makes the last poll fit for a verdict about the `watched` brokers, and must directly follow it.
+    ///
+    /// If that poll was partial, this reads everything. If it read all of a large cluster, its first
+    /// evidence is old, so this reads the watched partitions again. Otherwise, it sends no request.
+    pub async fn confirm(
+        &mut self,
+        admin: &Admin,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<&View, LeadershipError> {
+        if self.is_partial || self.view.is_none() {
+            self.reset();
+            return self.poll(admin, watched).await;
+        }
+        if self.is_large() && !watched.is_empty() {
+            return self.poll(admin, watched).await;
+        }
+        Ok(self.view.as_ref().expect("a read has succeeded"))
+    }
+
+    pub(crate) async fn poll_query(
+        &mut self,
+        admin: &Admin,
+        query: Query<'_>,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<&View, LeadershipError> {
+        let coverage = self.read(admin, query, watched).await?;
         self.is_partial = coverage == Coverage::Partial;
         if coverage == Coverage::Lengthy && !watched.is_empty() {
-            self.read(admin, watched).await?;
+            self.read(admin, query, watched).await?;
         }
         Ok(self.view.as_ref().expect("a read has succeeded"))
     }
@@ -54,6 +82,7 @@ impl ViewPoller {
     async fn read(
         &mut self,
         admin: &Admin,
+        query: Query<'_>,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<Coverage, LeadershipError> {
         let previous = self.view.as_ref();
@@ -66,10 +95,7 @@ impl ViewPoller {
             watched: watched.clone(),
             retested: view.brokers.keys().copied().collect(),
         });
-        let reading = self
-            .refresher
-            .read(admin, self.options, previous, &focus)
-            .await?;
+        let reading = self.refresher.read(admin, query, previous, &focus).await?;
         let coverage = reading.coverage;
         let view = self.view.get_or_insert_with(|| View::new(Cluster::new("")));
         reading.apply_to(view);

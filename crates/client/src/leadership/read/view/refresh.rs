@@ -16,7 +16,7 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use super::scope::{Scope, partitions_where};
-use super::{ViewOptions, read_scope};
+use super::{Query, read_scope};
 use crate::Admin;
 use crate::leadership::LeadershipError;
 
@@ -121,26 +121,20 @@ impl Refresher {
     pub(crate) async fn read(
         &mut self,
         admin: &Admin,
-        options: ViewOptions,
+        query: impl Into<Query<'_>>,
         previous: Option<&View>,
         focus: &Focus,
     ) -> Result<Reading, LeadershipError> {
+        let query = query.into();
         if let Some(previous) = previous.filter(|_| self.partial_until > Some(Instant::now()))
-            && let Some(view) = self.read_partial(admin, options, previous, focus).await?
+            && let Some(view) = self.read_partial(admin, query, previous, focus).await?
         {
             return Ok(Reading {
                 view,
                 coverage: Coverage::Partial,
             });
         }
-        let view = read_scope(
-            admin,
-            options,
-            &Scope::Everything,
-            previous,
-            &focus.retested,
-        )
-        .await?;
+        let view = read_scope(admin, query, &Scope::Everything, previous, &focus.retested).await?;
         *self = Self::after(admin, &view, Instant::now());
         let coverage = if self.is_large() {
             Coverage::Lengthy
@@ -154,7 +148,7 @@ impl Refresher {
     async fn read_partial(
         &mut self,
         admin: &Admin,
-        mut options: ViewOptions,
+        mut query: Query<'_>,
         previous: &View,
         focus: &Focus,
     ) -> Result<Option<View>, LeadershipError> {
@@ -175,7 +169,7 @@ impl Refresher {
         // A request by name would fail for a topic that is hidden from this user.
         partitions.retain(|(name, _)| previous.cluster.topics.contains_key(name));
 
-        options.only_failed_log_dirs = true;
+        query.options.only_failed_log_dirs = true;
         let (scope, before) = (
             Scope::Partitions(partitions),
             admin.client.pool().received_bytes(),
@@ -183,7 +177,7 @@ impl Refresher {
         // Kafka denies access to a topic that was deleted together with its ACLs. A listing of all
         // topics omits it instead.
         let is_deleted = |&code: &ErrorCode| code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        let view = match read_scope(admin, options, &scope, Some(previous), &focus.retested).await {
+        let view = match read_scope(admin, query, &scope, Some(previous), &focus.retested).await {
             Ok(view) if view.cluster.topic_errors.values().all(is_deleted) => view,
             Ok(_) | Err(LeadershipError::Unreadable { .. }) => return Ok(None),
             Err(error) => return Err(error),

@@ -49,7 +49,12 @@ type EndOffset = Result<ReplicaOffset, PartitionError>;
 
 /// Reads the end offsets of the replicas in `scope`, and then again those of the replicas that were
 /// behind, until they reach the offsets that their leaders had at first.
-pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> Findings {
+pub(super) async fn check(
+    brokers: Brokers<'_>,
+    view: &View,
+    scope: &Scope,
+    topic_configs: bool,
+) -> Findings {
     let mut sampler = Sampler {
         brokers,
         failures: BTreeMap::new(),
@@ -58,7 +63,8 @@ pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> F
     let mut links = find_behind(&mut sampler, view, scope, &mut findings).await;
     let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
     let forwarder = sampler.brokers.forwarder();
-    findings.throttled = throttles::mark(&forwarder, &mut links, |it| !it.is_in_sync).await;
+    findings.throttled =
+        throttles::mark(&forwarder, &mut links, topic_configs, |it| !it.is_in_sync).await;
     links.drop_inconclusive();
     let mut poller = Poller::new(timeout);
     while !links.behind.is_empty() && poller.tick().await {
@@ -81,7 +87,8 @@ pub(super) async fn check(brokers: Brokers<'_>, view: &View, scope: &Scope) -> F
     let contested = Vec::from_iter(links.contested().map(|(link, it)| (link, &it.partition)));
     let sample = read_links(&mut sampler, &contested).await;
     links.drop_outdated(|broker, id| sample.get(&id.topic, id.partition.0, broker));
-    let throttled = throttles::mark(&forwarder, &mut links, |it| it.is_in_sync).await;
+    let throttled =
+        throttles::mark(&forwarder, &mut links, topic_configs, |it| it.is_in_sync).await;
     findings.throttled.extend(throttled);
     findings.faults = links.blame(timeout);
 
@@ -110,7 +117,14 @@ pub(crate) async fn wait_for_followers(admin: &Admin, view: &View, partitions: &
         .iter()
         .map(|id| (id.topic.clone(), id.partition.0));
     let scope = Scope::Partitions(ids.collect());
-    check(Brokers::of(admin, &view.cluster, works), view, &scope).await;
+    let topic_configs = false;
+    check(
+        Brokers::of(admin, &view.cluster, works),
+        view,
+        &scope,
+        topic_configs,
+    )
+    .await;
 }
 
 /// Reads each partition's end offset on the leader and the follower of its link.

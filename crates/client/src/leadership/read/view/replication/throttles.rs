@@ -5,8 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use super::links::{Behind, Links};
-use crate::{Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError};
+use super::links::{Behind, Link, Links};
+use crate::leadership::read::view::settings::{FOLLOWER_RATE, LEADER_RATE, is_limit};
+use crate::{
+    Admin, ClientError, ConfigEntry, ConfigResource, DescribeConfigsOptions, ItemError,
+    TopicPartition,
+};
 
 /// The topic config that lists the throttled replicas, and the broker config with their rate.
 struct Keys {
@@ -16,74 +20,99 @@ struct Keys {
 
 const LEADER: Keys = Keys {
     replicas: "leader.replication.throttled.replicas",
-    rate: "leader.replication.throttled.rate",
+    rate: LEADER_RATE,
 };
 const FOLLOWER: Keys = Keys {
     replicas: "follower.replication.throttled.replicas",
-    rate: "follower.replication.throttled.rate",
+    rate: FOLLOWER_RATE,
 };
 
 /// The configs of the resources that could be read.
 type Configs = BTreeMap<ConfigResource, BTreeMap<SmallString, ConfigEntry>>;
 
 /// Marks the throttled replicas among those that `select` accepts, and returns their brokers. If
-/// a topic's configuration cannot be read, its replicas outside the ISR prove nothing, and are
-/// removed.
+/// the configuration cannot be read, the replicas outside the ISR prove nothing, and are removed.
+///
+/// Without `topic_configs`, a broker's rate is assumed to apply to all its replicas.
 pub(super) async fn mark(
     admin: &Admin,
     links: &mut Links,
+    topic_configs: bool,
     select: fn(&Behind) -> bool,
 ) -> BTreeSet<BrokerId> {
     let selected = Vec::from_iter(links.replicas().filter(|(_, replica)| select(replica)));
-    let topics = BTreeSet::from_iter(selected.iter().map(|(_, it)| &it.partition.topic));
-    let topics = Vec::from_iter(topics.into_iter().cloned().map(ConfigResource::topic));
-    let keys = only([LEADER.replicas, FOLLOWER.replicas]);
-    let lists = readable(admin.poll_topic_configs(&topics, &keys).await);
-
-    // A reassignment often leaves its lists behind. They have no effect without a rate.
-    let has_list = (lists.values().flat_map(BTreeMap::values))
-        .any(|it| it.value.as_ref().is_some_and(|list| !list.is_empty()));
-    let ends = selected
-        .iter()
-        .flat_map(|(link, _)| [link.leader, link.follower]);
-    let ends = BTreeSet::from_iter(ends.filter(|_| has_list));
-    let ends = Vec::from_iter(ends.into_iter().map(ConfigResource::broker));
-    let keys = only([LEADER.rate, FOLLOWER.rate]);
-    let rates = readable(admin.describe_configs(&ends, &keys).await);
-
+    let throttles = Throttles::read(admin, &selected, topic_configs).await;
     let mut brokers = BTreeSet::new();
-    for (link, replicas) in &mut links.behind {
+    for (&link, replicas) in &mut links.behind {
         replicas.retain_mut(|replica| {
-            let topic = ConfigResource::topic(replica.partition.topic.clone());
-            let Some(configs) = lists.get(&topic) else {
-                return replica.is_in_sync || !select(replica);
-            };
-            let throttles = |keys: &Keys, broker: BrokerId| {
-                let entry = format!("{}:{broker}", replica.partition.partition.0);
-                let list = configs
-                    .get(keys.replicas)
-                    .and_then(|it| it.value.as_deref());
-                let mut entries = list.unwrap_or_default().split(',').map(str::trim);
-                entries.any(|it| it == "*" || it == entry) && may_have_rate(&rates, broker, keys)
-            };
-            // A leader never throttles a member of the ISR.
-            if select(replica)
-                && (throttles(&FOLLOWER, link.follower)
-                    || !replica.is_in_sync && throttles(&LEADER, link.leader))
-            {
-                replica.is_throttled = true;
-                brokers.insert(link.follower);
+            if !select(replica) {
+                return true;
             }
+            let Some(is_throttled) = throttles.apply_to(link, replica) else {
+                return replica.is_in_sync;
+            };
+            replica.is_throttled = is_throttled;
+            brokers.extend(is_throttled.then_some(link.follower));
             true
         });
     }
     brokers
 }
 
-fn may_have_rate(rates: &Configs, broker: BrokerId, keys: &Keys) -> bool {
-    let is_limit = |rate: &ConfigEntry| rate.value.as_deref().map(str::parse) != Some(Ok(i64::MAX));
-    let configs = rates.get(&ConfigResource::broker(broker));
-    configs.is_none_or(|configs| configs.get(keys.rate).is_some_and(is_limit))
+struct Throttles {
+    /// The topics' lists of throttled replicas, or `None` if they were not requested.
+    lists: Option<Configs>,
+    rates: Configs,
+}
+
+impl Throttles {
+    async fn read(admin: &Admin, replicas: &[(Link, &Behind)], topic_configs: bool) -> Self {
+        let mut lists = None;
+        if topic_configs {
+            let topics = BTreeSet::from_iter(replicas.iter().map(|(_, it)| &it.partition.topic));
+            let topics = Vec::from_iter(topics.into_iter().cloned().map(ConfigResource::topic));
+            let keys = only([LEADER.replicas, FOLLOWER.replicas]);
+            lists = Some(readable(admin.poll_topic_configs(&topics, &keys).await));
+        }
+        // A reassignment often leaves its lists behind. They have no effect without a rate.
+        let needs_rates = lists.as_ref().is_none_or(|lists| {
+            let mut entries = lists.values().flat_map(BTreeMap::values);
+            entries.any(|it| it.value.as_ref().is_some_and(|list| !list.is_empty()))
+        });
+        let ends = replicas
+            .iter()
+            .flat_map(|(link, _)| [link.leader, link.follower]);
+        let ends = BTreeSet::from_iter(ends.filter(|_| needs_rates));
+        let ends = Vec::from_iter(ends.into_iter().map(ConfigResource::broker));
+        let keys = only([LEADER.rate, FOLLOWER.rate]);
+        let rates = readable(admin.describe_configs(&ends, &keys).await);
+        Self { lists, rates }
+    }
+
+    /// Whether either end of `link` throttles the replica, or `None` if that is unknown.
+    fn apply_to(&self, link: Link, replica: &Behind) -> Option<bool> {
+        let limits = |keys, broker| self.limits(keys, broker, &replica.partition);
+        // A leader never throttles a member of the ISR.
+        Some(
+            limits(&FOLLOWER, link.follower)?
+                || !replica.is_in_sync && limits(&LEADER, link.leader)?,
+        )
+    }
+
+    fn limits(&self, keys: &Keys, broker: BrokerId, id: &TopicPartition) -> Option<bool> {
+        let rates = self.rates.get(&ConfigResource::broker(broker));
+        let has_rate = rates.map(|it| it.get(keys.rate).is_some_and(is_limit));
+        let Some(lists) = &self.lists else {
+            return has_rate;
+        };
+        let configs = lists.get(&ConfigResource::topic(id.topic.clone()))?;
+        let list = configs
+            .get(keys.replicas)
+            .and_then(|it| it.value.as_deref());
+        let entry = format!("{}:{broker}", id.partition.0);
+        let mut entries = list.unwrap_or_default().split(',').map(str::trim);
+        Some(entries.any(|it| it == "*" || it == entry) && has_rate != Some(false))
+    }
 }
 
 fn only(keys: [&'static str; 2]) -> DescribeConfigsOptions {

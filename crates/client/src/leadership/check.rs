@@ -1,0 +1,282 @@
+//! Decides whether a cluster is healthy, or whether nodes can stop, and can wait until that is so.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use klamm_plan::{Assessment, Controllers, Unverified, Verdict, View};
+use tokio::time::{Instant, sleep};
+
+use super::read::view::Query;
+use super::{
+    Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, report_download,
+    unreachable_voters,
+};
+use crate::{Admin, BrokerId, ClientBuilder, ClientError};
+
+/// The pause between the checks of a cluster that is settling.
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A view is read again after a probe of the voters that took longer than this.
+const MAX_PROBE_TIME: Duration = Duration::from_secs(1);
+
+/// What a [`Check`] tests, and how long it waits.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CheckOptions {
+    /// The brokers and controllers that are to stop together. Without any, the cluster's health is
+    /// checked.
+    pub stop: BTreeSet<BrokerId>,
+    /// Whether missing evidence fails the check.
+    pub strict: bool,
+    /// How long a failed check is repeated. A health check that waits also requires the
+    /// [healthy reassignments](View::healthy_reassignments) to finish.
+    pub wait: Option<Duration>,
+    /// How long the check must pass after a failure, so that a flapping ISR fails it. The default
+    /// is 10 seconds.
+    pub settle: Duration,
+    /// See [`ViewOptions::topic_configs`]. Without them, a stop is never verified.
+    pub topic_configs: bool,
+}
+
+impl Default for CheckOptions {
+    fn default() -> Self {
+        Self {
+            stop: BTreeSet::new(),
+            strict: false,
+            wait: None,
+            settle: Duration::from_secs(10),
+            topic_configs: true,
+        }
+    }
+}
+
+/// The result of a [`Check`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CheckOutcome {
+    /// Whether the check found no problem and, if it is strict, has all evidence.
+    pub passed: bool,
+    /// The problems and the missing evidence.
+    pub assessment: Assessment,
+    /// The view that was assessed. It has only the checked topics.
+    pub view: View,
+    unfiltered: Option<View>,
+}
+
+impl CheckOutcome {
+    /// Returns the view with all topics. Only the checked ones have their min ISRs.
+    pub fn unfiltered(&self) -> &View {
+        self.unfiltered.as_ref().unwrap_or(&self.view)
+    }
+}
+
+/// A progress notification of a [`Check`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum CheckEvent<'a> {
+    /// A large cluster is being read.
+    Progress(Event),
+    /// The check has failed, and will be repeated.
+    Failed(&'a CheckOutcome),
+    /// The cluster could not be read, and will be read again.
+    Unreadable(LeadershipError),
+}
+
+/// A check of a cluster's health, or of a stop. It only reads.
+///
+/// ```no_run
+/// use klamm_client::leadership::{Check, CheckOptions, LeadershipError};
+/// use klamm_client::{Admin, BrokerId};
+///
+/// # async fn can_stop(admin: &Admin) -> Result<bool, LeadershipError> {
+/// let mut options = CheckOptions::default();
+/// options.stop.insert(BrokerId(1));
+/// options.wait = Some(std::time::Duration::from_secs(600));
+/// let outcome = Check::new(options).run(admin, |_| {}).await?;
+/// # Ok(outcome.passed)
+/// # }
+/// ```
+pub struct Check<'a> {
+    options: CheckOptions,
+    is_checked: Box<dyn Fn(&str) -> bool + Send + Sync + 'a>,
+    gives_up: Box<dyn Fn(&CheckOutcome) -> bool + Send + Sync + 'a>,
+    views: ViewPoller,
+    /// Paces the attempts until the wait expires.
+    retries: Poller,
+    has_failed: bool,
+}
+
+impl<'a> Check<'a> {
+    /// Creates a check of all topics. Its wait begins now.
+    pub fn new(options: CheckOptions) -> Self {
+        Self {
+            is_checked: Box::new(|_| true),
+            gives_up: Box::new(|_| false),
+            views: ViewPoller::new(ViewOptions {
+                topic_configs: options.topic_configs,
+                ..ViewOptions::HEALTH
+            }),
+            retries: Poller::new(options.wait.unwrap_or_default()),
+            has_failed: false,
+            options,
+        }
+    }
+
+    /// Checks only the topics for which `is_checked` returns true.
+    #[must_use]
+    pub fn with_topics(mut self, is_checked: impl Fn(&str) -> bool + Send + Sync + 'a) -> Self {
+        self.is_checked = Box::new(is_checked);
+        self
+    }
+
+    /// Ends the wait at a failure for which `gives_up` returns true, such as one that shows a topic
+    /// name to be mistyped.
+    #[must_use]
+    pub fn giving_up_if(
+        mut self,
+        gives_up: impl Fn(&CheckOutcome) -> bool + Send + Sync + 'a,
+    ) -> Self {
+        self.gives_up = Box::new(gives_up);
+        self
+    }
+
+    /// Connects within the check's wait, because the bootstrap server may be the node that is
+    /// restarting. `notify` receives each error that is retried.
+    pub async fn connect(
+        &mut self,
+        client: &ClientBuilder,
+        mut notify: impl FnMut(&ClientError),
+    ) -> Result<Admin, ClientError> {
+        loop {
+            match client.admin().await {
+                Err(error) if self.wait_for_retry().await => notify(&error),
+                result => return result,
+            }
+        }
+    }
+
+    /// Repeats the check until it passes or the wait expires. A check that passes when the wait
+    /// expires still gets its time to settle. The outcome always rests on a view of the whole cluster.
+    ///
+    /// Fails if the last attempt could not read the cluster, and at once if a node to stop is unknown.
+    pub async fn run(
+        mut self,
+        admin: &Admin,
+        mut notify: impl FnMut(CheckEvent<'_>),
+    ) -> Result<CheckOutcome, LeadershipError> {
+        let mut passing_since = None;
+        loop {
+            let progress = |event| notify(CheckEvent::Progress(event));
+            let result = match report_download(admin, self.read(admin), progress).await {
+                Ok(view) => Ok(self.assess(admin, view).await?),
+                Err(error) => Err(error),
+            };
+            if result.as_ref().is_ok_and(|it| it.passed) {
+                let since = *passing_since.get_or_insert_with(Instant::now);
+                if self.wait_to_settle(since).await {
+                    continue;
+                }
+            } else {
+                passing_since = None;
+                if !result.as_ref().is_ok_and(&self.gives_up) && self.wait_for_retry().await {
+                    match result {
+                        Ok(outcome) => notify(CheckEvent::Failed(&outcome)),
+                        Err(error) => notify(CheckEvent::Unreadable(error)),
+                    }
+                    continue;
+                }
+            }
+            if !self.views.is_partial() {
+                return result;
+            }
+            self.views.reset();
+        }
+    }
+
+    /// Sleeps until the attempt after a failure is due. Returns false if the wait has expired.
+    async fn wait_for_retry(&mut self) -> bool {
+        self.has_failed = true;
+        self.retries.postpone(self.views.pause());
+        self.retries.tick().await
+    }
+
+    /// Sleeps until the next attempt is due. Returns false if the check has passed for long enough.
+    async fn wait_to_settle(&self, passing_since: Instant) -> bool {
+        let left = self.options.settle.saturating_sub(passing_since.elapsed());
+        if !self.has_failed || left.is_zero() {
+            return false;
+        }
+        sleep(SETTLE_INTERVAL.max(self.views.pause()).min(left)).await;
+        true
+    }
+
+    /// Reads the view. If a voter is to stop, adds the voters that may be unable to vote.
+    async fn read(&mut self, admin: &Admin) -> Result<View, LeadershipError> {
+        let mut view = self.poll(admin).await?;
+        let stop = &self.options.stop;
+        if !matches!(&view.controllers, Controllers::Quorum(it) if !it.voters.is_disjoint(stop)) {
+            return Ok(view);
+        }
+        let started = Instant::now();
+        let voters = unreachable_voters(admin, stop, |_| true).await;
+        // The verdict must not rest on a view from before a probe that waited for a firewall.
+        if !self.views.is_partial() && started.elapsed() > MAX_PROBE_TIME {
+            self.views.reset();
+            view = self.poll(admin).await?;
+        }
+        // These concern the whole quorum, even if the stop needs no replica on those nodes.
+        let general = |it: Unverified| Unverified::new(None, it.subject, it.reason);
+        view.unverified.extend(voters.into_iter().map(general));
+        Ok(view)
+    }
+
+    async fn poll(&mut self, admin: &Admin) -> Result<View, LeadershipError> {
+        let CheckOptions { stop, wait, .. } = &self.options;
+        let query = Query {
+            options: self.views.options,
+            is_checked: &self.is_checked,
+        };
+        if wait.is_none() && stop.is_empty() {
+            // This saves the poller's copy of the view.
+            return query.read(admin).await;
+        }
+        self.views.poll_query(admin, query, stop).await.cloned()
+    }
+
+    async fn assess(&self, admin: &Admin, mut view: View) -> Result<CheckOutcome, LeadershipError> {
+        let CheckOptions { stop, wait, .. } = &self.options;
+        // Excluding a topic must not make a stopped broker, which hosts only that topic, unknown.
+        view.require_nodes(stop)?;
+        let is_filtered = view.topic_names().any(|name| !(self.is_checked)(name));
+        let unfiltered = is_filtered.then(|| view.clone());
+        view.retain_topics(&self.is_checked);
+        if stop.is_empty() && !self.views.is_partial() {
+            compare_followers(admin, &mut view).await;
+        }
+        let assessment = if !stop.is_empty() {
+            view.check_stop(stop)
+        } else if wait.is_some() {
+            view.check_health()
+        } else {
+            view.check_health_allowing_reassignments()
+        };
+        let passed = match assessment.verdict() {
+            Verdict::Unverified => !self.options.strict,
+            verdict => verdict == Verdict::Safe,
+        };
+        Ok(CheckOutcome {
+            passed,
+            assessment,
+            view,
+            unfiltered,
+        })
+    }
+}
+
+impl fmt::Debug for Check<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Check")
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
