@@ -185,7 +185,9 @@ impl Call {
         failed: &mut Vec<ServerAddress>,
         build: impl FnOnce(i16, i32) -> R,
     ) -> Result<Answer<R::Response>, ClientError> {
-        let peer = client.peer(self.route, failed, &self.deadline).await;
+        let peer = client
+            .peer_for(R::KEY, self.route, failed, &self.deadline)
+            .await;
         let peer = peer.map_err(before_sending)?;
         let version = peer.choose::<R>(self.needed, self.reason)?;
         let at = self.deadline.within(client.config().request_timeout);

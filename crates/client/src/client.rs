@@ -3,8 +3,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use klamm_net::{Connector, ServerAddress};
-use klamm_protocol::BrokerId;
 use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_protocol::{ApiKey, BrokerId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -150,6 +150,10 @@ impl Client {
         self
     }
 
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.pinned.is_some()
+    }
+
     /// Sets the servers that are tried first. The cached node list may have come from another
     /// server, so it is refreshed before its next use.
     #[cfg(feature = "leadership")]
@@ -229,14 +233,47 @@ impl Client {
             }
         };
         let server = server.inspect_err(|_| self.invalidate_cluster())?;
-        self.shared
-            .pool
-            .peer(&server, deadline)
-            .await
-            .inspect_err(|_| {
-                self.invalidate_cluster();
-                failed.push(server);
-            })
+        self.connect_to(server, failed, deadline).await
+    }
+
+    /// Like [`Self::peer`], but if that server does not advertise `api` and the route leaves a choice,
+    /// selects one that is known to. Brokers differ during an upgrade, and during a
+    /// migration from ZooKeeper.
+    pub(crate) async fn peer_for(
+        &self,
+        api: ApiKey,
+        route: Route,
+        failed: &mut Vec<ServerAddress>,
+        deadline: &Deadline,
+    ) -> Result<Arc<Peer>, ClientError> {
+        let peer = self.peer(route, failed, deadline).await?;
+        let has_choice = match route {
+            Route::Any | Route::Discovery | Route::Avoiding(_) => true,
+            // A broker that advertises DescribeQuorum forwards it, whatever the others refuse.
+            Route::Controller => self.brokers_forward() || api == ApiKey::DESCRIBE_QUORUM,
+            Route::Node(_) | Route::Bootstrap => false,
+        };
+        if peer.supports(api) || !has_choice || self.is_pinned() {
+            return Ok(peer);
+        }
+        let mut servers = self.candidates();
+        servers.retain(|server| self.pool().has_advertised(server, api));
+        match first_untried(servers, failed) {
+            Ok(server) => self.connect_to(server, failed, deadline).await,
+            Err(_) => Ok(peer),
+        }
+    }
+
+    async fn connect_to(
+        &self,
+        server: ServerAddress,
+        failed: &mut Vec<ServerAddress>,
+        deadline: &Deadline,
+    ) -> Result<Arc<Peer>, ClientError> {
+        self.pool().peer(&server, deadline).await.inspect_err(|_| {
+            self.invalidate_cluster();
+            failed.push(server);
+        })
     }
 
     /// The servers to try, in order: preferred ones, connected ones, other cluster nodes, then the

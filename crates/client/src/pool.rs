@@ -69,6 +69,8 @@ pub(crate) struct Pool {
     /// no SASL settings and has so far received only ApiVersions responses.
     may_need_sasl: AtomicBool,
     peers: Mutex<BTreeMap<ServerAddress, Arc<Peer>>>,
+    /// Each server's latest handshake. It outlasts a connection that a timeout has retired.
+    advertised: Mutex<HashMap<ServerAddress, ServerVersions>>,
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
     /// The bytes that were received on connections that no longer exist.
     retired_bytes: Arc<AtomicU64>,
@@ -101,6 +103,7 @@ impl Pool {
             request_timeout: config.request_timeout,
             backoff: Backoff::between_connects(config),
             peers: Mutex::default(),
+            advertised: Mutex::default(),
             gates: Mutex::default(),
             retired_bytes: Arc::default(),
             blocked: BlockedRequests::default(),
@@ -204,12 +207,14 @@ impl Pool {
                     has_connected: true,
                     ..Gate::default()
                 };
+                lock(&self.advertised).insert(server.clone(), peer.versions.clone());
                 let peer = Arc::new(peer);
                 lock(&self.peers).insert(server.clone(), peer.clone());
                 Ok(peer)
             }
             Err(error) => {
                 tracing::debug!(%error, "connection attempt failed");
+                lock(&self.advertised).remove(server);
                 gate.failures = gate.failures.saturating_add(1);
                 gate.not_before = Some(Instant::now() + self.backoff.after(gate.failures));
                 gate.last_error = Some(error.clone());
@@ -237,6 +242,15 @@ impl Pool {
     #[cfg(feature = "leadership")]
     pub(crate) fn disconnect(&self, server: &ServerAddress) {
         lock(&self.peers).remove(server);
+        lock(&self.advertised).remove(server);
+    }
+
+    /// Whether the latest attempt to connect to `server` showed that it supports `api`.
+    pub(crate) fn has_advertised(&self, server: &ServerAddress, api: ApiKey) -> bool {
+        let advertised = lock(&self.advertised);
+        advertised
+            .get(server)
+            .is_some_and(|it| !it.offered(api).is_empty())
     }
 
     /// Records that a server responded to a request other than ApiVersions. A server that requires

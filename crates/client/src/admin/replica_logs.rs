@@ -229,7 +229,9 @@ impl Admin {
             timeout_ms,
             ..Default::default()
         };
-        let call = call.needing(1, "replica offsets");
+        let mut call = call.needing(1, "replica offsets");
+        // The toolkit polls through pinned clients. Other callers decide on their own retries.
+        call.is_polled = self.client.is_pinned();
         let reply = call.once(&self.client, &mut Vec::new(), request).await?;
         let mut results = OffsetsByTopic::new();
         for topic in reply.response.topics {

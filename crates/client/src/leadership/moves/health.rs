@@ -262,14 +262,14 @@ impl Gate {
 }
 
 /// Adds the evidence that `previous` lacked to that which `view` lacks, because the earlier waves
-/// were made without it. A bad address that has been repaired is the end of a wait instead.
+/// were made without it. The repair of a bad address or a stale broker is the end of a wait instead.
 pub(crate) fn keep_unverified(view: &mut View, previous: &View) {
     for old in &previous.unverified {
         let is_repaired = old.broker.is_some_and(|id| {
             previous
                 .brokers
                 .get(&id)
-                .is_some_and(|it| it.has_bad_address())
+                .is_some_and(|it| it.has_bad_address() || it.status == BrokerStatus::Stale)
                 && view.status(id) == Some(BrokerStatus::Responding)
         });
         if !is_repaired && view.unverified.iter().all(|new| new.subject != old.subject) {

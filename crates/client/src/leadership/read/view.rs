@@ -182,12 +182,12 @@ async fn read_scope(
     if options.health && matches!(reader.quorum, Some(Ok(_))) {
         find_starting(admin, &mut view).await;
     }
-    let brokers = Brokers::responding(admin, &view);
     if options.log_dirs {
         let previous = previous.filter(|_| options.only_failed_log_dirs);
-        log_dirs::read(&brokers, &mut view, previous).await;
+        log_dirs::read(&Brokers::responding(admin, &view), &mut view, previous).await;
     }
     if options.health {
+        let brokers = Brokers::including_stale(admin, &view);
         min_isr::read(&brokers, &mut view, query).await?;
         match read_controllers(&brokers, reader, &mut view).await {
             Ok(()) => {}

@@ -1,12 +1,18 @@
 //! Requests that block one of the broker's eight handlers until an outage ends.
 
+use klamm_client::ElectionType;
+use klamm_client::leadership::Election;
+
+use super::check::{check, describe_min_isr};
+use super::offsets::{LATEST, set_offset};
 use super::*;
 
 const OUTAGE: Duration = Duration::from_secs(900);
+/// The resource type of a topic in DescribeConfigs.
+const TOPIC: i8 = 2;
 
 #[tokio::test(start_paused = true)]
 async fn zookeeper_outage_blocks_few_handlers() {
-    const TOPIC: i8 = 2;
     let (cluster, end) = (healthy(&zookeeper_mode(), 1), Instant::now() + OUTAGE);
     // A follower that is behind makes the view read the throttles too.
     set_end_offset(&cluster, 2, || 0);
@@ -66,4 +72,94 @@ async fn hung_disk_blocks_few_handlers() {
         tokio::time::sleep_until(end + 20 * SECOND).await;
         assert_eq!(statuses(&health_view(&admin).await), [Responding; 3]);
     }
+}
+
+/// Returns the views of a scheduled check and of an election, each with a new client.
+async fn scheduled_views(cluster: &Cluster) -> [View; 2] {
+    let checked = check(&cluster.admin().await, |it| it.topic_configs = false).await;
+    let admin = cluster.admin().await;
+    let election = Election::new(&admin, ElectionType::Preferred);
+    [checked.view, election.read_view().await.unwrap()]
+}
+
+#[tokio::test(start_paused = true)]
+async fn scheduled_reads_describe_no_topic() {
+    let cluster = healthy(&zookeeper_mode(), 1);
+    set_end_offset(&cluster, 2, || 0);
+    let described = Arc::new(Mutex::new(Vec::new()));
+    for server in &cluster.brokers {
+        let described = described.clone();
+        server.on(move |_, request: DescribeConfigsRequest| {
+            let types = request.resources.iter().map(|it| it.resource_type);
+            described.lock().unwrap().extend(types);
+            Reply::Answer(describe_min_isr(request))
+        });
+    }
+    for view in scheduled_views(&cluster).await {
+        assert_eq!(statuses(&view), [Responding, Hung, Responding]);
+    }
+    assert!(!described.lock().unwrap().contains(&TOPIC));
+
+    evidence::set_throttle(&cluster, evidence::FOLLOWER_THROTTLE, "*", "100");
+    for view in scheduled_views(&cluster).await {
+        assert_eq!(statuses(&view), [Responding, Slow, Responding]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_broker_gets_no_blocking_request() {
+    for is_privileged in [true, false] {
+        let rows = [1, 2].map(|leader| (leader, evidence::ALL, [evidence::End::Level; 3]));
+        let cluster = evidence::replicating(&rows);
+        for id in 1..=3 {
+            set_offset(&cluster, id, |time| LATEST + time.as_secs() as i64);
+            if !is_privileged {
+                let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+                set_configs(&cluster, id, Err(denied));
+                cluster.broker(id).on(move |_, _: DescribeQuorumRequest| {
+                    Reply::Answer(DescribeQuorumResponse {
+                        error_code: denied.0,
+                        ..Default::default()
+                    })
+                });
+            }
+        }
+        set_offset(&cluster, 2, |_| LATEST - 1);
+        for view in scheduled_views(&cluster).await {
+            assert_eq!(statuses(&view), [Responding, Stale, Responding]);
+        }
+        for api in [ApiKey::LIST_OFFSETS, ApiKey::DESCRIBE_LOG_DIRS] {
+            assert_eq!(cluster.broker(2).versions_of(api).len(), 0, "{api}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn locked_partition_blocks_few_handlers() {
+    let cluster = healthy(&modern(), 2);
+    // The broker's identity is then proven with a request for partition 0, which is not locked.
+    elect_second_replica(&cluster);
+    set_configs(&cluster, 2, Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+    let end = Instant::now() + OUTAGE;
+    let blocked = Arc::new(Mutex::new(0));
+    let count = blocked.clone();
+    cluster.broker(2).on(move |_, request: ListOffsetsRequest| {
+        if request.topics[0]
+            .partitions
+            .iter()
+            .all(|it| it.partition_index == 0)
+        {
+            return Reply::Answer(Default::default());
+        }
+        *count.lock().unwrap() += 1;
+        Reply::After(end - Instant::now(), Default::default())
+    });
+    let admin = cluster.admin().await;
+    let outcome = check(&admin, |it| it.wait = Some(OUTAGE - 60 * SECOND)).await;
+    assert_eq!(statuses(&outcome.view), [Responding, Hung, Responding]);
+    assert_eq!(*blocked.lock().unwrap(), 3);
+
+    set_end_offset(&cluster, 2, || 10);
+    tokio::time::sleep_until(end + SECOND).await;
+    assert_eq!(statuses(&health_view(&admin).await), [Responding; 3]);
 }

@@ -177,3 +177,21 @@ pub(super) fn describe_min_isr(request: DescribeConfigsRequest) -> DescribeConfi
         ..Default::default()
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn quorum_is_checked_during_a_migration() {
+    let cluster = healthy(&zookeeper_mode(), 1);
+    cluster
+        .broker(3)
+        .offer(&modern(), ApiKey::API_VERSIONS.stable_versions());
+    for _ in 0..20 {
+        let outcome = check(&cluster.admin().await, |it| it.strict = true).await;
+        assert!(outcome.passed && outcome.view.uses_zookeeper);
+        assert!(matches!(outcome.view.controllers, Controllers::Quorum(_)));
+    }
+    cluster
+        .broker(3)
+        .on(|_, _: DescribeQuorumRequest| Reply::Silence);
+    let outcome = check(&cluster.admin().await, |_| {}).await;
+    assert_eq!(outcome.assessment.problems[0].0, Cause::NoQuorum);
+}

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
+use klamm_client::ElectionType;
 use klamm_client::leadership::plan::{self, FindingKind};
-use klamm_client::leadership::{ExecuteOptions, Executor, LeadershipError, ViewPoller};
+use klamm_client::leadership::{
+    Election, ExecuteOptions, Executor, LeadershipError, ViewPoller, WaveOptions,
+};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::offsets::{LATEST, count_topics, set_offset};
 use super::*;
-use crate::support::{asked, elected};
+use crate::support::{asked, elected, partition};
 
 const TOPICS: usize = 10;
 const WAVES: i32 = 5;
@@ -235,4 +238,27 @@ async fn stop_is_judged_at_the_end_of_a_long_read() {
     let mut views = ViewPoller::new(ViewOptions::HEALTH);
     let view = views.poll(&admin, &[BrokerId(1)].into()).await.unwrap();
     assert_eq!(stop(view, 1), Verdict::Unsafe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn strict_election_changes_nothing_beside_a_stale_broker() {
+    for (stale, left) in [
+        (Duration::ZERO..600 * SECOND, WAVES),
+        (SECOND / 2..15 * SECOND, 0),
+    ] {
+        let (cluster, admin) = displaced(1).await;
+        set_offset(&cluster, 2, move |time| {
+            LATEST - i64::from(stale.contains(&time))
+        });
+        let partitions = Vec::from_iter((0..WAVES).map(|index| partition("t", index)));
+        let mut options = WaveOptions::default();
+        options.batch_size = NonZeroUsize::MIN;
+        options.pause = SECOND;
+        options.strict = true;
+        let mut election = Election::new(&admin, ElectionType::Preferred);
+        let result = election.run(&partitions, options, |_| {}).await;
+        assert_eq!(result.is_ok(), left == 0, "{result:?}");
+        let leaders = view(&cluster).await.cluster.leader_counts();
+        assert_eq!(leaders[&BrokerId(2)], left as usize);
+    }
 }

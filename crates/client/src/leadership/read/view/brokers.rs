@@ -21,7 +21,7 @@ const MAX_LARGE_READS: usize = 8;
 
 /// A set of brokers. Requests go to their addresses, whatever the client's cached metadata says.
 pub(crate) struct Brokers<'a> {
-    admin: &'a Admin,
+    pub(super) admin: &'a Admin,
     /// The timeout of a request to one broker.
     pub(super) timeout: Duration,
     pub(crate) addresses: BTreeMap<BrokerId, ServerAddress>,
@@ -44,8 +44,17 @@ impl<'a> Brokers<'a> {
         )
     }
 
-    /// Selects the brokers that serve this client's requests.
+    /// Selects the brokers that may receive any request. That excludes the stale ones, whose
+    /// metadata thread may be waiting for a disk: a request about their replicas would then
+    /// [block a request handler](crate::blocked).
     pub(crate) fn responding(admin: &'a Admin, view: &View) -> Self {
+        let mut brokers = Self::including_stale(admin, view);
+        (brokers.addresses).retain(|&id, _| view.status(id) != Some(BrokerStatus::Stale));
+        brokers
+    }
+
+    /// Selects the brokers that serve this client's requests for metadata and configurations.
+    pub(super) fn including_stale(admin: &'a Admin, view: &View) -> Self {
         Self::of(admin, &view.cluster, |id| {
             view.status(id).is_some_and(BrokerStatus::responds)
         })

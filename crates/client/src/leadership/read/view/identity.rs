@@ -36,7 +36,9 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
             led.entry(leader).or_insert_with(partition);
         }
     }
-    let brokers = Brokers::responding(admin, view);
+    let responding = Brokers::responding(admin, view).addresses;
+    led.retain(|id, _| responding.contains_key(id));
+    let brokers = Brokers::including_stale(admin, view);
     let responses = brokers.spawn(|id, broker| identify(broker, id, led.get(&id).cloned()));
     let (mut identities, mut failures) = (Identities::default(), BTreeMap::new());
     let addresses = &view.cluster.addresses;

@@ -145,6 +145,7 @@ impl<'a> MetadataReader<'a> {
         let (admin, timeout) = (self.admin, evidence_timeout(self.admin));
         let forwarder = forwarder(admin);
         let mut round = self.read_round().await?;
+        let first_offsets = round.offsets.clone();
         let highest = round.highest_offset();
         let (mut cluster, mut differences) = round.merge(admin, &round.below(highest));
         self.refresh_quorum(&forwarder).await;
@@ -194,6 +195,10 @@ impl<'a> MetadataReader<'a> {
         // A proxy may cache ApiVersions, and a broker may have the offsets of a lost metadata log.
         // A missed target therefore counts only if it is committed, and a broker has reached it.
         if !unpublished.is_empty() && target > self.high_watermark().min(round.highest_offset()) {
+            // Neither explains an offset that stands still while others advance. A comparison would
+            // miss that broker, because it publishes a change before it waits for its disk.
+            let stuck = &unpublished & &round.left_behind(&first_offsets);
+            self.record_stale(&stuck, &BTreeSet::new(), timeout);
             return Ok(None);
         }
         self.record_stale(&(&behind | &unpublished), &differences, timeout);

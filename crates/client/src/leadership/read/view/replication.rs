@@ -60,6 +60,12 @@ pub(super) async fn check(
         failures: BTreeMap::new(),
     };
     let mut findings = Findings::default();
+    for (id, broker) in view.faulty_brokers() {
+        if broker.status == BrokerStatus::Stale {
+            let reason = "it has stale metadata, so it would not follow a new leader";
+            findings.unverified.push(not_verified(id, reason));
+        }
+    }
     let mut links = find_behind(&mut sampler, view, scope, &mut findings).await;
     let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
     let forwarder = sampler.brokers.forwarder();
@@ -101,7 +107,9 @@ pub(super) async fn check(
     let mut failures = BTreeMap::new();
     for (id, error) in sampler.failures {
         match error {
-            ClientError::Net(_) => drop(failures.insert(id, Failure::new(&error))),
+            ClientError::Net(_) | ClientError::Blocked { .. } => {
+                drop(failures.insert(id, Failure::new(&error)))
+            }
             error => findings.unverified.push(not_verified(id, error)),
         }
     }

@@ -134,8 +134,13 @@ impl Round {
                         continue;
                     }
                     // An advertised address such as `localhost` can lead anywhere.
-                    Ok((Cluster { id, .. }, ..)) => {
-                        Failure::misdirected(format!("its address leads to another cluster, {id}"))
+                    Ok((other, ..)) => {
+                        // Otherwise, a request for any broker could go there.
+                        brokers.admin.client.pool().disconnect(&asked[&id]);
+                        Failure::misdirected(format!(
+                            "its address leads to another cluster, {}",
+                            other.id
+                        ))
                     }
                     Err(error) => Failure::new(&error),
                 };
@@ -174,6 +179,20 @@ impl Round {
     pub(super) fn below(&self, target: Option<i64>) -> BTreeSet<BrokerId> {
         let below = self.offsets.iter().filter(|&(_, &it)| Some(it) < target);
         below.map(|(&id, _)| id).collect()
+    }
+
+    /// Returns the brokers that still report their `earlier` offsets, if another has advanced.
+    pub(super) fn left_behind(&self, earlier: &BTreeMap<BrokerId, i64>) -> BTreeSet<BrokerId> {
+        let has_advanced = earlier
+            .iter()
+            .any(|(id, it)| self.offsets.get(id) > Some(it));
+        let unchanged = earlier
+            .iter()
+            .filter(|&(id, it)| self.offsets.get(id) == Some(it));
+        unchanged
+            .filter(|_| has_advanced)
+            .map(|(&id, _)| id)
+            .collect()
     }
 
     /// Chooses one of the most advanced brokers, unless the round has read the topics already. The
