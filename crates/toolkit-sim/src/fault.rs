@@ -22,6 +22,10 @@ pub(crate) enum Fault {
     ControllerCut,
     /// Followers cannot reach the broker, although it can reach them.
     FollowerCut,
+    /// One follower, the broker with the next id, cannot reach the broker.
+    LinkCut,
+    /// The broker fetches from no leader, but serves requests and its own followers.
+    Stall,
     /// A firewall drops the toolkit's packets to the node.
     ClientCut,
     /// The broker's client port refuses connections.
@@ -64,7 +68,8 @@ impl Fault {
 
     /// Whether the broker, as a leader, fails its clients or followers, or appears to.
     pub(crate) fn impairs_leader(self) -> bool {
-        self == Self::ProxyRestart || !self.is_harmless() && self != Self::Lag
+        self == Self::ProxyRestart
+            || !self.is_harmless() && !matches!(self, Self::Lag | Self::Stall)
     }
 
     /// Whether a running roll must finish despite this fault.
@@ -94,6 +99,10 @@ pub(crate) struct ScheduledFault {
 pub(crate) enum BadChange {
     /// The new process has a permanent [`Fault::FollowerCut`].
     Isolates,
+    /// The new process has a permanent [`Fault::LinkCut`].
+    CutsLink,
+    /// The new process rejects the producers' writes, as if it lacked their SASL user.
+    RejectsWrites,
     /// The new process has a permanent [`Fault::ClosedPort`].
     ClosesPort,
     /// The new process has a permanent [`Fault::ReusedAddress`].
@@ -117,4 +126,15 @@ impl BadChange {
         Self::CrashesAsLeader,
         Self::MissesBroker,
     ];
+
+    /// Returns the fault that a process with this change has.
+    pub(crate) fn fault(self) -> Option<Fault> {
+        let faults = [
+            (Self::Isolates, Fault::FollowerCut),
+            (Self::CutsLink, Fault::LinkCut),
+            (Self::ClosesPort, Fault::ClosedPort),
+            (Self::AdvertisesWrongHost, Fault::ReusedAddress),
+        ];
+        faults.into_iter().find(|it| it.0 == self).map(|it| it.1)
+    }
 }

@@ -3,11 +3,12 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `scenario`, `fault` | Derive a cluster, a command and a schedule of faults from the seed |
+//! | `scenario`, `fault`, `traffic` | Derive a cluster, a command and a schedule of faults from the seed |
 //! | `cluster` | Models processes, the quorum and replication, around the production controller |
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
 //! | `operator` | Runs, kills and repeats the commands |
 //! | `checker` | Judges every stop, election and result by the model's state |
+//! | `survey` | Measures how often intermittent producers stop a good roll |
 
 mod apis;
 mod checker;
@@ -17,8 +18,10 @@ mod network;
 mod operator;
 mod report;
 mod scenario;
+mod survey;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod world;
 
 use std::num::NonZeroUsize;
@@ -33,6 +36,7 @@ use crate::cluster::Cluster;
 use crate::operator::Operator;
 pub use crate::report::Report;
 use crate::scenario::Scenario;
+pub use crate::survey::{Producers, Survey};
 use crate::world::World;
 
 /// Runs one seed. Its thread is named after the seed, so that a panic can be replayed too.

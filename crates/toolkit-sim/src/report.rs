@@ -63,7 +63,12 @@ impl Report {
         self.digest = self.digest.wrapping_add(hasher.finish());
     }
 
-    pub(crate) fn add(&mut self, other: Self) {
+    pub(crate) fn count(&self, milestone: Milestone) -> u64 {
+        self.milestones.get(&milestone).copied().unwrap_or_default()
+    }
+
+    /// Adds the counts and violations of other runs.
+    pub fn add(&mut self, other: Self) {
         self.violations.extend(other.violations);
         self.runs += other.runs;
         self.elapsed += other.elapsed;

@@ -9,6 +9,7 @@ use fastrand::Rng;
 use klamm_protocol::BrokerId;
 
 use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::traffic::Traffic;
 
 /// When the first command starts. The cluster boots before that, and some faults begin.
 pub(crate) const START: Duration = Duration::from_secs(30);
@@ -49,6 +50,8 @@ pub(crate) struct ClusterSpec {
     /// Whether a follower's shutdown raises the leader epoch, as in ZooKeeper mode and before
     /// Kafka 3.6. Such a cluster has no eligible leader replicas.
     pub(crate) is_old: bool,
+    /// How long the producers take to find a new leader.
+    pub(crate) discovery_time: Duration,
     pub(crate) round_trip: Duration,
     /// How long a broker takes to list all topics. It stands for the size of a large cluster.
     pub(crate) listing_time: Duration,
@@ -62,7 +65,7 @@ pub(crate) struct TopicSpec {
     pub(crate) partitions: i32,
     pub(crate) replication_factor: usize,
     pub(crate) min_isr: usize,
-    pub(crate) is_busy: bool,
+    pub(crate) traffic: Traffic,
     /// The preferred leader of partition 0. Replicas are assigned round robin.
     pub(crate) first_broker: BrokerId,
     /// Whether each partition starts with its last replica as the leader.
@@ -116,6 +119,34 @@ pub(crate) enum Restart {
 }
 
 impl Scenario {
+    /// Creates a paced command without faults, on three brokers. Each replication factor gets a
+    /// topic with steady producers, whose partition 0 prefers broker 1.
+    pub(crate) fn new(command: Command, nodes: &[i32], factors: &[usize]) -> Self {
+        let topic = |(index, &replication_factor)| TopicSpec {
+            name: format!("t{index}"),
+            partitions: 3,
+            replication_factor,
+            min_isr: usize::div_ceil(replication_factor, 2),
+            traffic: Traffic::Steady,
+            first_broker: BrokerId(1),
+            is_imbalanced: false,
+        };
+        Self {
+            cluster: ClusterSpec {
+                topics: factors.iter().enumerate().map(topic).collect(),
+                ..Default::default()
+            },
+            command,
+            nodes: nodes.iter().copied().map(BrokerId).collect(),
+            pace: true,
+            strict: false,
+            scale: 1,
+            batch_size: NonZeroUsize::MAX,
+            interruptions: Vec::new(),
+            faults: Vec::new(),
+        }
+    }
+
     pub(crate) fn random(rng: &mut Rng) -> Self {
         let command = match rng.u8(..10) {
             0..4 => Command::Roll(RollSpec::random(rng)),
@@ -164,6 +195,7 @@ impl Default for ClusterSpec {
             fetch_backoff: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
             is_old: false,
+            discovery_time: Duration::ZERO,
             round_trip: Duration::from_millis(30),
             listing_time: Duration::ZERO,
             access: Access::Direct,
@@ -195,7 +227,11 @@ impl ClusterSpec {
                 partitions,
                 replication_factor,
                 min_isr,
-                is_busy: has_traffic && rng.u8(..5) > 0,
+                traffic: if has_traffic && rng.u8(..5) > 0 {
+                    Traffic::Steady
+                } else {
+                    Traffic::Idle
+                },
                 first_broker: BrokerId(rng.i32(1..=brokers)),
                 is_imbalanced: matches!(command, Command::Elect),
             }
@@ -245,6 +281,16 @@ impl ClusterSpec {
 }
 
 impl RollSpec {
+    pub(crate) const GOOD: Self = Self {
+        restart: Restart::Graceful,
+        is_blocking: true,
+        change: None,
+        insists: false,
+        parallel: 1,
+        settle: Duration::from_secs(2),
+        drain: false,
+    };
+
     fn random(rng: &mut Rng) -> Self {
         use Restart::{Graceful, Kill, ReplacePod};
         Self {

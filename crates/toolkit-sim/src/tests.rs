@@ -1,10 +1,52 @@
 mod rolls;
 
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
 use crate::checker::Check;
-use crate::fault::{BadChange, Fault};
+use crate::fault::{BadChange, Fault, ScheduledFault};
 use crate::report::Milestone;
-use crate::scenario::{Access, DeniedApi, Restart};
-use crate::{run, run_all};
+use crate::scenario::{Access, DeniedApi, Restart, Scenario};
+use crate::{Report, run, run_all, simulate};
+
+impl Scenario {
+    /// Asserts that all checks pass, and that no command has to be repeated.
+    fn pass(&self, seed: u64) -> Report {
+        let report = simulate(seed, |_| self.clone());
+        let is_repeated = report.milestones.contains_key(&Milestone::Continuation);
+        let trace = report.trace.join("\n");
+        assert!(
+            report.violations.is_empty() && !is_repeated,
+            "{trace}\n{report}"
+        );
+        report
+    }
+
+    fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
+        self.faults.push(ScheduledFault {
+            fault,
+            node: BrokerId(node),
+            period: start..start + Duration::from_secs(seconds),
+        });
+    }
+}
+
+impl Report {
+    /// Drops the events before the first one that contains `text`.
+    fn since(mut self, text: &str) -> Self {
+        let first = self.trace.iter().position(|it| it.contains(text));
+        self.trace.drain(..first.expect(text));
+        self
+    }
+
+    /// Returns the time of the first event that contains `text`.
+    fn time_of(&self, text: &str) -> Option<Duration> {
+        let line = self.trace.iter().find(|it| it.contains(text))?;
+        let seconds = line.split_whitespace().next()?.parse().ok()?;
+        Some(Duration::from_secs_f64(seconds))
+    }
+}
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {

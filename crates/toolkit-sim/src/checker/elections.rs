@@ -128,8 +128,5 @@ impl ElectionRules {
 }
 
 fn works(node: &Node) -> bool {
-    node.is_serving()
-        && !Fault::ALL
-            .into_iter()
-            .any(|it| it.impairs_leader() && node.has(it))
+    node.is_serving() && !node.rejects_writes() && !node.faults().any(Fault::impairs_leader)
 }

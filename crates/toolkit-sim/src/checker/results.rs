@@ -9,6 +9,7 @@ use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{Access, DeniedApi};
+use crate::traffic::Traffic;
 
 impl Checker {
     /// Each of `nodes` must run a later process than the one `replaced`, and be in sync.
@@ -123,7 +124,7 @@ impl Checker {
         let busy = cluster
             .partitions
             .values()
-            .filter(|it| it.is_busy && it.replicas.len() > 1);
+            .filter(|it| it.traffic == Traffic::Steady && it.replicas.len() > 1);
         let findings = busy.filter_map(|it| {
             let leader = &cluster.nodes[it.state.leader().known()?];
             let finding = Finding::new(format!("the roll left {it} with an isolated leader"));

@@ -6,6 +6,7 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use super::*;
 use crate::fault::{BadChange, Fault, ScheduledFault};
 use crate::scenario::{ClusterSpec, Restart, TopicSpec};
+use crate::traffic::Traffic;
 
 /// Brokers 1 to 3, voters 4 to 6, and a busy partition that broker 3 leads in place of 1. Each
 /// fault has a node, and the seconds at which it begins and ends.
@@ -15,7 +16,7 @@ fn cluster_at(seconds: u64, min_isr: usize, faults: &[(Fault, i32, u64, u64)]) -
         partitions: 1,
         replication_factor: 3,
         min_isr,
-        is_busy: true,
+        traffic: Traffic::Steady,
         first_broker: BrokerId(1),
         is_imbalanced: true,
     };

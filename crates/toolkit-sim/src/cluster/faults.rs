@@ -1,5 +1,7 @@
 //! Begins and ends the scheduled faults, and those that a bad change causes.
 
+use std::collections::BTreeSet;
+
 use klamm_controller::{MAX_ELECTIONS_PER_ROUND, rebalance};
 use klamm_protocol::BrokerId;
 
@@ -7,6 +9,7 @@ use super::{Cluster, Disconnect};
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, TopicSpec};
+use crate::traffic::Traffic;
 
 impl Cluster {
     /// Ends the scheduled faults, and cancels those that have not begun.
@@ -29,7 +32,8 @@ impl Cluster {
             if due.is_empty() && self.nodes[id].faults.is_empty() {
                 continue;
             }
-            for fault in Fault::ALL {
+            let active = self.nodes[id].faults.keys();
+            for fault in BTreeSet::from_iter(active.chain(&due).copied()) {
                 match (self.nodes[id].has(fault), due.contains(&fault)) {
                     (false, true) => self.begin(id, fault),
                     (true, false) => self.end(id, fault),
@@ -40,12 +44,7 @@ impl Cluster {
     }
 
     fn due_faults(&self, id: BrokerId) -> Vec<Fault> {
-        let permanent = match self.nodes[id].memory.defect {
-            Some(BadChange::Isolates) => Some(Fault::FollowerCut),
-            Some(BadChange::ClosesPort) => Some(Fault::ClosedPort),
-            Some(BadChange::AdvertisesWrongHost) => Some(Fault::ReusedAddress),
-            _ => None,
-        };
+        let permanent = self.nodes[id].memory.defect.and_then(BadChange::fault);
         let scheduled = self
             .schedule
             .iter()
@@ -98,7 +97,7 @@ fn temporary_topic(first_broker: BrokerId) -> TopicSpec {
         partitions: 1,
         replication_factor: 3,
         min_isr: 2,
-        is_busy: true,
+        traffic: Traffic::Steady,
         first_broker,
         is_imbalanced: false,
     }

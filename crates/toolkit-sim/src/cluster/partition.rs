@@ -13,6 +13,7 @@ use super::log::Log;
 use super::{Node, Nodes, TICK};
 use crate::fault::Fault;
 use crate::scenario::{ClusterSpec, TopicSpec};
+use crate::traffic::Traffic;
 
 /// The delay of a Fetch response under [`Fault::Lag`].
 const FETCH_DELAY: Duration = Duration::from_millis(1_800);
@@ -24,7 +25,7 @@ pub(crate) struct Partition {
     pub(crate) topic: String,
     pub(crate) index: i32,
     pub(crate) min_isr: usize,
-    pub(crate) is_busy: bool,
+    pub(crate) traffic: Traffic,
     /// The controller's state.
     pub(crate) state: State,
     /// The replicas, in their original order.
@@ -84,7 +85,7 @@ impl Partition {
             topic: topic.name.clone(),
             index: record.partition_id,
             min_isr: topic.min_isr,
-            is_busy: topic.is_busy,
+            traffic: topic.traffic,
             replicas: state.replicas().iter().map(replica).collect(),
             has_failed_over: !state.isr().contains(&state.replicas()[0]),
             state,
@@ -124,7 +125,7 @@ impl Partition {
         for index in 0..self.replicas.len() {
             let replica = &self.replicas[index];
             if replica.is_leader() && nodes[replica.broker].is_serving() {
-                self.lead(index, nodes, now, spec.fetch_backoff);
+                self.lead(index, nodes, now, spec);
             }
         }
         let end = self.replica(self.state.leader())?.log.end();
@@ -145,13 +146,15 @@ impl Partition {
         (is_current && node.is_serving()).then(|| leader.propose_isr(node, now, spec.max_lag))?
     }
 
-    fn lead(&mut self, index: usize, nodes: &Nodes, now: Duration, backoff: Duration) {
+    fn lead(&mut self, index: usize, nodes: &Nodes, now: Duration, spec: &ClusterSpec) {
         let (before, rest) = self.replicas.split_at_mut(index);
         let (leader, after) = rest.split_first_mut().expect("the index is valid");
         let (node, epoch) = (&nodes[leader.broker], leader.state.leader_epoch());
-        let is_abandoned =
-            leader.broker != self.state.leader() && now > self.leader_since + STALE_WRITES;
-        if self.is_busy && !is_abandoned {
+        let has_producers = match leader.broker == self.state.leader() {
+            true => now >= self.leader_since + spec.discovery_time,
+            false => now <= self.leader_since + STALE_WRITES,
+        };
+        if has_producers && self.traffic.writes_at(now) && !node.rejects_writes() {
             leader.log.append(epoch);
         }
         for follower in before.iter_mut().chain(after) {
@@ -162,9 +165,9 @@ impl Partition {
             {
                 continue;
             }
-            match node.has(Fault::FollowerCut) {
-                true => follower.next_fetch = now + backoff,
-                false => follower.fetch(leader, host.has(Fault::Lag), now),
+            match host.can_fetch_from(node, spec) {
+                true => follower.fetch(leader, host.has(Fault::Lag), now),
+                false => follower.next_fetch = now + spec.fetch_backoff,
             }
         }
         let isr = leader.state.isr();

@@ -83,7 +83,8 @@ impl Operator {
 }
 
 impl Rollout<'_> {
-    /// A good roll may stop at a harmful fault, or fail to start. It must then continue.
+    /// A good roll may stop at a harmful fault, or when its producers pause, or fail to start. It
+    /// must then continue.
     async fn finish(self, mut exit: Exit) {
         let operator = self.operator;
         let is_disturbed = operator
@@ -92,7 +93,9 @@ impl Rollout<'_> {
             .cluster
             .injected_faults()
             .any(|it| !it.is_harmless());
-        if exit.is_err() && (is_disturbed || !self.has_started.get()) {
+        let mut topics = operator.scenario.cluster.topics.iter();
+        let may_pause = topics.any(|it| it.traffic.is_intermittent());
+        if exit.is_err() && (is_disturbed || may_pause || !self.has_started.get()) {
             operator.heal().await;
             operator.reach(Milestone::Continuation);
             exit = self.execute("roll").await;

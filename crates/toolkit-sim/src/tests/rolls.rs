@@ -1,94 +1,25 @@
 //! Rolls whose circumstances are too rare for random seeds.
 
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
 use crate::cluster::TICK;
-use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 use crate::scenario::{
-    Access, ClusterSpec, Command, DeniedApi, LARGE_SCALE, Restart, RollSpec, START, Scenario,
-    TopicSpec,
+    Access, Command, DeniedApi, LARGE_SCALE, Restart, RollSpec, START, Scenario,
 };
+use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
-const GOOD: RollSpec = RollSpec {
-    restart: Restart::Graceful,
-    is_blocking: true,
-    change: None,
-    insists: false,
-    parallel: 1,
-    settle: Duration::from_secs(2),
-    drain: false,
-};
+const GOOD: RollSpec = RollSpec::GOOD;
 const DEFAULT_SETTLE: Duration = Duration::from_secs(10);
 const SHORT_LAG: Duration = Duration::from_secs(12);
 
 /// A roll of `nodes`, with a busy topic for each replication factor. Broker 1 leads partition 0.
 fn scenario(spec: RollSpec, nodes: &[i32], factors: &[usize]) -> Scenario {
-    let topic = |(index, &replication_factor)| TopicSpec {
-        name: format!("t{index}"),
-        partitions: 3,
-        replication_factor,
-        min_isr: usize::div_ceil(replication_factor, 2),
-        is_busy: true,
-        first_broker: BrokerId(1),
-        is_imbalanced: false,
-    };
-    Scenario {
-        cluster: ClusterSpec {
-            topics: factors.iter().enumerate().map(topic).collect(),
-            ..Default::default()
-        },
-        command: Command::Roll(spec),
-        nodes: nodes.iter().copied().map(BrokerId).collect(),
-        pace: true,
-        strict: false,
-        scale: 1,
-        batch_size: NonZeroUsize::MAX,
-        interruptions: Vec::new(),
-        faults: Vec::new(),
-    }
-}
-
-impl Scenario {
-    /// Asserts that all checks pass, and that no command has to be repeated.
-    fn pass(&self, seed: u64) -> Report {
-        let report = simulate(seed, |_| self.clone());
-        let is_repeated = report.milestones.contains_key(&Milestone::Continuation);
-        let trace = report.trace.join("\n");
-        assert!(
-            report.violations.is_empty() && !is_repeated,
-            "{trace}\n{report}"
-        );
-        report
-    }
-
-    fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
-        self.faults.push(ScheduledFault {
-            fault,
-            node: BrokerId(node),
-            period: start..start + Duration::from_secs(seconds),
-        });
-    }
-}
-
-impl Report {
-    /// Drops the events before the first one that contains `text`.
-    fn since(mut self, text: &str) -> Self {
-        let first = self.trace.iter().position(|it| it.contains(text));
-        self.trace.drain(..first.expect(text));
-        self
-    }
-
-    /// Returns the time of the first event that contains `text`.
-    fn time_of(&self, text: &str) -> Option<Duration> {
-        let line = self.trace.iter().find(|it| it.contains(text))?;
-        let seconds = line.split_whitespace().next()?.parse().ok()?;
-        Some(Duration::from_secs_f64(seconds))
-    }
+    Scenario::new(Command::Roll(spec), nodes, factors)
 }
 
 #[test]
@@ -256,7 +187,9 @@ fn broker_without_partitions_leaves_the_idle_trial_to_the_next() {
     );
     roll.cluster.brokers = 4;
     let topic = &mut roll.cluster.topics[0];
-    (topic.partitions, topic.first_broker, topic.is_busy) = (1, BrokerId(2), false);
+    topic.partitions = 1;
+    topic.first_broker = BrokerId(2);
+    topic.traffic = Traffic::Idle;
     assert!(
         roll.pass(0)
             .time_of("no follower fetches from broker 2")
@@ -325,7 +258,8 @@ fn rerun_neither_finishes_nor_elects_an_isolated_leader() {
     for partitions in [3, 6] {
         let mut roll = scenario(spec, &[1], &[3]);
         let topic = &mut roll.cluster.topics[0];
-        (topic.partitions, topic.is_busy) = (partitions, false);
+        topic.partitions = partitions;
+        topic.traffic = Traffic::Idle;
         let report = roll.pass(0).since("klamm fails");
         for event in ["reason: Trial", "klamm succeeds"] {
             assert!(report.time_of(event) > report.time_of("--again"), "{event}");

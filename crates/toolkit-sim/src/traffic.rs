@@ -1,0 +1,39 @@
+//! When the producers of a topic write.
+
+use std::time::Duration;
+
+/// The schedule of a topic's producers. While they write, each partition gets a record in each tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    Idle,
+    Steady,
+    /// A periodic job writes for `burst`, and then waits for `pause`.
+    Bursty {
+        burst: Duration,
+        pause: Duration,
+        /// How far the first period has advanced when the run begins.
+        phase: Duration,
+    },
+    /// A job writes until this time.
+    Ending(Duration),
+}
+
+impl Traffic {
+    pub(crate) fn writes_at(self, now: Duration) -> bool {
+        match self {
+            Self::Idle => false,
+            Self::Steady => true,
+            Self::Bursty {
+                burst,
+                pause,
+                phase,
+            } => (now + phase).as_millis() % (burst + pause).as_millis() < burst.as_millis(),
+            Self::Ending(end) => now < end,
+        }
+    }
+
+    /// Whether the producers can stop writing just when a new leader is elected.
+    pub(crate) fn is_intermittent(self) -> bool {
+        matches!(self, Self::Bursty { .. } | Self::Ending(_))
+    }
+}
