@@ -14,7 +14,7 @@ use std::fs;
 use std::time::Duration;
 
 use expect_test::expect;
-use klamm_client::leadership::{Election, Executor, ViewOptions, read_view};
+use klamm_client::leadership::{Election, Executor, ViewOptions, WholeCluster, read_view};
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
     ServerAddress, TopicPartition,
@@ -257,6 +257,7 @@ fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
     fn is_send(_: impl Send) {}
     is_send(executor.run(Default::default(), |_| {}));
     is_send(election.run(&[], Default::default(), |_| {}));
+    is_send(election.elect(&WholeCluster, Default::default(), |_| {}));
 }
 
 #[tokio::test(flavor = "multi_thread")]

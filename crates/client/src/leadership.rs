@@ -24,7 +24,7 @@
 //! let execution = executor.finish();
 //! file.save(&execution.plan)?;
 //! result?;
-//! let is_drained = execution.view.leaderships(&brokers).is_empty();
+//! let is_drained = execution.is_complete(|_topic, _partition| true);
 //! # Ok(())
 //! # }
 //! ```
@@ -33,6 +33,7 @@
 //! broker's metadata, and [`observe_merged`] that of all brokers. [`Check`] decides whether a
 //! cluster is healthy, or whether nodes can stop.
 
+mod admission;
 mod check;
 mod event;
 mod file;
@@ -50,14 +51,16 @@ use std::time::Duration;
 use klamm_plan::{Finding, PlanError, Unverified};
 use thiserror::Error;
 
+pub use admission::{Admission, AdmissionResult};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
-pub use moves::election::Election;
+pub use moves::election::{Election, Selected, Selection, WholeCluster};
+pub use moves::execution::Execution;
 pub use moves::pacing::Pacing;
-pub use moves::plan::{ExecuteOptions, Execution, Executor};
+pub use moves::plan::{ExecuteOptions, Executor};
 pub use moves::request::Outcome;
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
@@ -120,7 +123,7 @@ pub enum LeadershipError {
         /// The request that failed, and its error.
         cause: String,
     },
-    /// The journal of a recovery, or the plan of a roll, could not be written.
+    /// The journal of a recovery, or the plan of a roll or an election, could not be written.
     #[error("failed to save the journal: {0}")]
     Journal(#[source] PlanFileError),
     /// A roll stopped at this node.
@@ -131,6 +134,9 @@ pub enum LeadershipError {
         /// What failed, or what the roll waited for in vain.
         cause: String,
     },
+    /// A paced run did not elect this broker. The other brokers have received their leaderships.
+    #[error("{0}")]
+    NotAdmitted(Admission),
 }
 
 impl LeadershipError {

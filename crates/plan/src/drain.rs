@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 
 use crate::assign::Problem;
 use crate::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Goal, Move, Operation, Plan, PlanError, State};
+use crate::{Cluster, Goal, Move, Obstacle, Operation, Plan, PlanError, State};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -95,6 +95,40 @@ pub fn drain_selected(
         Operation::Drain(brokers.clone()),
         moves,
     ))
+}
+
+impl Plan {
+    /// Returns the brokers that this plan has begun to drain, unless it has been restored.
+    pub fn drained(&self) -> BTreeSet<BrokerId> {
+        match (&self.operation, self.state) {
+            (_, State::Planned | State::Restored) => BTreeSet::new(),
+            (Operation::Drain(brokers), _) => brokers.clone(),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Returns one plan that restores both this drain, which must have begun, and the `previous`
+    /// drain of any brokers. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn merged_with(
+        &self,
+        previous: Option<&Self>,
+        cluster: &Cluster,
+    ) -> Result<Self, PlanError> {
+        let mut merged = self.clone();
+        let Some(mut previous) = previous.cloned() else {
+            return Ok(merged);
+        };
+        if let Operation::Drain(_) = previous.operation {
+            let earlier = &previous.drained() & &cluster.broker_ids();
+            merged.operation = Operation::Drain(&self.drained() | &earlier);
+            previous.operation = merged.operation.clone();
+            // An order that another tool has set since is now the one to restore.
+            (previous.moves).retain(|it| it.locate(cluster) != Err(Obstacle::Reordered));
+        }
+        merged.supersede(&previous, cluster)?;
+        Ok(merged)
+    }
 }
 
 /// Returns the live brokers that appear to be drained already. Kafka does not record drains, so

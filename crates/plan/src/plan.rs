@@ -132,6 +132,8 @@ pub enum Obstacle {
     /// This broker's advertised address refuses connections or leads to another server, while the
     /// current leader responds at its own.
     BadAddress(BrokerId),
+    /// A paced run has not admitted this broker as a leader.
+    NotAdmitted(BrokerId),
 }
 
 impl Plan {
@@ -574,6 +576,7 @@ impl Obstacle {
             Self::Offline => "offline",
             Self::Lagging(_) => "lagging",
             Self::BadAddress(_) => "bad_address",
+            Self::NotAdmitted(_) => "not_admitted",
         }
     }
 
@@ -604,6 +607,7 @@ impl fmt::Display for Obstacle {
             Self::Faulty(id, status) => return write!(f, "broker {id} is {}", status.name()),
             Self::Offline => "the partition is offline",
             Self::Lagging(id) => return write!(f, "broker {id} is more than a second behind"),
+            Self::NotAdmitted(id) => return write!(f, "broker {id} was not admitted as a leader"),
             Self::BadAddress(id) => {
                 return write!(f, "broker {id} does not respond at its advertised address");
             }

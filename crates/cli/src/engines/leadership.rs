@@ -1,6 +1,7 @@
 //! The workflow of the commands that execute a plan: `drain`, `restore`, `transfer`, `balance` and
 //! `apply`. They differ only in how they obtain the plan. [`Session`] does the rest.
 
+mod admission;
 mod args;
 mod journal;
 mod pace;
@@ -12,6 +13,7 @@ use klamm_client::leadership::LeadershipError;
 use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
+pub(crate) use admission::{AdmissionRow, REPAIR, note_untested, refusal_problem, show_event};
 pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{PaceArgs, not_serving_advice, note_backoff, warn_about_lag};

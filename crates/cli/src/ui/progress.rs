@@ -87,6 +87,12 @@ impl<'a> Progress<'a> {
                 let line = format!("waiting for the cluster to recover: {}", kind.name());
                 self.show_wait(&line, event);
             }
+            Event::Trial { broker, .. } => {
+                // Each broker gets a line.
+                self.logged_wait = None;
+                let line = format!("testing broker {broker} as the leader of one partition");
+                self.show_wait(&line, event);
+            }
             Event::Reading { bytes, .. } => self.show_read(bytes),
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use klamm_plan::{FindingKind, Obstacle};
 
 use super::Pacing;
+use crate::BrokerId;
 
 /// A progress notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,5 +61,18 @@ pub enum Event {
     Reading {
         /// The number of bytes that the read has downloaded so far.
         bytes: u64,
+    },
+    /// A broker is [tested](super::Admission) as the leader of one partition.
+    #[non_exhaustive]
+    Trial {
+        /// The broker.
+        broker: BrokerId,
+    },
+    /// A broker keeps a [stranded](super::Admission::stranded) partition. It must be drained within
+    /// `replica.lag.time.max.ms` of its election, so the caller should report this at once.
+    #[non_exhaustive]
+    Stranded {
+        /// The broker.
+        broker: BrokerId,
     },
 }

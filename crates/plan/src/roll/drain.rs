@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
 use super::RollPlan;
-use crate::{Cluster, Move, Obstacle, Operation, Plan, PlanError, State, drain_selected};
+use crate::{Cluster, Move, Operation, Plan, PlanError, State, drain_selected};
 
 impl RollPlan {
     /// Returns the brokers that the roll has begun to drain, and has not restored.
@@ -49,17 +49,7 @@ impl RollPlan {
         let others = &(&self.drained() - brokers) & &cluster.broker_ids();
         let mut plan = drain_selected(cluster, brokers, &others, self.drain(), is_selected)?;
         plan.begin_apply(cluster)?;
-        let mut merged = plan.clone();
-        merged.operation = Operation::Drain(brokers | &others);
-        if let Some(mut previous) = self.drain.clone() {
-            previous.operation = merged.operation.clone();
-            // An order that another tool has set since is now the one to restore.
-            previous
-                .moves
-                .retain(|it| it.locate(cluster) != Err(Obstacle::Reordered));
-            merged.supersede(&previous, cluster)?;
-        }
-        self.set_drain(merged);
+        self.set_drain(plan.merged_with(self.drain(), cluster)?);
         Ok(plan)
     }
 

@@ -1,12 +1,18 @@
-use klamm_client::leadership::LeadershipError;
+use std::path::Path;
+
+use klamm_client::leadership::{Admission, LeadershipError};
 use klamm_client::{ClientError, ElectLeadersError};
 use klamm_plan::{BrokerId, Cluster, Partition};
 
 use super::args::ElectionType;
-use super::failure::{BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ASKED, OUTCOME_UNKNOWN};
+use super::failure::{
+    BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
+};
 use crate::connect::client_problem;
-use crate::engines::leadership::not_serving_advice;
+use crate::engines::leadership::{REPAIR, not_serving_advice, refusal_problem};
+use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 
 /// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
 /// command's earlier requests succeeded, and ElectLeaders is the first that needs the quorum.
@@ -129,6 +135,19 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
     }
 }
 
+/// Explains the refusal of a broker whose drain is in the plan file at `path`.
+pub(crate) fn drained_problem(admission: &Admission, path: &Path) -> Problem {
+    // A scheduled run has another working directory than the operator.
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let restore = format!("restore {} --pace", quoted(&path.to_string_lossy()));
+    refusal_problem(admission)
+        .next(format!(
+            "the broker stays drained; {REPAIR}. This command then tests it again, and restores \
+             its leaders"
+        ))
+        .commands(vec![command::klamm(&restore)])
+}
+
 /// Returns advice for the operator about a Kafka error code.
 fn advice_for_code(code: i16) -> &'static str {
     match ADVICE.binary_search_by_key(&code, |(code, _)| *code) {
@@ -152,8 +171,12 @@ pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
              elections are not repeated."
         }
         None if failure.name == FAULTY_BROKER => {
-            "These elections were not requested, because the new leader would not serve clients. \
+            "These elections were not requested, because they depend on a faulty broker. \
              Run 'klamm check' for the cause, and repeat this command when the broker recovers."
+        }
+        None if failure.name == NOT_ADMITTED => {
+            "These partitions keep their leaders, because the preferred broker may not work as a \
+             leader. The error about that broker has the cause and the next step."
         }
         None if failure.name == LAGGING => {
             "These elections were not requested, because they would lose acks=1 records. Check the \

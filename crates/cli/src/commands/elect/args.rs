@@ -33,7 +33,7 @@ Examples:
 
 Exit status:
   0    everything was elected, or needed no election
-  1    a partition failed, a request failed, or the prompt was declined
+  1    a partition, a request or a new leader failed, or the prompt was declined
   2    invalid arguments or input files
   130  interrupted with Ctrl-C; partial results are reported
   143  the same with SIGTERM (129 with SIGHUP)
@@ -72,6 +72,9 @@ pub(crate) struct ElectArgs {
     pub(crate) exclude_topic: Vec<TopicArg>,
 
     /// Save the plan of a preferred election here, for 'klamm apply'.
+    ///
+    /// With --pace, a broker that fails its test as a leader is drained, and the file then has that
+    /// drain. The command exits with 1 until 'klamm restore' has undone it.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
 

@@ -20,6 +20,9 @@ pub(crate) const LAGGING: &str = "LAGGING";
 /// The error name for an election that was not requested because of its broker's address.
 pub(crate) const BAD_ADDRESS: &str = "BAD_ADDRESS";
 
+/// The error name for a paced election whose broker was not admitted as a leader.
+pub(crate) const NOT_ADMITTED: &str = "NOT_ADMITTED";
+
 /// How reports show an election that failed, was not requested, or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure<'a> {
@@ -44,6 +47,7 @@ impl<'a> Failure<'a> {
             Outcome::Pending => (None, NOT_ASKED, None),
             Outcome::Skipped(Obstacle::Lagging(_)) => (None, LAGGING, None),
             Outcome::Skipped(Obstacle::BadAddress(_)) => (None, BAD_ADDRESS, None),
+            Outcome::Skipped(Obstacle::NotAdmitted(_)) => (None, NOT_ADMITTED, None),
             Outcome::Skipped(_) => (None, FAULTY_BROKER, None),
         };
         Some(Self {

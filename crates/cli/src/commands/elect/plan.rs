@@ -1,5 +1,6 @@
-use klamm_client::TopicPartition;
-use klamm_plan::{Cluster, Partition};
+use klamm_client::leadership::{self, Selection as _, WholeCluster};
+use klamm_client::{TopicPartition, TopicSelection};
+use klamm_plan::Cluster;
 
 use super::args::ElectionType;
 use super::request::{Request, Scope, Selection};
@@ -7,16 +8,24 @@ use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::patterns::none_matches;
 
+impl leadership::Selection for Request {
+    fn topics(&self) -> TopicSelection {
+        self.scope.topics()
+    }
+
+    /// An invalid selection has nothing to wait for. The command reports it with [`resolve`].
+    fn partitions(&self, cluster: &Cluster, _: klamm_client::ElectionType) -> Vec<TopicPartition> {
+        resolve(self, Some(cluster)).unwrap_or_default()
+    }
+
+    fn is_named(&self, topic: &str) -> bool {
+        self.scope.has_name(topic)
+    }
+}
+
 /// The partitions that need an election of this type.
 fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<TopicPartition> {
-    let applies = |partition: &Partition| match election {
-        ElectionType::Preferred => !partition.is_led_by_preferred(),
-        ElectionType::Unclean => partition.leader.is_none(),
-    };
-    let all = cluster.partitions();
-    all.filter(|(_, _, partition)| applies(partition))
-        .map(|(name, _, partition)| TopicPartition::new(name.clone(), partition.index))
-        .collect()
+    WholeCluster.partitions(cluster, election.into())
 }
 
 /// Returns the partitions to elect leaders for. A cluster-wide election selects the partitions in
@@ -43,26 +52,6 @@ pub(crate) fn warn_if_unmatched(request: &Request, selected: &Cluster, out: &Out
             out.warn(&format!("--exclude-topic {arg} matches no selected topic"));
         }
     }
-}
-
-/// Keeps the partitions whose preferred replica is down or out of sync. A running replica cannot
-/// catch up without a leader, so its partition is awaited only if it was named.
-pub(crate) fn lagging(
-    mut partitions: Vec<TopicPartition>,
-    cluster: &Cluster,
-    scope: &Scope,
-) -> Vec<TopicPartition> {
-    partitions.retain(|tp| {
-        cluster
-            .partition(&tp.topic, tp.partition.0)
-            .is_some_and(|it| {
-                let is_awaited =
-                    |id| !cluster.lacks_leader_to_follow(it, id) || scope.has_name(&tp.topic);
-                it.preferred_leader()
-                    .is_some_and(|id| !it.isr.contains(&id) && is_awaited(id))
-            })
-    });
-    partitions
 }
 
 fn selected(selection: &Selection, cluster: &Cluster) -> Result<Vec<TopicPartition>, Problem> {

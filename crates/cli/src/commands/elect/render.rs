@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use klamm_client::leadership::Outcome;
 use serde::Serialize;
 
+use crate::engines::leadership::AdmissionRow;
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::command;
 use crate::ui::escape::json_line;
@@ -304,6 +305,8 @@ struct Document<'a> {
     counts: Counts,
     partitions: Vec<PartitionDocument<'a>>,
     brokers: Option<&'a [BrokerRow]>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    admissions: &'a [AdmissionRow],
 }
 
 #[derive(Serialize)]
@@ -344,6 +347,7 @@ fn json(report: &Report) -> String {
         counts: report.counts(),
         partitions: partitions.collect(),
         brokers: report.brokers.as_deref(),
+        admissions: &report.admissions,
     };
     json_line(&document)
 }

@@ -9,6 +9,7 @@ use super::advice::detail;
 use super::args::ElectionType;
 use super::failure::Failure;
 use super::request::{Request, Scope};
+use crate::engines::leadership::AdmissionRow;
 use crate::ui::chart::BrokerRow;
 
 /// The results of an election, independent of the output format.
@@ -27,6 +28,7 @@ pub(crate) struct Report {
     /// Whether the election was paced or strict.
     pub(crate) checks_leaders: bool,
     pub(crate) rows: Vec<Row>,
+    pub(crate) admissions: Vec<AdmissionRow>,
     /// Each broker's leader count before and after the election; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
 }
@@ -148,6 +150,7 @@ pub(crate) fn report(
         has_exclusions: !request.excluded.is_empty(),
         checks_leaders: request.checks_leaders(),
         rows: results.into_iter().map(row).collect(),
+        admissions: Vec::new(),
         brokers: before
             .zip(after)
             .map(|(before, after)| broker_rows(before, after)),

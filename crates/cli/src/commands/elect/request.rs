@@ -3,6 +3,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use klamm_client::leadership::WaveOptions;
 use klamm_client::{TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
 
@@ -96,6 +97,17 @@ impl Request {
     /// Whether only the brokers that may lead are elected.
     pub(crate) fn checks_leaders(&self) -> bool {
         self.pace || self.strict
+    }
+
+    pub(crate) fn wave_options(&self) -> WaveOptions {
+        let mut options = WaveOptions::default();
+        options.batch_size = self.batch_size.unwrap_or(options.batch_size);
+        options.pause = self.pause;
+        options.strict = self.strict;
+        options.pace = self.pace;
+        options.wait = self.wait.filter(|_| !self.dry_run).unwrap_or_default();
+        options.leader_wait = self.wait.filter(|_| self.checks_leaders());
+        options
     }
 
     /// Rejects options that need topic metadata, which controllers do not serve.

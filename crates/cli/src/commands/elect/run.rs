@@ -1,40 +1,38 @@
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    Election, Event, LeadershipError, Outcome, Pacing, Poller, ViewOptions, WaveOptions, observe,
-    observe_merged, observe_with_elr, read_view,
+    Election, Event, LeadershipError, Pacing, PlanFile, ViewOptions, observe, observe_with_elr,
+    read_view,
 };
-use klamm_client::{Admin, ClientError, ErrorCode, TopicPartition, TopicSelection};
+use klamm_client::{Admin, TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
 use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
-use crate::engines::leadership::{Journal, note_backoff, warn_about_lag};
+use crate::engines::leadership::{
+    Journal, note_backoff, note_untested, refusal_problem, show_event, warn_about_lag,
+};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::input;
 use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{self, Format, Output};
-use crate::ui::progress::{Progress, reading};
+use crate::ui::progress::Progress;
 use crate::ui::table::plural;
 use crate::ui::unverified;
 
-use super::advice::election_problem;
+use super::advice::{drained_problem, election_problem};
 use super::args::{ElectArgs, ElectionType};
 use super::better_replicas;
 use super::file;
-use super::plan::{lagging, resolve, warn_if_unmatched};
+use super::plan::{resolve, warn_if_unmatched};
 use super::render;
 use super::report::{Report, dry_run, report};
 use super::request::{Request, Scope};
 
 /// The timeout for fetching the resulting leaders after a signal has interrupted the election.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The number of partitions whose topics `--wait` polls at a time.
-const POLLED_PARTITIONS: usize = 500;
 
 /// Runs `klamm elect`.
 pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
@@ -124,10 +122,11 @@ async fn elect(
         .race(target.connect())
         .await
         .map_err(interrupted)??;
+    let mut election = Election::new(&admin, request.election.into());
     let before = if target.is_controllers() {
         None
     } else {
-        let observed = observe_before(&admin, request, request.dry_run || prompts, out);
+        let observed = observe_before(&admin, &election, request, request.dry_run || prompts, out);
         Some(interrupt.race(observed).await.map_err(interrupted)??)
     };
     let planned = resolve(request, before.as_ref())?;
@@ -135,10 +134,8 @@ async fn elect(
         warn_if_unmatched(request, before, out);
     }
     if let Some(path) = &request.plan_file {
-        interrupt
-            .race(save_plan(&admin, &planned, path))
-            .await
-            .map_err(interrupted)??;
+        let saved = interrupt.race(save_plan(&admin, request, &planned, path));
+        election = election.with_plan_file(saved.await.map_err(interrupted)??);
     }
     if let Some(before) = &before
         && request.election == ElectionType::Unclean
@@ -147,7 +144,6 @@ async fn elect(
         let warned = better_replicas::warn(&admin, before, &planned, out);
         interrupt.race(warned).await.map_err(interrupted)?;
     }
-    let mut election = Election::new(&admin, request.election.into());
     if let (true, Some(before)) = (request.dry_run, &before) {
         let shown = show_dry_run(&election, args, request, &planned, before, out);
         interrupt.race(shown).await.map_err(interrupted)??;
@@ -161,7 +157,7 @@ async fn elect(
     }
     let executed = execute(&mut election, request, &planned, before.as_ref(), out);
     let (problem, signal) = match interrupt.race(executed).await {
-        Ok(Ok(())) => (None, None),
+        Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => (None, None),
         Ok(Err(
             error @ (LeadershipError::Degraded(_)
             | LeadershipError::Unverified(_)
@@ -197,62 +193,47 @@ async fn elect(
         None => None,
         Some(_) if signal.is_some() => observe_after_signal(target, &topics).await,
         Some(before) => {
-            let observed = interrupt
-                .race(election.observe_result(&topics, before))
-                .await;
-            let what = "failed to fetch metadata after the election";
-            let warn = |error| out.problem(&client_problem(what, &error));
-            observed.ok().and_then(|result| result.map_err(warn).ok())
+            let observed = interrupt.race(observe_after(&mut election, request, before, out));
+            observed.await.ok().flatten()
         }
     };
     let after = after.map(|cluster| request.scope.narrow(cluster));
-    let mut outcomes = election.finish();
-    if let Some((before, after)) = before.as_ref().zip(after.as_ref()) {
-        omit_deleted(&mut outcomes, &request.scope, before, after, out);
-    }
-    let report = report(
-        request,
-        outcomes,
-        before.as_ref(),
-        after.as_ref(),
-        signal.is_some(),
-    );
+    let is_complete = election.is_complete();
+    let refusals = refusals(&election, request);
+    let report = Report {
+        admissions: election.admissions().iter().map(Into::into).collect(),
+        ..report(
+            request,
+            election.finish(),
+            before.as_ref(),
+            after.as_ref(),
+            signal.is_some(),
+        )
+    };
     let shown = show(&report, format, out);
     if let Some(problem) = &problem {
         out.problem(problem);
     }
+    refusals.iter().for_each(|it| out.problem(it));
     shown?;
     Ok(match signal {
         Some(Interrupted(signal)) => Exit::Interrupted(signal),
-        None if problem.is_some() || report.counts().failed > 0 => Exit::Failed,
+        None if problem.is_some() || !is_complete => Exit::Failed,
         None => Exit::Done,
     })
 }
 
-/// Removes the failures of the topics that were deleted during the election, unless they were named.
-fn omit_deleted(
-    outcomes: &mut BTreeMap<TopicPartition, Outcome>,
-    scope: &Scope,
-    before: &Cluster,
-    after: &Cluster,
-    out: &Output,
-) {
-    let mut deleted = BTreeSet::new();
-    outcomes.retain(|TopicPartition { topic, .. }, outcome| {
-        let topic_id = |cluster: &Cluster| cluster.topics.get(topic).map(|it| it.id);
-        let is_deleted = match outcome {
-            Outcome::Changed | Outcome::NotNeeded => false,
-            Outcome::Failed(it) if it.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => true,
-            _ => topic_id(after) != topic_id(before),
-        };
-        let is_omitted = is_deleted && topic_id(before).is_some() && !scope.has_name(topic);
-        deleted.extend(is_omitted.then(|| topic.clone()));
-        !is_omitted
+/// Returns an error for each broker that was not admitted as a leader.
+fn refusals(election: &Election<'_>, request: &Request) -> Vec<Problem> {
+    let drained = election.drained();
+    let refused = election.admissions().iter().filter(|it| !it.is_admitted());
+    let problems = refused.map(|it| match &request.plan_file {
+        Some(path) if it.stranded.is_none() && drained.contains(&it.broker) => {
+            drained_problem(it, path)
+        }
+        _ => refusal_problem(it),
     });
-    if let Some(first) = deleted.first() {
-        let count = plural(deleted.len(), "deleted topic");
-        out.note(&format!("the result omits {count}, such as {first}"));
-    }
+    problems.collect()
 }
 
 async fn show_dry_run(
@@ -296,22 +277,8 @@ async fn execute(
     if request.uses_null_list() {
         return election.run_all(planned).await;
     }
-    if request.strict && planned.is_empty() {
-        // An earlier run may have failed just after it elected these leaders.
-        let view = election.read_view().await?;
-        let mut leaders = view.cluster.leader_counts().into_iter();
-        if let Some(finding) = leaders.find_map(|(id, count)| view.fault(id).filter(|_| count > 0))
-        {
-            return Err(LeadershipError::Degraded(finding));
-        }
-    }
-    let mut waves = WaveOptions::default();
-    waves.batch_size = request.batch_size.unwrap_or(waves.batch_size);
-    waves.pause = request.pause;
+    let mut waves = request.wave_options();
     waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
-    waves.strict = request.strict;
-    waves.pace = request.pace;
-    waves.leader_wait = request.wait.filter(|_| request.checks_leaders());
     let (mut progress, mut has_noted) = (Progress::new(out), false);
     let notify = move |event| {
         if let Event::Paced { pacing, .. } = event
@@ -321,11 +288,12 @@ async fn execute(
             progress = Progress::new(out);
             note_backoff(pacing, out);
         }
-        progress.update(event);
+        show_event(event, &mut progress, out);
     };
     let result = election.run(planned, waves, notify).await;
     unverified::warn(election.unverified(), out);
     warn_about_lag(election.lagging_leaders(), out);
+    note_untested(election.admissions(), out);
     result
 }
 
@@ -334,58 +302,43 @@ async fn execute(
 /// of a partition with an empty ISR.
 async fn observe_before(
     admin: &Admin,
+    election: &Election<'_>,
     request: &Request,
     forecast: bool,
     out: &Output,
 ) -> Result<Cluster, Problem> {
-    let topics = request.scope.topics();
-    let narrow = |observed: Result<Cluster, ClientError>| match observed {
-        Ok(cluster) => Ok(request.scope.narrow(cluster)),
-        Err(error) => Err(client_problem("failed to fetch metadata", &error)),
-    };
-    let mut unreachable = Vec::new();
-    let mut read = async |topics: &TopicSelection| {
-        if request.checks_leaders() {
-            // One stale broker could hide the partitions that need an election.
-            narrow(
-                observe_merged(admin, topics)
-                    .await
-                    .map(|(cluster, missing)| {
-                        unreachable = missing;
-                        cluster
-                    }),
-            )
-        } else {
-            narrow(observe(admin, topics).await)
-        }
-    };
-    let mut cluster = reading(admin, out, read(&topics)).await?;
-    if let Some(wait) = request.wait.filter(|_| !request.dry_run) {
-        let (mut poller, mut progress) = (Poller::new(wait), Progress::new(out));
-        let mut awaited = lagging(resolve(request, Some(&cluster))?, &cluster, &request.scope);
-        let is_waiting = !awaited.is_empty();
-        while !awaited.is_empty() && poller.tick().await {
-            progress.update(Event::Waiting(awaited.len()));
-            // A few topics suffice to see that the wait is not over.
-            let mut rest = awaited.split_off(awaited.len().min(POLLED_PARTITIONS));
-            let names = BTreeSet::from_iter(awaited.iter().map(|it| it.topic.clone()));
-            let polled = read(&TopicSelection::named(names)).await?;
-            awaited = lagging(awaited, &polled, &request.scope);
-            awaited.append(&mut rest);
-        }
-        if is_waiting {
-            cluster = read(&topics).await?;
-        }
+    let problem = |error| client_problem("failed to fetch metadata", &error);
+    let (options, mut progress) = (request.wave_options(), Progress::new(out));
+    let selected = election.select(request, &options, move |event| progress.update(event));
+    let selected = selected.await.map_err(problem)?;
+    // A strict run tests these brokers again, and reports them itself.
+    if !request.strict || request.dry_run {
+        unverified::warn(&selected.unverified, out);
     }
-    unverified::warn(&unreachable, out);
-    if forecast
-        && cluster
-            .partitions()
-            .any(|(_, _, p)| p.reported_isr.is_empty())
-    {
-        return narrow(observe_with_elr(admin, &topics).await);
+    let cluster = request.scope.narrow(selected.cluster);
+    if forecast && (cluster.partitions()).any(|(.., it)| it.reported_isr.is_empty()) {
+        let with_elr = observe_with_elr(admin, &request.scope.topics()).await;
+        return Ok(request.scope.narrow(with_elr.map_err(problem)?));
     }
     Ok(cluster)
+}
+
+async fn observe_after(
+    election: &mut Election<'_>,
+    request: &Request,
+    before: &Cluster,
+    out: &Output,
+) -> Option<Cluster> {
+    let what = "failed to fetch metadata after the election";
+    let warn = |error| out.problem(&client_problem(what, &error));
+    let (after, deleted) = (election.conclude(request, before).await)
+        .map_err(warn)
+        .ok()?;
+    if let Some(first) = deleted.first() {
+        let count = plural(deleted.len(), "deleted topic");
+        out.note(&format!("the result omits {count}, such as {first}"));
+    }
+    Some(after)
 }
 
 /// Fetches metadata on a new connection. Responses are ordered, so the old one is blocked behind
@@ -397,17 +350,31 @@ async fn observe_after_signal(target: &Target, topics: &TopicSelection) -> Optio
 
 /// Saves the election as a plan file for `klamm apply`. The election's progress is not recorded in
 /// the file: an election does not reorder replicas, so `klamm restore` has nothing to undo.
-async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Result<(), Problem> {
+///
+/// A paced election keeps a drain in the file instead, and elects the other brokers.
+async fn save_plan(
+    admin: &Admin,
+    request: &Request,
+    planned: &[TopicPartition],
+    path: &Path,
+) -> Result<PlanFile, Problem> {
     let mut journal = Journal::open(path)?;
     let view = read_view(admin, ViewOptions::METADATA).await;
     let cluster = view.map_err(read_problem)?.for_moves().cluster;
-    let mut plan = klamm_plan::elect(
-        &cluster,
-        planned.iter().map(|tp| (&*tp.topic, tp.partition.0)),
-    )
-    .map_err(plan_problem)?;
+    let drain = journal.stored().filter(|it| !it.drained().is_empty());
+    if let Some(drain) = drain.filter(|_| request.pace && !request.dry_run) {
+        drain.verify_cluster(&cluster).map_err(plan_problem)?;
+        return Ok(journal.into_file());
+    }
+    // A topic may have been deleted since it was selected.
+    let existing = planned
+        .iter()
+        .filter(|it| cluster.topics.contains_key(&it.topic) || request.scope.has_name(&it.topic));
+    let mut plan = klamm_plan::elect(&cluster, existing.map(|tp| (&*tp.topic, tp.partition.0)))
+        .map_err(plan_problem)?;
     journal.admit(&mut plan, &cluster)?;
-    journal.save(&plan)
+    journal.save(&plan)?;
+    Ok(journal.into_file())
 }
 
 /// Prints the report. For machine-readable formats, advice and the summary go to standard error.

@@ -25,7 +25,11 @@ impl<'a> Journal<'a> {
         Ok(Self { path, file })
     }
 
-    pub(super) fn stored(&self) -> Option<&Plan> {
+    pub(crate) fn into_file(self) -> PlanFile {
+        self.file
+    }
+
+    pub(crate) fn stored(&self) -> Option<&Plan> {
         self.file.plan()
     }
 

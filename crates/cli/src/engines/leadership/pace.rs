@@ -21,7 +21,8 @@ pub(crate) struct PaceArgs {
     /// --wait and --timeout do not limit the total time.
     ///
     /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
-    /// finds that all followers do. The command stops if a new leader fails.
+    /// finds that all followers do. A broker that leads nothing is first tested with one partition
+    /// that is being written. The command stops if a new leader fails later.
     #[arg(long, conflicts_with = "pause", help_heading = "Execution")]
     pub(crate) pace: bool,
 

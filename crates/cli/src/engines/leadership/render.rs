@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use klamm_client::ErrorCode;
 use klamm_client::leadership::{Execution, Outcome};
-use klamm_plan::{Cluster, Move, Obstacle, Operation};
+use klamm_plan::{Cluster, Move, Obstacle};
 use serde::Serialize;
 
-use super::Scope;
+use super::{AdmissionRow, Scope};
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
 use crate::ui::output::Format;
@@ -32,6 +32,10 @@ pub(super) struct Report<'a> {
     still_leading: Vec<StillLeading>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unverified: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    admissions: Vec<AdmissionRow>,
+    #[serde(skip)]
+    pub(super) is_complete: bool,
 }
 
 /// A selected partition that a drained broker leads in the end, or may lead if it is hidden.
@@ -66,9 +70,8 @@ struct Row<'a> {
     replicas_after: Vec<i32>,
     #[serde(skip)]
     outcome: &'a Outcome,
-    /// Whether the partition was skipped because of an event that does not affect the goal.
     #[serde(skip)]
-    is_unrelated: bool,
+    is_settled: bool,
 }
 
 impl<'a> Report<'a> {
@@ -76,6 +79,7 @@ impl<'a> Report<'a> {
         Self {
             operation,
             dry_run,
+            is_complete: true,
             ..Self::default()
         }
     }
@@ -113,30 +117,23 @@ impl<'a> Report<'a> {
                 replicas_before,
                 replicas_after,
                 outcome,
-                is_unrelated: plan.is_unrelated(change, &execution.after),
+                is_settled: execution.is_settled(change, outcome),
             });
         }
-        let view = &execution.view;
-        if let (Some(scope), Operation::Drain(brokers)) = (scope, plan.operation()) {
-            let led = view.leaderships(brokers).into_iter();
-            let selected = led.filter(|led| scope.contains(&led.partition.0, led.partition.1));
-            report
-                .still_leading
-                .extend(selected.map(|led| StillLeading {
-                    topic: led.partition.0.to_string(),
-                    partition: led.partition.1,
-                    broker: led.broker.0,
-                    hidden: led.is_hidden,
-                }));
+        let is_selected = |topic: &str, index| scope.is_some_and(|it| it.contains(topic, index));
+        for led in execution.remaining_leaderships(is_selected) {
+            report.still_leading.push(StillLeading {
+                topic: led.partition.0.to_string(),
+                partition: led.partition.1,
+                broker: led.broker.0,
+                hidden: led.is_hidden,
+            });
         }
-        report.unverified = view.unverified.iter().map(ToString::to_string).collect();
+        let unverified = execution.view.unverified.iter();
+        report.unverified = unverified.map(ToString::to_string).collect();
+        report.admissions = execution.admissions.iter().map(Into::into).collect();
+        report.is_complete = execution.is_complete(is_selected);
         report
-    }
-
-    /// Whether every partition that affects the goal is in the planned state, and no drained broker
-    /// leads a selected partition.
-    pub(super) fn is_complete(&self) -> bool {
-        self.still_leading.is_empty() && self.partitions.iter().all(Row::is_complete)
     }
 
     pub(super) fn render(&self, format: Format, look: Look) -> String {
@@ -190,7 +187,7 @@ impl<'a> Report<'a> {
 
     pub(super) fn summary(&self, look: Look) -> String {
         let prefix = if self.dry_run { "dry run of " } else { "" };
-        let style = if self.is_complete() {
+        let style = if self.is_complete {
             Style::Bold
         } else {
             Style::Bad
@@ -255,7 +252,7 @@ impl<'a> Report<'a> {
 
     /// Renders the partitions that a drained broker still leads, unless their row says why.
     fn unexplained_leaders(&self, look: Look) -> String {
-        let open = self.partitions.iter().filter(|row| !row.is_complete());
+        let open = self.partitions.iter().filter(|row| !row.is_settled);
         let explained: BTreeSet<_> = open.map(|row| (row.topic, row.partition)).collect();
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for led in &self.still_leading {
@@ -344,14 +341,6 @@ impl Counts {
 }
 
 impl Row<'_> {
-    fn is_complete(&self) -> bool {
-        self.is_unrelated
-            || matches!(
-                self.outcome,
-                Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
-            )
-    }
-
     fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }
@@ -388,7 +377,7 @@ fn advice(row: &Row<'_>) -> &'static str {
         Outcome::Skipped(Obstacle::TopicDeleted) => {
             "no action is needed, unless the topic was deleted by mistake"
         }
-        _ if row.is_unrelated => {
+        _ if row.is_settled => {
             "no action is needed, because a drained broker is only a follower there"
         }
         Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
@@ -419,6 +408,10 @@ fn advice(row: &Row<'_>) -> &'static str {
         Outcome::Skipped(Obstacle::BadAddress(_)) => {
             "check the broker's advertised.listeners and any proxy in front of it, then repeat this \
              command from a host that reaches the brokers as applications do"
+        }
+        Outcome::Skipped(Obstacle::NotAdmitted(_)) => {
+            "repair the fault that the error names, then repeat this command; drain and balance \
+             can also avoid the broker with --exclude-broker"
         }
         Outcome::Skipped(Obstacle::Offline) => {
             "'klamm recover' compares the surviving replicas, and elects the best one or the one \

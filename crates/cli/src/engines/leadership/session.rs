@@ -5,13 +5,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
-use klamm_client::leadership::{ExecuteOptions, Execution, Executor, Outcome, Pacing, read_view};
+use klamm_client::leadership::{
+    ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing, read_view,
+};
 use klamm_plan::{Operation, Plan, State, Unverified, View};
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
-use super::{PaceArgs, Scope, conclude, execution_problem, note_backoff, warn_about_lag};
+use super::{
+    PaceArgs, Scope, conclude, execution_problem, note_backoff, note_untested, refusal_problem,
+    show_event, warn_about_lag,
+};
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -251,9 +256,12 @@ impl<'a> Session<'a> {
         mut executor: Executor<'_>,
         interrupt: &mut Interrupt,
     ) -> Result<Exit, Problem> {
-        let mut progress = Progress::new(self.out);
+        let out = self.out;
+        let mut progress = Progress::new(out);
         let result = interrupt
-            .race(executor.run(self.options(), move |event| progress.update(event)))
+            .race(executor.run(self.options(), move |event| {
+                show_event(event, &mut progress, out)
+            }))
             .await;
         let execution = executor.finish();
         let saved = self.save(&execution.plan);
@@ -264,16 +272,19 @@ impl<'a> Session<'a> {
         let mut report = Report::new(&execution, self.scope.as_ref(), false);
         report.interrupted = result.is_err();
         let written = saved.and(self.show(&report));
+        for refusal in execution.admissions.iter().filter(|it| !it.is_admitted()) {
+            out.problem(&refusal_problem(refusal));
+        }
 
-        let what = if report.is_complete() {
+        let what = if report.is_complete {
             "the changes were made, but the final check did not pass"
         } else {
             "the plan is incomplete"
         };
         let repeat = "run 'klamm check', then repeat this command to finish";
         let result = match result {
-            Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
-            Ok(Ok(())) => Ok(Exit::Failed),
+            Ok(Ok(())) if report.is_complete => Ok(Exit::Done),
+            Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => Ok(Exit::Failed),
             Ok(Err(error)) => Err(execution_problem(what, repeat, error)),
             Err(by) => Err(Problem::interrupted(by, what).next(repeat)),
         };
@@ -286,6 +297,7 @@ impl<'a> Session<'a> {
         missing.retain(|new| self.warned.iter().all(|old| old.subject != new.subject));
         unverified::warn(&missing, self.out);
         warn_about_lag(&execution.lagging_leaders, self.out);
+        note_untested(&execution.admissions, self.out);
         // A plan file does not record which topics its drain selected.
         if let (Source::Stored, Operation::Drain(brokers)) =
             (self.source, execution.plan.operation())

@@ -1,6 +1,8 @@
 //! Seeded rolls of good and bad changes. The nodes are processes, so that a crash is real and each
 //! broker has its own configuration. klamm uses one listener, and applications use two others.
 
+mod admission;
+
 use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -34,6 +34,9 @@ pub struct WaveOptions {
     pub pace: bool,
     /// As [`ExecuteOptions::leader_wait`](crate::leadership::ExecuteOptions::leader_wait).
     pub leader_wait: Option<Duration>,
+    /// How long [`Election::select`](crate::leadership::Election::select) waits for the preferred
+    /// replicas to be in sync.
+    pub wait: Duration,
 }
 
 impl Default for WaveOptions {
@@ -45,6 +48,7 @@ impl Default for WaveOptions {
             strict: false,
             pace: false,
             leader_wait: None,
+            wait: Duration::ZERO,
         }
     }
 }

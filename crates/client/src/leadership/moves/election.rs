@@ -1,24 +1,32 @@
 //! Runs an election as Apache Kafka's tool does: the controller decides each partition, so nothing
 //! but ALTER on the cluster is required, and no metadata.
 
+mod drain;
+mod selection;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    Cluster, Obstacle, Partition, PartitionId, Unverified, View, forecast_preferred,
+    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Unverified, View, forecast_preferred,
     forecast_unclean,
 };
 
+use self::drain::DrainFile;
+pub use self::selection::{Selected, Selection, WholeCluster};
 use super::batched::{WaveOptions, Work, run_waves};
 use super::find;
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, preferred_leader, run_paced};
+use super::paced::{PacedWork, Pacer, Stranded, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
+use crate::leadership::admission::Trial;
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
-use crate::leadership::{Event, LeadershipError, Poller, ViewOptions};
+use crate::leadership::{
+    Admission, AdmissionResult, Event, LeadershipError, PlanFile, Poller, ViewOptions,
+};
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
     TopicSelection,
@@ -29,6 +37,20 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A preferred or unclean election. Per-partition errors do not stop it. Dropping the future of a
 /// run cancels it, and keeps the outcomes so far.
+///
+/// ```no_run
+/// use klamm_client::leadership::{Election, PlanFile, WaveOptions, WholeCluster};
+/// use klamm_client::{Admin, ElectionType};
+///
+/// # async fn elect(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let file = PlanFile::open("elect.json")?;
+/// let mut election = Election::new(admin, ElectionType::Preferred).with_plan_file(file);
+/// let mut options = WaveOptions::default();
+/// options.pace = true;
+/// let is_complete = election.elect(&WholeCluster, options, |_event| {}).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Election<'a> {
     admin: &'a Admin,
@@ -40,6 +62,8 @@ pub struct Election<'a> {
     /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
     stops_at_fault: bool,
     lagging_leaders: BTreeSet<BrokerId>,
+    admissions: Vec<Admission>,
+    drains: Option<DrainFile>,
 }
 
 impl<'a> Election<'a> {
@@ -53,7 +77,32 @@ impl<'a> Election<'a> {
             refresher: Refresher::default(),
             stops_at_fault: false,
             lagging_leaders: BTreeSet::new(),
+            admissions: Vec::new(),
+            drains: None,
         }
+    }
+
+    /// Lets a paced run drain a broker that [fails its trial](AdmissionResult::Failed), and record
+    /// that drain in `file`. Until it is restored, paced runs with this file refuse the broker.
+    /// Without a file, an election never reorders replicas.
+    #[must_use]
+    pub fn with_plan_file(mut self, file: PlanFile) -> Self {
+        self.drains = Some(DrainFile::new(file));
+        self
+    }
+
+    /// Runs [`Self::select`], [`Self::run`] and [`Self::conclude`], and returns
+    /// [`Self::is_complete`].
+    pub async fn elect(
+        &mut self,
+        selection: &impl Selection,
+        options: WaveOptions,
+        mut notify: impl FnMut(Event),
+    ) -> Result<bool, LeadershipError> {
+        let selected = self.select(selection, &options, &mut notify).await?;
+        self.run(&selected.partitions, options, notify).await?;
+        self.conclude(selection, &selected.cluster).await?;
+        Ok(self.is_complete())
     }
 
     /// Reads the view on which a paced or strict run would act. Unlike
@@ -62,8 +111,47 @@ impl<'a> Election<'a> {
         read_view(self.admin, ViewOptions::unprivileged(true)).await
     }
 
-    /// Elects leaders for `partitions`, in sorted order. An empty list only checks authorization.
+    /// Elects leaders for `partitions`, in sorted order. An empty list checks authorization.
+    ///
+    /// Whatever it elects, a strict run fails if a faulty broker leads a partition in the end.
     pub async fn run(
+        &mut self,
+        partitions: &[TopicPartition],
+        options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let drained = self.drained().into_iter().filter(|_| options.pace);
+        let detail = "the plan file has a drain of it that has not been restored";
+        self.admissions = drained
+            .map(|id| Admission::new(id, AdmissionResult::Drained, detail))
+            .collect();
+        let is_strict = options.strict;
+        self.elect_in_waves(partitions, options, notify).await?;
+        require_admitted(&self.admissions)?;
+        if is_strict {
+            self.require_working_leaders().await?;
+        }
+        Ok(())
+    }
+
+    /// An earlier run may have failed just after it elected a leader, so all of them are checked.
+    async fn require_working_leaders(&mut self) -> Result<(), LeadershipError> {
+        if self.view.is_none() {
+            self.view = Some(self.read_view().await?);
+        }
+        let view = self.view();
+        let mut leaders = view.cluster.leader_counts();
+        leaders.retain(|_, count| *count > 0);
+        if let Some(finding) = leaders.keys().find_map(|&id| view.fault(id)) {
+            return Err(LeadershipError::Degraded(finding));
+        }
+        match view.unverified.first() {
+            Some(item) => Err(LeadershipError::Unverified(item.clone())),
+            None => Ok(()),
+        }
+    }
+
+    async fn elect_in_waves(
         &mut self,
         partitions: &[TopicPartition],
         options: WaveOptions,
@@ -91,7 +179,7 @@ impl<'a> Election<'a> {
         let gate = Gate::new(health, wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            run_paced(self, &sorted, waves, gate, notify).await
+            run_paced(self, &sorted, waves, gate, BTreeSet::new(), notify).await
         } else {
             run_waves(self, &sorted, waves, gate, notify).await
         }
@@ -144,6 +232,27 @@ impl<'a> Election<'a> {
     /// Consumes the election and returns each partition's outcome in the last run.
     pub fn finish(self) -> BTreeMap<TopicPartition, Outcome> {
         self.outcomes
+    }
+
+    /// Whether every partition has its leader, and every new leader was admitted. The election has
+    /// succeeded if this holds, and the run returned no error.
+    pub fn is_complete(&self) -> bool {
+        let is_done = |it: &Outcome| matches!(it, Outcome::Changed | Outcome::NotNeeded);
+        self.outcomes.values().all(is_done) && self.admissions.iter().all(Admission::is_admitted)
+    }
+
+    /// Returns the decisions of a paced run about the brokers that were not known to work as
+    /// leaders.
+    pub fn admissions(&self) -> &[Admission] {
+        &self.admissions
+    }
+
+    /// Returns the brokers whose drain in the [plan file](Self::with_plan_file) awaits its restore.
+    pub fn drained(&self) -> BTreeSet<BrokerId> {
+        self.drains
+            .as_ref()
+            .map(DrainFile::drained)
+            .unwrap_or_default()
     }
 
     /// Returns the evidence that the run's health checks or its pacing could not collect.
@@ -214,7 +323,8 @@ impl<'a> Election<'a> {
             ElectionType::Unclean => forecast_unclean,
         };
         let obstacle = match forecast(&view.cluster, partition) {
-            Ok(winner) => view.may_lead(&id.topic, partition, winner).err()?,
+            Ok(winner) => stale_replica(view, partition)
+                .or(view.may_lead(&id.topic, partition, winner).err())?,
             Err(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE) => {
                 Obstacle::NotInSync(partition.preferred_leader()?)
             }
@@ -236,6 +346,15 @@ impl<'a> Election<'a> {
                 _ => old.leader != new.leader,
             })
     }
+}
+
+/// A stale broker would not learn of the election. It would block `acks=all` writes until it leaves
+/// the ISR, so a partition that works keeps its leader.
+fn stale_replica(view: &View, partition: &Partition) -> Option<Obstacle> {
+    let is_stale = |id: &&BrokerId| view.status(**id) == Some(BrokerStatus::Stale);
+    let &stale = partition.isr.iter().find(is_stale)?;
+    let obstacle = Obstacle::Faulty(stale, BrokerStatus::Stale);
+    view.has_working_leader(partition).then_some(obstacle)
 }
 
 impl Work for Election<'_> {
@@ -290,6 +409,51 @@ impl Work for Election<'_> {
 }
 
 impl PacedWork for Election<'_> {
+    fn view(&self) -> &View {
+        self.view.as_ref().expect("the view has been read")
+    }
+
+    fn view_mut(&mut self) -> &mut View {
+        self.view.as_mut().expect("the view has been read")
+    }
+
+    fn admissions(&mut self) -> &mut Vec<Admission> {
+        &mut self.admissions
+    }
+
+    fn skip(&mut self, id: &TopicPartition, obstacle: Obstacle) {
+        self.outcomes.insert(id.clone(), Outcome::Skipped(obstacle));
+    }
+
+    fn begin_take_back(
+        &mut self,
+        topic: &Cluster,
+        trial: &Trial,
+        _: BrokerId,
+    ) -> Result<Vec<BrokerId>, Stranded> {
+        // The earlier drains in the file have other topics too.
+        let mut cluster = self.view().cluster.clone();
+        cluster.topics.extend(topic.topics.clone());
+        let drains = (self.drains.as_mut()).ok_or("the election has no plan file")?;
+        Ok(drains.begin_take_back(&cluster, trial)?)
+    }
+
+    async fn after_refusal(&mut self, admission: &Admission) -> Result<(), LeadershipError> {
+        let (Some(drains), Some(view)) = (&mut self.drains, &self.view) else {
+            return Ok(());
+        };
+        if admission.result != AdmissionResult::Failed {
+            return drains.end_take_back(&view.cluster, admission);
+        }
+        let result = Box::pin(drains.drain(self.admin, view, admission.broker)).await;
+        let recorded = self.admissions.last_mut().expect("it has been recorded");
+        match result {
+            Ok(()) => recorded.stranded = None,
+            Err(cause) => recorded.detail += &format!("; its drain is incomplete: {cause}"),
+        }
+        Ok(())
+    }
+
     fn must_wait(&self, id: &TopicPartition) -> bool {
         let Some(view) = &self.view else { return true };
         let moves = |it: &Partition| !it.is_led_by_preferred() && view.has_working_leader(it);

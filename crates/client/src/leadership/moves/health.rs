@@ -35,7 +35,7 @@ pub(crate) enum Stage {
 pub(crate) struct HealthCheck {
     /// The view at the previous check.
     pub(crate) baseline: View,
-    /// The brokers whose failure does not stop the run, because it is draining them.
+    /// The brokers whose failure does not stop the run, because it drains or has refused them.
     pub(crate) ignored: BTreeSet<BrokerId>,
     pub(crate) strict: bool,
     pub(crate) recovery_wait: Duration,
@@ -133,6 +133,18 @@ impl Gate {
     /// Whether the gate admits everything, and therefore needs no view.
     pub(super) fn is_open(&self) -> bool {
         self.health.is_none() && self.wait.is_none()
+    }
+
+    /// Returns the brokers whose failure does not stop the run.
+    pub(super) fn ignored(&self) -> BTreeSet<BrokerId> {
+        let ignored = self.health.iter().flat_map(|it| &it.ignored);
+        ignored.copied().collect()
+    }
+
+    pub(super) fn ignore(&mut self, broker: BrokerId) {
+        if let Some(health) = &mut self.health {
+            health.ignored.insert(broker);
+        }
     }
 
     /// Reads what `wave` depends on, and the effect of the last wave. Without a next wave, this

@@ -6,24 +6,31 @@
 //! Rounds are grouped into waves, which share one read of the cluster. A plan reorders the replicas
 //! of a whole wave just after that read, because a replica list that was sent later could revert
 //! another tool's reassignment. A wave ends early if a round shows that the view is outdated.
+//!
+//! A broker that is not known to work as a leader must first pass a trial (`admit`).
 
+mod admit;
 mod probe;
+mod take_back;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Unverified, View};
+use klamm_plan::{BrokerStatus, Cluster, Obstacle, Unverified, View};
 use tokio::time::{Instant, sleep};
 
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
+pub(super) use self::take_back::Stranded;
 use super::batched::Work;
 use super::find;
 use super::health::Gate;
 use super::pacing::{Pacing, ROUND_TIME, RoundSize};
 use super::request::{Outcome, elect};
+use crate::leadership::admission::Trial;
+use crate::leadership::admission::standing::proven_leaders;
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
-use crate::leadership::{Event, LeadershipError};
+use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
@@ -41,6 +48,31 @@ const MAX_WAVE: usize = 1_000;
 
 /// Changes that [`run_paced`] can make.
 pub(super) trait PacedWork: Work {
+    /// Returns the last view. This must not be called before the first read.
+    fn view(&self) -> &View;
+
+    fn view_mut(&mut self) -> &mut View;
+
+    /// The decisions of this run, which survive its cancellation.
+    fn admissions(&mut self) -> &mut Vec<Admission>;
+
+    /// Records that `change` is not made.
+    fn skip(&mut self, change: &Self::Change, obstacle: Obstacle);
+
+    /// Returns the replica order that gives a trial's partition to `successor`. `cluster` has only
+    /// its topic, and no other follower in its ISR.
+    fn begin_take_back(
+        &mut self,
+        cluster: &Cluster,
+        trial: &Trial,
+        successor: BrokerId,
+    ) -> Result<Vec<BrokerId>, Stranded>;
+
+    /// Keeps later runs from electing a broker that has just been refused.
+    async fn after_refusal(&mut self, _: &Admission) -> Result<(), LeadershipError> {
+        Ok(())
+    }
+
     /// Whether the last view shows that `change` replaces a working leader.
     fn must_wait(&self, change: &Self::Change) -> bool;
 
@@ -58,15 +90,18 @@ pub(super) trait PacedWork: Work {
 
 /// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
 /// leader. The other changes are made first. The view is read even without a health check.
+/// The `admitted` brokers need no trial.
 pub(super) async fn run_paced<W: PacedWork>(
     work: &mut W,
     changes: &[&W::Change],
     (batch_size, pause): (NonZeroUsize, Duration),
     mut gate: Gate,
+    admitted: BTreeSet<BrokerId>,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    let mut pacer = Pacer::new(notify);
+    let mut pacer = Pacer::new(admitted, notify);
     let mut remaining = changes.to_vec();
+    let mut is_first_read = true;
     loop {
         // This read also follows the last wave, because a leader that answers ListOffsets can
         // still fail to replicate.
@@ -80,6 +115,9 @@ pub(super) async fn run_paced<W: PacedWork>(
                 &mut pacer.notify,
             )
             .await?;
+        if std::mem::take(&mut is_first_read) {
+            pacer.begin(work, &gate, changes);
+        }
         pacer.adapt(&reading, started.elapsed());
         pacer.verify_leaders(&reading.view)?;
         let mut unread = match reading.is_partial() {
@@ -98,6 +136,15 @@ pub(super) async fn run_paced<W: PacedWork>(
         }
         let size = pacer.choose_wave(work, &mut ready, batch_size);
         remaining = [ready.split_off(size), unread, remaining].concat();
+        if let Some(broker) = pacer.find_untested(work, &ready) {
+            remaining.splice(..0, ready);
+            Box::pin(pacer.admit(work, &mut gate, broker, &mut remaining)).await?;
+            // The drain of such a broker cannot wait for two more views.
+            if remaining.is_empty() && work.admissions().iter().any(|it| it.stranded.is_some()) {
+                return Ok(());
+            }
+            continue;
+        }
         gate.begin::<W>(&ready);
         if work.must_wait(ready[0]) {
             pacer.total = pacer.done + ready.len() + remaining.len();
@@ -127,6 +174,8 @@ pub(super) struct Pacer<N> {
     reachable: BTreeSet<BrokerId>,
     /// The brokers that this run has elected.
     leaders: BTreeSet<BrokerId>,
+    /// The brokers that need no further trial.
+    admitted: BTreeSet<BrokerId>,
     last_read_time: Duration,
     /// The most partitions that a view had.
     cluster_size: usize,
@@ -135,21 +184,33 @@ pub(super) struct Pacer<N> {
 }
 
 impl<N: FnMut(Event)> Pacer<N> {
-    fn new(notify: N) -> Self {
+    fn new(admitted: BTreeSet<BrokerId>, notify: N) -> Self {
         Self {
             notify,
             pacing: Pacing::ASSUMED,
-            round_size: RoundSize::FIRST,
+            round_size: RoundSize::first(0),
             done: 0,
             total: 0,
             elected: 0,
             elapsed: Duration::ZERO,
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
+            admitted,
             last_read_time: Duration::ZERO,
             cluster_size: 0,
             wave_size: 0,
         }
+    }
+
+    /// Uses the first view. Later ones show leaderships that this run has granted without a trial.
+    fn begin<W: PacedWork>(&mut self, work: &mut W, gate: &Gate, changes: &[&W::Change]) {
+        let mut proven = proven_leaders(work.view(), &gate.ignored());
+        for refused in work.admissions() {
+            proven.remove(&refused.broker);
+        }
+        self.admitted.extend(proven);
+        let paced = changes.iter().filter(|it| work.must_wait(it));
+        self.round_size = RoundSize::first(paced.count());
     }
 
     /// Elects the preferred leaders that `view` shows for `partitions`. The confirmed leaders and
@@ -390,6 +451,14 @@ fn record(
         }
     }
     result.map(|()| needs_view)
+}
+
+/// Fails with the first of `admissions` that has refused its broker.
+pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), LeadershipError> {
+    match admissions.iter().find(|it| !it.is_admitted()) {
+        Some(refusal) => Err(LeadershipError::NotAdmitted(refusal.clone())),
+        None => Ok(()),
+    }
 }
 
 fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {

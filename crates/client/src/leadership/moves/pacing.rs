@@ -20,6 +20,8 @@ const SHORT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The partitions per new leader in the first large round.
 const FIRST_ROUND: usize = 50;
+/// The most elections that take a single round. A second backoff would cost more than it saves.
+const SMALL_MOVE: usize = 100;
 /// The smallest large round. Without a floor, the latency to a distant cluster would shrink the
 /// rounds to one partition.
 const MIN_ROUND: usize = 25;
@@ -69,7 +71,13 @@ impl Pacing {
 pub(super) struct RoundSize(usize);
 
 impl RoundSize {
-    pub(super) const FIRST: Self = Self(FIRST_ROUND);
+    /// Returns the size of the first round of a move with this many `elections`.
+    pub(super) fn first(elections: usize) -> Self {
+        match elections {
+            ..=SMALL_MOVE => Self(SMALL_MOVE),
+            _ => Self(FIRST_ROUND),
+        }
+    }
 
     /// Returns how many of its `remaining` partitions a leader receives in the next `rounds`.
     pub(super) fn take(self, pacing: Pacing, rounds: usize, remaining: usize) -> usize {

@@ -15,13 +15,16 @@ use super::batched::{Work, run_waves};
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, run_paced};
+use super::paced::{PacedWork, Pacer, Stranded, require_admitted, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
 use crate::client::Route;
+use crate::leadership::admission::Trial;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
-use crate::leadership::{Event, LeadershipError, Poller, ViewOptions, read_view};
+use crate::leadership::{
+    Admission, Event, Execution, LeadershipError, Poller, ViewOptions, read_view,
+};
 use crate::{
     Admin, BrokerId, ElectLeadersError, ElectionType, MAX_ELECTIONS_PER_REQUEST, PartitionError,
     TopicPartition, TopicSelection,
@@ -50,7 +53,8 @@ pub struct ExecuteOptions {
     /// partitions. [`Pacing`](crate::leadership::Pacing) sizes the rounds, and `batch_size` limits
     /// them. The run takes longer, but applications stall less. It fails with
     /// [`LeadershipError::NotServing`] if a new leader fails. A partition without a working leader
-    /// does not wait.
+    /// does not wait. A broker that is not known to work as a leader is first tested with one
+    /// partition; see [`Admission`].
     pub pace: bool,
     /// How long to wait in total for new leaders that lag or have a bad address, before their
     /// partitions are skipped; see [`View::may_lead`]. Without a value, a paced or strict run waits
@@ -73,25 +77,6 @@ impl Default for ExecuteOptions {
             recovery_wait: RECOVERY_WAIT,
         }
     }
-}
-
-/// The result of executing a plan, completely or in part.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Execution {
-    /// The executed plan, updated to record which changes have finished.
-    pub plan: Plan,
-    /// The cluster before the execution.
-    pub before: Cluster,
-    /// The cluster as it was last observed.
-    pub after: Cluster,
-    /// One outcome for each of [`Plan::moves`].
-    pub outcomes: Vec<Outcome>,
-    /// The last view, whose cluster is [`Self::after`]. A drain has reached its goal only if
-    /// [`View::leaderships`] finds none: a plan omits hidden partitions and those created later.
-    pub view: View,
-    /// The brokers whose election was requested although they were more than a second behind.
-    pub lagging_leaders: BTreeSet<BrokerId>,
 }
 
 /// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
@@ -117,6 +102,9 @@ pub struct Executor<'a> {
     lagging_leaders: BTreeSet<BrokerId>,
     /// The brokers that may lead although they refuse this client's connections.
     pub(crate) firewalled: BTreeSet<BrokerId>,
+    /// The brokers that the caller has already tested as leaders.
+    pub(crate) admitted: BTreeSet<BrokerId>,
+    admissions: Vec<Admission>,
 }
 
 impl<'a> Executor<'a> {
@@ -156,6 +144,8 @@ impl<'a> Executor<'a> {
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
+            admitted: BTreeSet::new(),
+            admissions: Vec::new(),
         }
     }
 
@@ -211,6 +201,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
+        self.admissions.clear();
         self.wait_for_replicas(options.wait, &mut notify).await?;
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
@@ -225,7 +216,9 @@ impl<'a> Executor<'a> {
         let gate = Gate::new(Some(health), wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            run_paced(self, &open, waves, gate, notify).await
+            let admitted = self.admitted.clone();
+            run_paced(self, &open, waves, gate, admitted, notify).await?;
+            require_admitted(&self.admissions)
         } else {
             run_waves(self, &open, waves, gate, notify).await
         }
@@ -264,6 +257,7 @@ impl<'a> Executor<'a> {
             outcomes,
             view,
             lagging_leaders: self.lagging_leaders.clone(),
+            admissions: self.admissions.clone(),
         }
     }
 
@@ -570,6 +564,34 @@ impl Work for Executor<'_> {
 }
 
 impl PacedWork for Executor<'_> {
+    fn view(&self) -> &View {
+        &self.view
+    }
+
+    fn view_mut(&mut self) -> &mut View {
+        &mut self.view
+    }
+
+    fn admissions(&mut self) -> &mut Vec<Admission> {
+        &mut self.admissions
+    }
+
+    fn skip(&mut self, change: &Move, obstacle: Obstacle) {
+        self.requested
+            .insert(id(change), Outcome::Skipped(obstacle));
+    }
+
+    fn begin_take_back(
+        &mut self,
+        _: &Cluster,
+        trial: &Trial,
+        successor: BrokerId,
+    ) -> Result<Vec<BrokerId>, Stranded> {
+        let mut order = trial.before.replicas.clone();
+        order.sort_by_key(|&id| id != successor);
+        Ok(order)
+    }
+
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
         matches!(self.step(change), Step::Change { elect: true, .. })

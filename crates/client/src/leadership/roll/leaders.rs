@@ -276,6 +276,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             (self.notify)(RollEvent::Electing { done: 0, total });
         }
         let mut executor = self.roll.executor(plan, view);
+        if !is_drain {
+            executor.admitted = self.roll.nodes().iter().map(|it| it.id).collect();
+        }
         if !is_drain && !self.roll.options.strict {
             // These brokers were just as unreachable when they last led.
             let nodes = self

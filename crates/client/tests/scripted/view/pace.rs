@@ -409,3 +409,30 @@ async fn pacing_ends_when_the_old_leader_hangs() {
     let times = f.elections_of(1);
     assert_eq!(times[15], times[29]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn hung_leader_fails_every_strict_election() {
+    // Nothing is selected, nothing needs an election, or another broker is elected.
+    for selected in [&[][..], &[1], &[0]] {
+        let f = Fixture::new();
+        f.set_leader(1, 2);
+        f.hang(2);
+        let admin = f.cluster.admin().await;
+        let partitions = Vec::from_iter(selected.iter().map(|&it| partition("t", it)));
+        let mut options = WaveOptions::default();
+        options.pace = true;
+        options.strict = true;
+        let mut election = Election::new(&admin, ElectionType::Preferred);
+        let error = election.run(&partitions, options, drop).await.unwrap_err();
+        assert!(error.to_string().contains("broker 2 "), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_replica_keeps_the_leader() {
+    let f = Fixture::new();
+    set_quorum(&f.cluster, &[3]);
+    let skipped = Outcome::Skipped(Obstacle::Faulty(BrokerId(3), Stale));
+    assert_eq!(f.run(Api::Election).await.count(&skipped), PARTITIONS);
+    assert!(f.elections.lock().unwrap().is_empty());
+}

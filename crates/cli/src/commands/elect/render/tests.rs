@@ -44,6 +44,7 @@ fn report(rows: Vec<Row>) -> Report {
         has_exclusions: false,
         checks_leaders: false,
         rows,
+        admissions: Vec::new(),
         brokers: Some(vec![row(1, 10, 12), row(2, 4, 2), row(3, 0, 0)]),
     }
 }

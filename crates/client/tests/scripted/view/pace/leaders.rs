@@ -3,6 +3,7 @@
 use super::*;
 
 const TWO: BrokerId = BrokerId(2);
+const MAX_ADMISSION: Duration = Duration::from_secs(5);
 const FOREVER: Duration = Duration::MAX;
 
 /// Yields a fixture for each API in each mode that checks the leaders.
@@ -47,6 +48,8 @@ async fn lagging_replica_is_skipped() {
         );
         assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
         assert_eq!(f.elected_at(1), None);
+        // A paced run first tests both new leaders.
+        let start = start + u32::from(f.options.pace) * 2 * MAX_ADMISSION;
         assert!(
             f.elected_at(3) < Some(start + 5 * SECOND),
             "the others must not wait"

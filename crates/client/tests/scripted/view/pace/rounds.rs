@@ -147,3 +147,16 @@ async fn shared_old_leader_lengthens_the_pause() {
     }
     assert!(gaps[1] > 2 * gaps[0], "{gaps:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_move_takes_one_round() {
+    for api in APIS {
+        let f = Fixture::with(200, DEFAULT);
+        for index in (1..200).step_by(2) {
+            f.set_leader(index, 2);
+        }
+        f.run(api).await.result.unwrap();
+        let times = f.elections_of(1);
+        assert_eq!(times, [times[0]; 100]);
+    }
+}

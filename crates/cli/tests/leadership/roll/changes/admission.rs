@@ -1,0 +1,87 @@
+//! Paced commands after broker 1 has returned, outside a roll, with a closed inter-broker port.
+
+use super::*;
+
+const ELECT: &str = "klamm elect --election-type preferred --all-topic-partitions --pace --strict";
+const PROPERTIES: &str =
+    "inter.broker.listener.name=APP\nmin.insync.replicas=2\nreplica.fetch.backoff.ms=50";
+
+impl Campaign {
+    async fn restart_first(&mut self, admin: &Admin, change: Change) {
+        self.stop_node(1, Signal::TERM).await;
+        self.nodes.get_mut(&1).unwrap().change = change;
+        self.start_node(1);
+        eventually("whole ISRs", async || {
+            let is_whole = |it: &Partition| it.isr.len() == 3 && it.leader != Some(BrokerId(1));
+            partitions(admin).await.iter().all(is_whole).then_some(())
+        })
+        .await;
+    }
+
+    /// Runs a command line, and returns its standard error.
+    async fn expect(&self, line: &str, status: i32, text: &str) -> String {
+        let words = line.trim().strip_prefix("klamm ").unwrap();
+        let finished = finish(crate::support::start_with_env(words, self.dir.path(), &[])).await;
+        assert_eq!(finished.code, Some(status), "{line}\n{finished}");
+        assert!(finished.to_string().contains(text), "{line}\n{finished}");
+        finished.stderr
+    }
+}
+
+async fn partitions(admin: &Admin) -> Vec<Partition> {
+    usable_cluster(admin).await.topics["t"].partitions.clone()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_broker_stays_drained_until_its_repair() {
+    let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+    let (admin, servers) = (c.create_topic().await, c.servers());
+    let before = partitions(&admin).await;
+    c.restart_first(&admin, Change::ClosedPort).await;
+    let elect = format!("{ELECT} --plan elect.json --output json --bootstrap-server {servers}");
+    let commands = async {
+        c.expect(&elect, 1, r#""broker":1,"result":"failed""#).await;
+        let drained = partitions(&admin).await;
+        assert!(drained.iter().all(|it| it.replicas[2] == BrokerId(1)));
+        let text = c.expect(&elect, 1, r#""result":"drained""#).await;
+        assert!(!text.contains("testing broker"), "{text}");
+
+        let restore = text.lines().last().unwrap();
+        c.expect(restore, 1, "no follower fetches from broker 1")
+            .await;
+        for partition in partitions(&admin).await {
+            assert!(partition.is_led_by_preferred() && partition.isr.len() == 3);
+            assert_ne!(partition.leader, Some(BrokerId(1)));
+        }
+        c.expect(&elect, 1, "the broker stays drained").await;
+
+        c.restart_first(&admin, Change::None).await;
+        c.expect(restore, 0, "testing broker 1").await;
+        c.expect(&elect, 0, "").await;
+    };
+    let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
+    assert_eq!(failed_writes, []);
+    assert_eq!(partitions(&admin).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn election_without_a_plan_prints_the_drain() {
+    let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+    let (admin, servers) = (c.create_topic().await, c.servers());
+    let orders =
+        async || Vec::from_iter(partitions(&admin).await.into_iter().map(|it| it.replicas));
+    let before = orders().await;
+    c.restart_first(&admin, Change::ClosedPort).await;
+    let commands = async {
+        let elect = format!("{ELECT} --bootstrap-server {servers}");
+        let text = c.expect(&elect, 1, "urgent: drain the broker").await;
+        assert_eq!(orders().await, before);
+        c.expect(text.lines().last().unwrap(), 0, "").await;
+    };
+    let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
+    assert_eq!(failed_writes, []);
+    assert_eq!(
+        usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
+        0
+    );
+}

@@ -1,0 +1,96 @@
+//! Reads the state of a trial's partition from its replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::View;
+use klamm_protocol::{BrokerId, ErrorCode, Offset};
+use tokio::task::JoinSet;
+
+use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
+use crate::leadership::observe;
+use crate::leadership::read::view::{Brokers, forwarder};
+use crate::{Admin, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
+
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state of a partition, according to its leader and its followers.
+pub(super) struct Sample {
+    pub(super) isr: BTreeSet<BrokerId>,
+    /// `None` while it is below the offset at which the leader's epoch began.
+    pub(super) high_watermark: Option<Offset>,
+    pub(super) log_end: Offset,
+    /// The log end offset of each live follower that responded, and knows of the election.
+    pub(super) followers: BTreeMap<BrokerId, Offset>,
+}
+
+/// A client for one broker.
+#[derive(Clone)]
+pub(super) struct Replica {
+    pub(super) id: BrokerId,
+    pub(super) address: ServerAddress,
+    pub(super) admin: Admin,
+}
+
+impl Replica {
+    /// Returns `None` unless `view` shows that broker `id` responds.
+    pub(super) fn new(admin: &Admin, view: &View, id: BrokerId) -> Option<Self> {
+        let address = Brokers::responding(admin, view).addresses.remove(&id)?;
+        let client = forwarder(admin).client.pinned_to(address.clone());
+        let admin = Admin { client };
+        Some(Self { id, address, admin })
+    }
+
+    /// Reads the state of a partition, if this broker responds as its leader.
+    pub(super) async fn sample(&self, name: &TopicPartition, followers: &[Self]) -> Option<Sample> {
+        let reads = followers.iter().cloned().map(|follower| {
+            let name = name.clone();
+            async move { Some((follower.id, follower.log_end(&name).await?)) }
+        });
+        let ends = JoinSet::from_iter(reads).join_all().await;
+        let log_end = self.log_end(name).await?;
+        let high_watermark = self.high_watermark(name).await?;
+        // The ISR comes last, because its shrinking also raises the high watermark.
+        let topic = TopicSelection::named([name.topic.clone()]);
+        let cluster = observe(&self.admin, &topic).await.ok()?;
+        // An unverified address may lead to the previous leader, whose progress proves nothing.
+        let partition = (cluster.partition(&name.topic, name.partition.0))
+            .filter(|it| it.leader == Some(self.id))?;
+        // A follower with stale metadata has not tried to fetch from the new leader.
+        let informed = ends.into_iter().flatten().filter(|(id, end)| {
+            end.leader_epoch >= log_end.leader_epoch && cluster.brokers.contains_key(id)
+        });
+        Some(Sample {
+            isr: partition.isr.iter().copied().collect(),
+            high_watermark,
+            log_end: log_end.offset,
+            followers: informed.map(|(id, end)| (id, end.offset)).collect(),
+        })
+    }
+
+    /// Reads [`Sample::high_watermark`], if this broker responds as the partition's leader.
+    pub(super) async fn high_watermark(&self, name: &TopicPartition) -> Option<Option<Offset>> {
+        let names = std::slice::from_ref(name);
+        let offsets = (self.admin).replica_offsets(self.id, names, HighWatermark, READ_TIMEOUT);
+        match offsets.await.ok()?.remove(name)? {
+            Ok(found) => Some(Some(found.offset)),
+            Err(error) => (error.code == ErrorCode::OFFSET_NOT_AVAILABLE).then_some(None),
+        }
+    }
+
+    /// Returns those log end offsets that could be read.
+    pub(super) async fn log_ends(
+        &self,
+        names: &[TopicPartition],
+    ) -> BTreeMap<TopicPartition, ReplicaOffset> {
+        let offsets = (self.admin).replica_offsets(self.id, names, LogEnd, READ_TIMEOUT);
+        let results = offsets.await.into_iter().flatten();
+        results
+            .filter_map(|(name, it)| Some((name, it.ok()?)))
+            .collect()
+    }
+
+    async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
+        self.log_ends(std::slice::from_ref(name)).await.remove(name)
+    }
+}

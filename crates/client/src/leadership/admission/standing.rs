@@ -1,0 +1,99 @@
+//! What the ISRs show about a broker as a leader. They are the only record of an earlier trial
+//! that was interrupted, or whose partition was not taken back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::View;
+
+use crate::BrokerId;
+
+/// Returns the brokers that need no trial, because they lead a partition with a follower in its
+/// ISR. A single partition may be that of a failed trial, so it must have no [`missing_follower`].
+pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+    let mut counts = BTreeMap::<BrokerId, usize>::new();
+    for (.., partition) in view.cluster.partitions() {
+        if let Some(leader) = partition.leader
+            && partition.reported_isr.len() > 1
+        {
+            *counts.entry(leader).or_default() += 1;
+        }
+    }
+    counts.retain(|&id, count| *count > 1 || missing_follower(view, id, ignored).is_none());
+    counts.into_keys().collect()
+}
+
+/// Describes a running replica that does not follow `leader`, although its broker shares an ISR
+/// with another broker elsewhere. The `ignored` brokers do not count.
+pub(crate) fn missing_follower(
+    view: &View,
+    leader: BrokerId,
+    ignored: &BTreeSet<BrokerId>,
+) -> Option<String> {
+    let cluster = &view.cluster;
+    let mut replicating = BTreeSet::<BrokerId>::new();
+    for (.., partition) in cluster.partitions() {
+        if partition.leader != Some(leader) && partition.reported_isr.len() > 1 {
+            replicating.extend(&partition.reported_isr);
+        }
+    }
+    replicating.retain(|id| *id != leader && !ignored.contains(id));
+    let mut led =
+        (cluster.partitions()).filter(|(.., it)| it.leader == Some(leader) && !it.reassigning);
+    led.find_map(|(name, _, partition)| {
+        let follower = partition.replicas.iter().find(|&&id| {
+            let follows = partition.isr.contains(&id) && view.is_usable(id);
+            !follows && replicating.contains(&id) && cluster.is_online(partition, id)
+        })?;
+        Some(format!(
+            "broker {follower} does not replicate {name}-{}, which broker {leader} leads",
+            partition.index
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::{BrokerState, BrokerStatus, Cluster, Partition, Topic};
+
+    use super::*;
+
+    /// Each partition is on brokers 1 to 3, and is led by the first member of its ISR.
+    fn view(isrs: &[&[i32]]) -> View {
+        let brokers = [1, 2, 3].map(BrokerId);
+        let partitions = (0..).zip(isrs).map(|(index, isr)| {
+            let mut partition = Partition::new(index, isr.iter().copied().map(BrokerId).collect());
+            partition.replicas = brokers.to_vec();
+            partition
+        });
+        let mut cluster = Cluster::new("c");
+        cluster.brokers.extend(brokers.map(|id| (id, None)));
+        (cluster.topics).insert("t".into(), Topic::new(None, partitions.collect()));
+        View::new(cluster)
+    }
+
+    fn is_proven(view: &View) -> bool {
+        proven_leaders(view, &[].into()).contains(&BrokerId(1))
+    }
+
+    #[test]
+    fn follower_proves_its_leader() {
+        assert!(!is_proven(&view(&[&[2, 1, 3]])));
+        assert!(!is_proven(&view(&[&[1], &[1], &[2, 1, 3]])));
+        assert!(is_proven(&view(&[&[1, 2, 3], &[2, 1, 3]])));
+        assert!(is_proven(&view(&[&[1, 2], &[1, 2], &[2, 1, 3]])));
+    }
+
+    #[test]
+    fn failed_trial_proves_nothing() {
+        assert!(!is_proven(&view(&[&[1, 2], &[2, 1, 3]])));
+        let mut before_shrinking = view(&[&[1, 2, 3], &[2, 1, 3]]);
+        let slow = BrokerState::new(BrokerStatus::Slow, "");
+        before_shrinking.brokers.insert(BrokerId(3), slow);
+        assert!(!is_proven(&before_shrinking));
+    }
+
+    #[test]
+    fn follower_outside_all_isrs_is_ignored() {
+        assert!(is_proven(&view(&[&[1, 2], &[2, 1]])));
+    }
+}

@@ -1,0 +1,136 @@
+//! Chooses the partition of a trial. klamm writes no records, so it needs the applications' traffic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{Partition, View};
+use tokio::time::{Instant, sleep_until};
+
+use super::POLL_INTERVAL;
+use super::sample::Replica;
+use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
+
+/// A partition is steady if it grows in each of this many consecutive periods.
+const PERIODS: u32 = 5;
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// How a partition was written just before its election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Traffic {
+    Idle,
+    Written,
+    /// It was written without a pause, so silence after the election counts against the leader.
+    Steady,
+}
+
+/// How [`choose_partition`] looks for traffic.
+#[derive(Clone, Copy)]
+pub(crate) struct Search {
+    /// The time after which the partitions count as idle.
+    pub(crate) timeout: Duration,
+    /// Whether to take the time that [`Traffic::Steady`] needs.
+    pub(crate) finds_steady: bool,
+}
+
+type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
+
+/// Chooses the best of `candidates` for a trial of broker `id`, or returns why there is none.
+pub(crate) async fn choose_partition(
+    admin: &Admin,
+    view: &View,
+    id: BrokerId,
+    candidates: Vec<TopicPartition>,
+    search: Search,
+) -> Result<(TopicPartition, Traffic), &'static str> {
+    let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
+    let candidates: BTreeMap<_, _> = (candidates.into_iter())
+        .filter_map(|name| find_suitable(view, id, &name).map(|it| (name, it)))
+        .collect();
+    if candidates.is_empty() {
+        return Err("it has no replicated partition to lead");
+    }
+    let names = Vec::from_iter(candidates.keys().cloned());
+    let first = broker.log_ends(&names).await;
+    let started = Instant::now();
+    let (mut written, mut waited) = (BTreeMap::new(), Duration::ZERO);
+    while written.is_empty() && waited < search.timeout {
+        // A broker can have thousands of partitions, so the polls become less frequent.
+        waited = (2 * waited).max(POLL_INTERVAL).min(search.timeout);
+        sleep_until(started + waited).await;
+        let latest = broker.log_ends(&names).await;
+        if first.is_empty() || latest.is_empty() {
+            return Err("its log end offsets could not be read");
+        }
+        written = growth(&first, &latest);
+    }
+    let steady = match search.finds_steady && !written.is_empty() {
+        true => find_steady(&broker, first, started).await,
+        false => BTreeSet::new(),
+    };
+    let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
+        (true, _) => Traffic::Steady,
+        (false, true) => Traffic::Written,
+        (false, false) => Traffic::Idle,
+    };
+    let best = candidates.iter().max_by_key(|&(name, partition)| {
+        (
+            traffic(name) > Traffic::Idle,
+            view.may_lead(&name.topic, partition, id).is_ok(),
+            // The stall of a sole follower may be its own fault.
+            partition.isr.len() > 2,
+            partition.leader == Some(id),
+            // A failure on an internal topic would affect the most applications.
+            !name.topic.starts_with("__"),
+            traffic(name),
+            // An election's view lacks the min ISRs and reassignments, and this rules out both.
+            partition.isr.len() == partition.replicas.len(),
+            written.get(name),
+        )
+    });
+    let (name, partition) = best.expect("there is a candidate");
+    // A broker that already leads the partition has just accepted those writes.
+    let limit = match partition.leader == Some(id) {
+        true => Traffic::Written,
+        false => Traffic::Steady,
+    };
+    Ok((name.clone(), traffic(name).min(limit)))
+}
+
+/// Returns a partition if its high watermark should advance while broker `id` leads it.
+fn find_suitable<'v>(view: &'v View, id: BrokerId, name: &TopicPartition) -> Option<&'v Partition> {
+    let cluster = &view.cluster;
+    let partition = cluster.partition(&name.topic, name.partition.0)?;
+    let min_isr = cluster.min_isr(&cluster.topics[&name.topic], partition, Some(id));
+    let is_suitable = !partition.reassigning
+        && partition.isr.contains(&id)
+        && partition.isr.len() >= min_isr.max(2);
+    is_suitable.then_some(partition)
+}
+
+/// Returns the partitions that grow in every period, from the `ends` that were read at `started`.
+async fn find_steady(
+    broker: &Replica,
+    mut ends: LogEnds,
+    started: Instant,
+) -> BTreeSet<TopicPartition> {
+    for period in 1..=PERIODS {
+        if ends.is_empty() {
+            break;
+        }
+        sleep_until(started + period * PERIOD).await;
+        let names = Vec::from_iter(ends.keys().cloned());
+        let previous = std::mem::replace(&mut ends, broker.log_ends(&names).await);
+        let grown = growth(&previous, &ends);
+        ends.retain(|name, _| grown.contains_key(name));
+    }
+    ends.into_keys().collect()
+}
+
+/// Returns the number of new offsets of each partition that has grown.
+fn growth(before: &LogEnds, after: &LogEnds) -> BTreeMap<TopicPartition, i64> {
+    let grown = after.iter().filter_map(|(name, end)| {
+        let count = end.offset.0.saturating_sub(before.get(name)?.offset.0);
+        (count > 0).then(|| (name.clone(), count))
+    });
+    grown.collect()
+}

@@ -1,0 +1,62 @@
+//! The result of executing a plan, and whether it has reached the plan's goal.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{Cluster, Leadership, Move, Obstacle, Operation, Plan, View};
+
+use crate::BrokerId;
+use crate::leadership::{Admission, Outcome};
+
+/// The result of executing a plan, completely or in part.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Execution {
+    /// The executed plan, updated to record which changes have finished.
+    pub plan: Plan,
+    /// The cluster before the execution.
+    pub before: Cluster,
+    /// The cluster as it was last observed.
+    pub after: Cluster,
+    /// One outcome for each of [`Plan::moves`].
+    pub outcomes: Vec<Outcome>,
+    /// The last view, whose cluster is [`Self::after`].
+    pub view: View,
+    /// The brokers whose election was requested although they were more than a second behind.
+    pub lagging_leaders: BTreeSet<BrokerId>,
+    /// The decisions of a paced run about the brokers that were not known to work as leaders.
+    pub admissions: Vec<Admission>,
+}
+
+impl Execution {
+    /// Whether the plan has reached its goal: every move [is settled](Self::is_settled), every new
+    /// leader was admitted, and a drain has no [remaining leadership](Self::remaining_leaderships).
+    pub fn is_complete(&self, is_selected: impl Fn(&str, i32) -> bool) -> bool {
+        let mut moves = self.plan.moves().iter().zip(&self.outcomes);
+        moves.all(|(change, outcome)| self.is_settled(change, outcome))
+            && self.admissions.iter().all(Admission::is_admitted)
+            && self.remaining_leaderships(is_selected).is_empty()
+    }
+
+    /// Whether a move is in its planned state, or is blocked by an event that does not affect the
+    /// plan's goal.
+    pub fn is_settled(&self, change: &Move, outcome: &Outcome) -> bool {
+        matches!(
+            outcome,
+            Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
+        ) || self.plan.is_unrelated(change, &self.after)
+    }
+
+    /// Lists the partitions that the brokers of a drain still lead, among those whose topic name
+    /// and index satisfy `is_selected`. The plan omits hidden partitions and those created later.
+    pub fn remaining_leaderships(
+        &self,
+        is_selected: impl Fn(&str, i32) -> bool,
+    ) -> Vec<Leadership> {
+        let mut led = match self.plan.operation() {
+            Operation::Drain(brokers) if !self.plan.is_restore() => self.view.leaderships(brokers),
+            _ => Vec::new(),
+        };
+        led.retain(|it| is_selected(&it.partition.0, it.partition.1));
+        led
+    }
+}

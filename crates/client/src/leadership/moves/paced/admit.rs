@@ -1,0 +1,209 @@
+//! Runs the [trial](crate::leadership::admission) of a broker in a paced run. Its first partition
+//! is a wave of its own.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_plan::Obstacle;
+
+use super::take_back::{PacedSupervisor, reread};
+use super::{PacedWork, Pacer};
+use crate::client::Route;
+use crate::leadership::admission::standing::missing_follower;
+use crate::leadership::admission::{Search, Supervisor, Traffic, Trial, Verdict, choose_partition};
+use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::health::Gate;
+use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError};
+use crate::{BrokerId, TopicPartition};
+
+const SEARCH: Search = Search {
+    timeout: Duration::from_secs(2),
+    finds_steady: false,
+};
+
+impl<N: FnMut(Event)> Pacer<N> {
+    /// Returns a broker that `wave` would elect, and that has not been admitted.
+    pub(super) fn find_untested<W: PacedWork>(
+        &self,
+        work: &W,
+        wave: &[&W::Change],
+    ) -> Option<BrokerId> {
+        let mut leaders = wave.iter().filter_map(|it| electable_leader(work, it));
+        leaders.find(|id| !self.admitted.contains(id))
+    }
+
+    /// Decides whether `broker` may receive its `remaining` changes. The change that serves as its
+    /// trial is removed. If that trial does not take place, the broker remains untested.
+    pub(super) async fn admit<W: PacedWork>(
+        &mut self,
+        work: &mut W,
+        gate: &mut Gate,
+        broker: BrokerId,
+        remaining: &mut Vec<&W::Change>,
+    ) -> Result<(), LeadershipError> {
+        if work.admissions().iter().any(|it| it.broker == broker) {
+            skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
+            return Ok(());
+        }
+        let admission = match missing_follower(work.view(), broker, &gate.ignored()) {
+            Some(evidence) => Some(Admission::new(broker, AdmissionResult::Deferred, evidence)),
+            None => self.test(work, gate, broker, remaining).await?,
+        };
+        let Some(admission) = admission else {
+            return Ok(());
+        };
+        work.admissions().push(admission.clone());
+        if admission.is_admitted() {
+            self.admitted.insert(broker);
+            return Ok(());
+        }
+        // The other brokers still get their leaders.
+        gate.ignore(broker);
+        self.leaders.remove(&broker);
+        skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
+        let result = work.after_refusal(&admission).await;
+        if work
+            .admissions()
+            .last()
+            .is_some_and(|it| it.stranded.is_some())
+        {
+            (self.notify)(Event::Stranded { broker });
+        }
+        result
+    }
+
+    /// Finds a partition that is being written, and waits until `broker` may lead it.
+    async fn test<W: PacedWork>(
+        &mut self,
+        work: &mut W,
+        gate: &mut Gate,
+        broker: BrokerId,
+        remaining: &mut Vec<&W::Change>,
+    ) -> Result<Option<Admission>, LeadershipError> {
+        let untested = |reason| {
+            Ok(Some(Admission::new(
+                broker,
+                AdmissionResult::Untested,
+                reason,
+            )))
+        };
+        let own: BTreeMap<_, _> = (remaining.iter())
+            .filter(|it| electable_leader(work, it) == Some(broker))
+            .map(|&it| (name_of::<W>(it), it))
+            .collect();
+        let (admin, names) = (work.admin().clone(), own.keys().cloned().collect());
+        let (name, traffic) =
+            match choose_partition(&admin, work.view(), broker, names, SEARCH).await {
+                Ok((_, Traffic::Idle)) => return untested("its partitions are idle"),
+                Ok(chosen) => chosen,
+                Err(reason) => return untested(reason),
+            };
+        let change = own[&name];
+        let (mut open, mut ready) = (vec![change], Vec::new());
+        while !open.is_empty() {
+            let reading = (gate.read(work, &open, &self.leaders, &mut self.notify)).await?;
+            ready = (gate.admit(work, reading, &mut open, &mut self.notify)).await?;
+        }
+        if ready.is_empty() {
+            // Electing only its idle partitions would make the broker look tested.
+            let obstacle = work.hold(change).unwrap_or(Obstacle::NotAdmitted(broker));
+            skip(work, remaining, broker, obstacle);
+            return Ok(None);
+        }
+        if electable_leader(work, change) != Some(broker) {
+            return Ok(None);
+        }
+        self.require_still_reachable(work.view(), broker)?;
+        let trial = match Trial::new(&admin, work.view(), broker, name, traffic).await {
+            Ok(trial) => trial,
+            Err(reason) => return untested(reason),
+        };
+        remaining.retain(|it| !std::ptr::eq(*it, change));
+        gate.begin::<W>(&ready);
+        self.try_leader(work, &trial, change).await
+    }
+
+    async fn try_leader<W: PacedWork>(
+        &mut self,
+        work: &mut W,
+        trial: &Trial,
+        change: &W::Change,
+    ) -> Result<Option<Admission>, LeadershipError> {
+        let (broker, name) = (trial.broker(), &trial.name);
+        (self.notify)(Event::Trial { broker });
+        if work.apply(&[change]).await? > 0 {
+            let detail = format!("the election of its first partition, {name}, did not succeed");
+            let is_deleted = reread(work.admin(), trial, Route::Avoiding(broker))
+                .await?
+                .is_none();
+            let admission = Admission::new(broker, AdmissionResult::Deferred, detail);
+            return Ok((!is_deleted).then_some(admission));
+        }
+        self.leaders.insert(broker);
+        // This entry remains if the run is cancelled.
+        let detail = format!("its trial as the leader of {name} has not finished");
+        let unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
+        work.admissions().push(unfinished);
+        let mut supervisor = PacedSupervisor {
+            work,
+            change,
+            stranded_because: None,
+        };
+        let verdict = trial.run(Duration::ZERO, &mut supervisor).await;
+        let (result, detail) = match verdict {
+            Verdict::Passed => (AdmissionResult::Passed, format!("{name} commits records")),
+            Verdict::Untested(reason) => (AdmissionResult::Untested, reason.to_owned()),
+            Verdict::NotReplicating(evidence) | Verdict::NotWritten(evidence) => {
+                (AdmissionResult::Failed, evidence)
+            }
+            Verdict::FollowerFailed(evidence) => (AdmissionResult::Deferred, evidence),
+            Verdict::NotLeading(evidence) => {
+                let latest = reread(supervisor.work.admin(), trial, Route::Avoiding(broker));
+                if latest.await?.is_none() {
+                    work.admissions().pop();
+                    return Ok(None);
+                }
+                if let Some(previous) = trial.before.leader {
+                    supervisor.take_back(trial, previous).await;
+                }
+                (AdmissionResult::Deferred, evidence)
+            }
+        };
+        let mut admission = Admission::new(broker, result, detail);
+        if let Some(cause) = supervisor.stranded_because {
+            admission.detail += &format!("; {name} was not taken back, because {cause}");
+            admission.stranded = Some(name.clone());
+        }
+        work.admissions().pop();
+        Ok(Some(admission))
+    }
+}
+
+/// Removes the paced elections of `broker` from `remaining`.
+fn skip<W: PacedWork>(
+    work: &mut W,
+    remaining: &mut Vec<&W::Change>,
+    broker: BrokerId,
+    obstacle: Obstacle,
+) {
+    remaining.retain(|change| {
+        let is_skipped = work.must_wait(change) && work.new_leader(change) == Some(broker);
+        if is_skipped {
+            work.skip(change, obstacle);
+        }
+        !is_skipped
+    });
+}
+
+/// Returns the broker with which `change` replaces a working leader, now or after a wait.
+fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
+    let broker = work.new_leader(change).filter(|_| work.must_wait(change))?;
+    let (view, (topic, index)) = (work.view(), W::partition(change));
+    let verdict = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
+    (verdict.err().is_none_or(Obstacle::is_overridable)).then_some(broker)
+}
+
+fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
+    let (topic, index) = W::partition(change);
+    TopicPartition::new(topic, index)
+}
