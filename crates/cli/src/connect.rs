@@ -74,7 +74,7 @@ impl Target {
             None => (variable(CONFIG_VARIABLE).map(Into::into), CONFIG_VARIABLE),
         };
         let properties = match &config {
-            Some(path) => properties::read(path, origin)?,
+            Some(path) => properties::read_client(path, origin)?,
             None => Properties::empty(),
         };
         let default_servers = variable(BOOTSTRAP_VARIABLE).map(|list| list.display().to_string());

@@ -21,6 +21,7 @@ mod interrupts;
 mod leaders;
 #[cfg(unix)]
 mod leadership;
+mod librdkafka;
 mod logging;
 mod misuse;
 mod quorum;

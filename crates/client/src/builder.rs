@@ -56,7 +56,7 @@ pub enum BuildError {
 impl ClientBuilder {
     /// Loads a client properties file and the key stores that it names. This function blocks.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BuildError> {
-        Self::from_properties(&properties::load(path)?, None)
+        Self::from_properties(&properties::load_client(path)?, None)
     }
 
     /// Like [`ClientBuilder::from_file`], but takes properties that are already parsed. If

@@ -1,11 +1,13 @@
 //! Loads Kafka properties files from disk and resolves their config providers.
 
+mod librdkafka;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use klamm_config::Properties;
-use klamm_config::{Lookup, PropertiesError, decode_text};
+use klamm_config::{ConfigError, Lookup, PropertiesError, decode_text};
 
 /// Size limit of a properties file, and of each file that a config provider reads.
 const MAX_FILE_BYTES: usize = 4 << 20;
@@ -25,12 +27,23 @@ pub enum LoadError {
     /// The file has a syntax error.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
+    /// A client file names different servers for librdkafka and for Kafka's Java client.
+    #[error(transparent)]
+    Conflict(ConfigError),
 }
 
 /// Reads a properties file and [resolves](Properties::resolve) its config provider references
 /// against the process environment and the file system. This function blocks.
 pub fn load(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
     load_with_overrides(path, &[])
+}
+
+/// Like [`load`], for a client's file. It reads the values of librdkafka's keys as kcat does, and
+/// `metadata.broker.list` as `bootstrap.servers`.
+pub fn load_client(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
+    let path = path.as_ref();
+    let properties = librdkafka::parse(&path.display().to_string(), &read(path)?)?;
+    Ok(properties.resolve(&System))
 }
 
 /// Like [`load`], but applies the key-value pairs in `overrides` on top of the file. Config
@@ -40,15 +53,18 @@ pub fn load_with_overrides(
     overrides: &[(String, String)],
 ) -> Result<Properties, LoadError> {
     let path = path.as_ref();
-    let text = System.read(path).map_err(|cause| LoadError::Read {
-        path: path.to_owned(),
-        cause,
-    })?;
-    let mut properties = Properties::parse(&path.display().to_string(), &text)?;
+    let mut properties = Properties::parse(&path.display().to_string(), &read(path)?)?;
     for (key, value) in overrides {
         properties.set(key, value);
     }
     Ok(properties.resolve(&System))
+}
+
+fn read(path: &Path) -> Result<String, LoadError> {
+    System.read(path).map_err(|cause| LoadError::Read {
+        path: path.to_owned(),
+        cause,
+    })
 }
 
 struct System;

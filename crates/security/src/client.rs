@@ -4,6 +4,7 @@ use klamm_config::{ConfigError, Problem, Properties, Property, Warning, is_secre
 
 use crate::environment::Environment;
 use crate::error::Invalid;
+use crate::librdkafka::{self, Translation};
 use crate::options::Options;
 use crate::tls::cipher_suite_warning;
 use crate::{SaslClient, TlsClient, jaas};
@@ -22,11 +23,21 @@ pub struct ClientSecurity {
 impl ClientSecurity {
     /// Whether `key` is a security property, which [`ClientSecurity::from_properties`] handles.
     pub fn reads_key(key: &str) -> bool {
-        key == PROTOCOL || key.starts_with("ssl.") || key.starts_with("sasl.")
+        key == PROTOCOL
+            || librdkafka::is_own_key(key)
+            || key.starts_with("ssl.")
+            || key.starts_with("sasl.")
+    }
+
+    /// Whether `key` is a security property of librdkafka that Kafka's Java code does not have.
+    pub fn is_librdkafka_key(key: &str) -> bool {
+        librdkafka::is_own_key(key)
     }
 
     /// Reads `security.protocol`, `ssl.*` and `sasl.*`, and loads the files that they and
     /// `KAFKA_OPTS` name. Also returns a warning for each of these settings that has no effect.
+    ///
+    /// librdkafka's keys for PEM files, and for PLAIN and SCRAM credentials, work too.
     pub fn from_properties(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         Self::load(properties, &Environment::of_process())
     }
@@ -66,10 +77,17 @@ impl ClientSecurity {
                 .effective()
                 .filter(|entry| Self::reads_key(&entry.key))
         };
-        let options: Options = entries()
-            .map(|entry| (&entry.key, entry.value.trim()))
+        let mut options: Options = entries()
+            .map(|entry| match entry.key.as_str() {
+                librdkafka::USERNAME | librdkafka::PASSWORD => {
+                    (&entry.key, entry.value.trim_ascii())
+                }
+                _ => (&entry.key, entry.value.trim()),
+            })
             .collect();
-        let built = Self::build(&options, env);
+        let mut translation = Translation::default();
+        let built = Self::build(&mut options, &mut translation, env);
+        let built = built.map_err(|invalid| translation.attribute(invalid));
         check_resolved(properties, &options)?;
         let (security, unused_jaas_options) =
             built.map_err(|invalid| config_error(properties, invalid.key, invalid.message))?;
@@ -102,19 +120,23 @@ impl ClientSecurity {
 
     /// Builds the TLS and SASL settings, and returns them with the names of any unused JAAS
     /// options.
-    fn build(options: &Options, env: &Environment) -> Result<(Self, Vec<String>), Invalid> {
+    fn build(
+        options: &mut Options,
+        translation: &mut Translation,
+        env: &Environment,
+    ) -> Result<(Self, Vec<String>), Invalid> {
         let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
         let protocol = options.one_of(PROTOCOL, &protocols)?.unwrap_or("PLAINTEXT");
-        let tls = protocol
-            .ends_with("SSL")
-            .then(|| TlsClient::new(options, env))
-            .transpose()?;
-        if tls.is_some() {
+        let mut tls = None;
+        if protocol.ends_with("SSL") {
+            translation.add_tls(options)?;
+            tls = Some(TlsClient::new(options, env)?);
             check_trust_store(options)?;
         }
         if !protocol.starts_with("SASL") {
             return Ok((Self { tls, sasl: None }, Vec::new()));
         }
+        translation.add_sasl(options)?;
         let modules = jaas::load(options, env, "KafkaClient")?;
         let sasl = Some(SaslClient::new(options, &modules, env)?);
         let unused = modules.iter().flat_map(|module| module.options.unused());
@@ -122,7 +144,7 @@ impl ClientSecurity {
     }
 
     fn ignored(&self, key: &str) -> String {
-        let layer_is_enabled = if key.starts_with("ssl.") {
+        let layer_is_enabled = if key.starts_with("ssl.") || key == librdkafka::VERIFICATION {
             self.tls.is_some()
         } else {
             self.sasl.is_some()

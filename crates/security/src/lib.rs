@@ -27,6 +27,7 @@ mod http;
 mod jaas;
 mod jks;
 mod json;
+mod librdkafka;
 mod options;
 mod sasl;
 #[doc(hidden)]

@@ -33,6 +33,11 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Options {
 }
 
 impl Options {
+    pub(crate) fn insert(&mut self, key: &str, value: String) {
+        let used = Cell::new(self.is_used(key));
+        self.0.insert(key.to_owned(), Entry { value, used });
+    }
+
     /// The value of a key, even if it is empty.
     pub(crate) fn raw(&self, key: &str) -> Option<&str> {
         let entry = self.0.get(key)?;

@@ -59,7 +59,7 @@ trait Mechanism: Send + Sync {
 
     /// The troubleshooting advice for the error message when the server rejects the credentials.
     fn advice(&self) -> &'static str {
-        "check the username and password in sasl.jaas.config"
+        "check the username and password in sasl.jaas.config, or sasl.username and sasl.password"
     }
 }
 

@@ -47,10 +47,12 @@ pub(crate) fn other_clients_produce_and_consume(f: &mut Fixture) {
             let value = format!("franz-go {mechanism}");
             assert_eq!(run(f.command(&franz).args([&address, mechanism, &value])), value);
 
+            let settings = format!("metadata.broker.list={address} ssl.ca.location=ca.crt {librdkafka}");
+            let file = f.write("kcat.conf", &settings.replace(' ', "\n"));
+            run(f.klamm("leaders").args(["--command-config", &file]));
             let kcat = |args: &[&str]| {
                 run(f.command("timeout")
-                    .args(["120", "kcat", "-m120", "-b", &address, "-tt", "-p0", "-Xssl.ca.location=ca.crt"])
-                    .args(librdkafka.split(' ').flat_map(|setting| ["-X", setting]))
+                    .args(["120", "kcat", "-m120", "-F", &file, "-tt", "-p0"])
                     .args(args))
             };
             let value = format!("librdkafka {mechanism}");

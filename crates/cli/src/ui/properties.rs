@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use klamm_client::properties::{LoadError, Properties, load_with_overrides};
+use klamm_client::properties::{LoadError, Properties, load_client, load_with_overrides};
 
 use crate::ui::errors::Problem;
 
@@ -17,15 +17,27 @@ pub(crate) fn read_with_overrides(
     flag: &str,
     overrides: &[(String, String)],
 ) -> Result<Properties, Problem> {
+    load_with_overrides(path, overrides).map_err(|error| problem(path, flag, error))
+}
+
+/// Like [`read`], for a client's file, which may be written for librdkafka.
+pub(crate) fn read_client(path: &Path, flag: &str) -> Result<Properties, Problem> {
+    load_client(path).map_err(|error| problem(path, flag, error))
+}
+
+fn problem(path: &Path, flag: &str, error: LoadError) -> Problem {
     let name = path.display();
-    load_with_overrides(path, overrides).map_err(|error| match error {
+    match error {
+        LoadError::Conflict(error) => {
+            Problem::misuse("invalid client configuration").because(error.to_string())
+        }
         LoadError::Read { cause, .. } => Problem::misuse(format!("{name} cannot be read"))
             .because(cause.to_string())
             .next(format!("check the path given with {flag}")),
         error => Problem::misuse(format!("{name} is not a valid properties file"))
             .because(error.to_string())
             .next("correct that line; the format is that of java.util.Properties"),
-    })
+    }
 }
 
 /// Parses a `KEY=VALUE` argument.

@@ -24,13 +24,13 @@ fn client_security_debug_output_omits_the_sasl_password() {
 
 #[test]
 fn unused_ssl_sasl_and_jaas_settings_each_cause_a_warning() {
-    let text = PLAIN.replace(';', " debug=true;") + "ssl.key.password=hunter2\nsasl.mechanisms=x";
+    let text = PLAIN.replace(';', " debug=true;") + "ssl.key.password=hunter2\nsasl.mechanics=x";
     let (_, warnings) = load(&text).expect("security config should be valid");
     assert_eq!(
         Vec::from_iter(warnings.iter().map(ToString::to_string)),
         [
             "f:4: ssl.key.password is ignored: connections are SASL_PLAINTEXT",
-            "f:5: sasl.mechanisms is ignored: it is unknown, or has no effect with the other settings",
+            "f:5: sasl.mechanics is ignored: it is unknown, or has no effect with the other settings",
             "f:3: sasl.jaas.config uses JAAS options that are ignored: debug",
         ]
     );

@@ -276,7 +276,7 @@ fn verification_failure(host: &str, ssl: &SslRef, host_check: HostCheck) -> Stri
         _ => diagnosis::verification_failure(ssl, Side::Server).unwrap_or_else(|| {
             format!(
                 "the server's certificate is not trusted ({result}); check that \
-                 ssl.truststore.location contains its CA"
+                 ssl.truststore.location or ssl.ca.location contains its CA"
             )
         }),
     }

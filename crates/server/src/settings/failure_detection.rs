@@ -25,7 +25,7 @@ pub(super) fn broker_client(
 ) -> Option<ClientBuilder> {
     let path = reading.values().string(CLIENT_CONFIG)?.to_owned();
     let load = || {
-        let properties = klamm_client::properties::load(path)?;
+        let properties = klamm_client::properties::load_client(path)?;
         // Brokers are reached at the addresses in their registrations.
         ClientBuilder::from_properties(&properties, Some(Bootstrap::Brokers(Vec::new())))
     };

@@ -112,6 +112,8 @@ fn outgoing(
     }
     client.set("security.protocol", protocol);
     client.set("sasl.mechanism", mechanism);
+    // The broker ignores librdkafka's keys.
+    let client = client.filtered(|entry| !ClientSecurity::is_librdkafka_key(&entry.key));
     let (login, _) = ClientSecurity::from_properties(&client)?;
     // A client's stores are not reloadable.
     let transport = protocol.trim_start_matches("SASL_");

@@ -1,0 +1,157 @@
+//! librdkafka's client files in `--command-config`.
+
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+use std::fs;
+use std::path::Path;
+
+use klamm_client::ClientBuilder;
+use klamm_security::server::LoopbackCertificates;
+use klamm_server::EmbeddedCluster;
+
+use crate::support::{finish, start_with_env};
+
+const FILE: &str = "metadata.broker.list=localhost:9092\nsecurity.protocol=sasl_ssl\n\
+    ssl.ca.location=@ca.pem\nsasl.mechanisms=PLAIN\nsasl.username=ops\nsasl.password=hunter2\n";
+const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+    required \\\n username=ops password=";
+
+/// Loads [`FILE`] with further `lines`. `@` stands for a directory with certificates.
+fn load(lines: &str) -> Result<ClientBuilder, String> {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = format!("{}/", temp.path().display());
+    let write = |name: &str, bytes: &[u8]| fs::write(Path::new(&dir).join(name), bytes).unwrap();
+    let certificates = LoopbackCertificates::generate("test", None, 1).unwrap();
+    fs::create_dir(temp.path().join("hashed")).unwrap();
+    write("hashed/5ad8a5d6.0", &certificates.trust_store);
+    write("ca.pem", &certificates.trust_store);
+    write("key.pem", &certificates.key_store);
+    write("f", format!("{FILE}{lines}").replace('@', &dir).as_bytes());
+    ClientBuilder::from_file(temp.path().join("f")).map_err(|it| it.to_string().replace(&dir, ""))
+}
+
+#[test]
+fn password_is_read_as_kcat_reads_it() {
+    let literal = [
+        r"a\tb\\c",
+        r"a\user",
+        r"end\",
+        r#"a"b';c"#,
+        "=a#b !c",
+        "${env:X}",
+        "ü\u{a0}",
+    ];
+    let changed = [(" a b \t\r", "a b"), (r"a\:b\\=c", "a:b=c")];
+    for (written, sent) in literal.map(|it| (it, it)).into_iter().chain(changed) {
+        let client = load(&format!("sasl.password={written}\nsasl.username=CORP\\tom")).unwrap();
+        let mut exchange = client.security.sasl().unwrap().start("host").unwrap();
+        let message = String::from_utf8(exchange.step(&[]).unwrap().unwrap()).unwrap();
+        assert_eq!(message, format!("\0CORP\\tom\0{sent}"));
+    }
+}
+
+#[test]
+fn shared_key_follows_the_syntax_of_the_file() {
+    for (others, expected) in [
+        ("", "a\tb"),
+        ("ssl.key.location=k", r"a\tb"),
+        ("ssl.ca.location=c\nssl.truststore.location=c", "a\tb"),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, format!("ssl.key.password=a\\tb\n{others}")).unwrap();
+        let properties = klamm_client::properties::load_client(&file).unwrap();
+        assert_eq!(properties.get("ssl.key.password").unwrap().value, expected);
+    }
+}
+
+#[test]
+fn supported_settings_cause_no_warning() {
+    for lines in [
+        "ssl.ca.location=@hashed",
+        "ssl.ca.location=probe",
+        "ssl.key.location=@key.pem\nssl.certificate.location=@key.pem",
+        "ssl.endpoint.identification.algorithm=none\nenable.ssl.certificate.verification=true",
+        "sasl.mechanisms=SCRAM-SHA-512",
+        "bootstrap.servers=localhost:9092\nsasl.mechanism=PLAIN\nssl.truststore.location=@ca.pem",
+        &format!("{JAAS}hunter2;"),
+    ] {
+        assert_eq!(load(lines).unwrap().warnings, [], "{lines}");
+    }
+}
+
+#[test]
+fn conflicting_or_unsupported_setting_is_named() {
+    for (lines, expected) in [
+        (
+            "bootstrap.servers=localhost:1",
+            "f:1: metadata.broker.list: conflicts with bootstrap.servers",
+        ),
+        (
+            "ssl.truststore.location=x",
+            "f:3: ssl.ca.location=ca.pem: conflicts with ssl.truststore.location",
+        ),
+        (
+            "sasl.mechanism=GSSAPI",
+            "f:4: sasl.mechanisms=PLAIN: conflicts with sasl.mechanism;",
+        ),
+        (
+            &format!("{JAAS}other;"),
+            "f:6: sasl.password: conflicts with sasl.jaas.config",
+        ),
+        (
+            "ssl.key.location=k\nssl.keystore.location=x",
+            "f:7: ssl.key.location=k: conflicts with ssl.keystore.location",
+        ),
+        (
+            "ssl.key.location=@key.pem",
+            "f: ssl.certificate.location: a value is required",
+        ),
+    ] {
+        let error = load(lines).unwrap_err();
+        assert!(
+            error.starts_with(expected) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    for lines in [
+        "enable.ssl.certificate.verification=false",
+        "sasl.kerberos.keytab=k",
+        "sasl.mechanisms=GSSAPI",
+        "sasl.oauthbearer.client.secret=hunter2",
+        "sasl.password=",
+        "ssl.ca.location=",
+        "ssl.ca.location=@",
+        "ssl.ca.location=@missing",
+        "ssl.cipher.suites=HIGH:!aNULL",
+        "ssl.crl.location=c",
+        "ssl.key.location=@ca.pem\nssl.certificate.location=@ca.pem",
+        "ssl.key.pem=-----BEGIN PRIVATE KEY-----hunter2",
+    ] {
+        let expected = format!("f:7: {}", lines.split_once('=').unwrap().0);
+        let error = load(lines).unwrap_err();
+        assert!(
+            error.starts_with(&expected) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_selects_the_cluster_and_authenticates() {
+    let cluster = EmbeddedCluster::builder()
+        .brokers(1)
+        .secure()
+        .start()
+        .await
+        .unwrap();
+    let text = fs::read_to_string(cluster.dir().join("security/librdkafka.properties")).unwrap();
+    let text = text.replace("bootstrap.servers", "metadata.broker.list");
+    for (text, status) in [(text.replace("password=", "password=x"), 1), (text, 0)] {
+        fs::write(cluster.dir().join("kcat.conf"), text).unwrap();
+        let leftover = ["KLAMM_BOOTSTRAP_SERVER=not an address".to_owned()];
+        let command = "leaders --command-config kcat.conf";
+        let run = finish(start_with_env(command, cluster.dir(), &leftover)).await;
+        assert_eq!(run.code, Some(status), "{run}");
+        assert_eq!(run.stderr.contains("sasl.password"), status == 1, "{run}");
+    }
+}
