@@ -69,7 +69,7 @@ impl<'a> Samples<'a> {
     }
 
     /// Writes a sample with one value for each of the descriptor's labels.
-    pub(crate) fn with_labels(&mut self, labels: &[&dyn Display], value: impl Display) {
+    pub fn with_labels(&mut self, labels: &[&dyn Display], value: impl Display) {
         self.write("", labels, value);
     }
 
