@@ -103,6 +103,16 @@ pub enum FindingKind {
     UnreplicatedTopic,
     /// An in-sync follower keeps trailing the others, which delays writes with `acks=all`.
     SlowFollower,
+    /// A broker leads no replicated partition, although it could relieve another leader.
+    IdleBroker,
+    /// A broker leads far more partitions than one of its in-sync followers.
+    LeaderImbalance,
+    /// A broker has a replication throttle rate, but no reassignment is running.
+    IdleThrottle,
+    /// A replicated topic's min ISR is below the brokers' default.
+    MinIsrBelowDefault,
+    /// A partition is being reassigned, at no cost in redundancy.
+    Reassignment,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -217,6 +227,42 @@ impl Finding {
 }
 
 impl FindingKind {
+    /// The kinds that fail a check. Every other kind is in [`Self::RISKS`].
+    pub const PROBLEMS: &[Self] = &[
+        Self::NoQuorum,
+        Self::Offline,
+        Self::UnderMinIsr,
+        Self::BrokerDown,
+        Self::VoterLagging,
+        Self::UnderReplicated,
+        Self::BrokerSilent,
+        Self::BrokerHung,
+        Self::BrokerStale,
+        Self::LogDirFailed,
+        Self::HiddenPartitions,
+        Self::Unreadable,
+        Self::BrokerSlow,
+        Self::BrokerStarting,
+        Self::BrokerTlsFailed,
+        Self::MissingListener,
+    ];
+
+    /// The kinds that never fail a check.
+    pub const RISKS: &[Self] = &[
+        Self::UnreplicatedInternalTopic,
+        Self::SingleRack,
+        Self::MinIsrTooHigh,
+        Self::EmptyBroker,
+        Self::DiskNearlyFull,
+        Self::UnreplicatedTopic,
+        Self::SlowFollower,
+        Self::IdleBroker,
+        Self::LeaderImbalance,
+        Self::IdleThrottle,
+        Self::MinIsrBelowDefault,
+        Self::Reassignment,
+    ];
+
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
     pub fn name(self) -> &'static str {
         match self {
@@ -243,6 +289,11 @@ impl FindingKind {
             Self::MissingListener => "missing_listener",
             Self::UnreplicatedTopic => "unreplicated_topic",
             Self::SlowFollower => "slow_follower",
+            Self::IdleBroker => "idle_broker",
+            Self::LeaderImbalance => "leader_imbalance",
+            Self::IdleThrottle => "idle_throttle",
+            Self::MinIsrBelowDefault => "min_isr_below_default",
+            Self::Reassignment => "reassignment",
         }
     }
 

@@ -7,6 +7,7 @@ mod check;
 mod drain;
 mod eligibility;
 mod format;
+mod maintenance;
 mod merge;
 mod placement;
 mod reassignment;
