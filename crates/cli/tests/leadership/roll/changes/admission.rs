@@ -60,7 +60,7 @@ async fn failed_broker_stays_drained_until_its_repair() {
         c.expect(&elect, 0, "").await;
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
-    assert_eq!(failed_writes, []);
+    assert!(failed_writes.is_empty(), "{failed_writes:?}");
     assert_eq!(partitions(&admin).await, before);
 }
 
@@ -79,7 +79,7 @@ async fn election_without_a_plan_prints_the_drain() {
         c.expect(text.lines().last().unwrap(), 0, "").await;
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
-    assert_eq!(failed_writes, []);
+    assert!(failed_writes.is_empty(), "{failed_writes:?}");
     assert_eq!(
         usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
         0
