@@ -61,7 +61,7 @@ impl Cluster {
             cluster.tick();
         }
         for topic in cluster.spec.topics.clone() {
-            cluster.create_topic(&topic);
+            cluster.create_topic(&topic, cluster.spec.returned);
         }
         cluster
     }

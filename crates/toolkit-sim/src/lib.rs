@@ -3,7 +3,7 @@
 //!
 //! | Module | Job |
 //! | --- | --- |
-//! | `scenario`, `fault`, `traffic` | Derive a cluster, a command and a schedule of faults from the seed |
+//! | `scenario`, `fault`, `traffic` | Derive a cluster, a command and its faults from the seed |
 //! | `cluster` | Models processes, the quorum and replication, around the production controller |
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
 //! | `operator` | Runs, kills and repeats the commands |

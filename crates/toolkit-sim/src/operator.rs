@@ -2,6 +2,7 @@
 //! the next steps that the binary prints.
 
 mod check;
+mod elect;
 mod moves;
 mod roll;
 
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_client::leadership::Admission;
 use klamm_client::leadership::plan::Unverified;
 use klamm_client::{Admin, Bootstrap, ClientConfig};
 use tokio::sync::oneshot;
@@ -58,8 +60,8 @@ impl Operator {
         match self.scenario.command {
             Command::Roll(spec) => self.roll(spec).await,
             Command::DrainAndRestore => self.drain_and_restore().await,
-            Command::Elect => self.elect().await,
-            Command::CheckStop => self.check_stop().await,
+            Command::Elect(spec) => self.elect(spec).await,
+            Command::CheckStop => self.check_stops().await,
         }
         self.heal().await;
     }
@@ -67,13 +69,21 @@ impl Operator {
     /// Runs a command that may fail under faults, but must succeed when it is repeated after them.
     async fn complete(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) {
         let mut exit = self.execute(name, &command).await;
-        if exit.is_err() && self.world.lock().cluster.injected_faults().next().is_some() {
-            self.heal().await;
-            self.reach(Milestone::Continuation);
+        if exit.is_err() && self.repair_faults().await {
             exit = self.execute(name, &command).await;
         }
         self.require(name, exit);
         self.world.check(Checker::end_command);
+    }
+
+    /// Prepares the repetition of a failed command. Returns false if no fault explains the failure.
+    async fn repair_faults(&self) -> bool {
+        let has_faults = self.world.lock().cluster.injected_faults().next().is_some();
+        if has_faults {
+            self.heal().await;
+            self.reach(Milestone::Continuation);
+        }
+        has_faults
     }
 
     /// Runs a command with a new client, and repeats it after each interruption.
@@ -156,6 +166,13 @@ impl Operator {
     fn note_unverified(&self, items: &[Unverified]) {
         self.world
             .check(|checker, cluster| checker.note_unverified(cluster, items));
+    }
+
+    fn note_admissions(&self, admissions: &[Admission]) {
+        for admission in admissions {
+            self.trace(admission);
+            self.reach(Milestone::Admission(admission.result.name()));
+        }
     }
 
     fn trace(&self, event: impl Display) {

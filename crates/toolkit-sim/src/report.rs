@@ -41,6 +41,8 @@ pub(crate) enum Milestone {
     Revert,
     /// `check --stop` has found a problem.
     StopRefused,
+    /// A paced command has decided about a new leader, with this result.
+    Admission(&'static str),
     Checked(Check),
     /// A violation was excused, because its cause was too recent to observe.
     TooRecent(Check),

@@ -43,6 +43,8 @@ pub(crate) struct ClusterSpec {
     /// Whether the three voters are the first brokers. Otherwise their ids follow the brokers'.
     pub(crate) is_combined: bool,
     pub(crate) topics: Vec<TopicSpec>,
+    /// A broker that at first leads no replicated partition, as after its restart.
+    pub(crate) returned: Option<BrokerId>,
     /// `replica.fetch.backoff.ms`.
     pub(crate) fetch_backoff: Duration,
     /// `replica.lag.time.max.ms`.
@@ -92,8 +94,16 @@ pub(crate) enum DeniedApi {
 pub(crate) enum Command {
     Roll(RollSpec),
     DrainAndRestore,
-    Elect,
+    Elect(ElectSpec),
     CheckStop,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ElectSpec {
+    /// How often the schedule runs the command before the operator intervenes.
+    pub(crate) runs: u64,
+    /// `--plan`.
+    pub(crate) has_plan: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -151,7 +161,10 @@ impl Scenario {
         let command = match rng.u8(..10) {
             0..4 => Command::Roll(RollSpec::random(rng)),
             4..6 => Command::DrainAndRestore,
-            6..8 => Command::Elect,
+            6..8 => Command::Elect(ElectSpec {
+                runs: rng.u64(1..=2),
+                has_plan: rng.bool(),
+            }),
             _ => Command::CheckStop,
         };
         let cluster = ClusterSpec::random(rng, command);
@@ -160,7 +173,7 @@ impl Scenario {
         let (duration_ms, requests) = match command {
             Command::Roll(_) => (30_000 * nodes.len() as u64, 600 * nodes.len() as u64),
             Command::DrainAndRestore | Command::CheckStop => (15_000, 150),
-            Command::Elect => (1_000, 50),
+            Command::Elect(_) => (1_000, 50),
         };
         let faults = (0..rng.u8(..5)).map(|_| random_fault(rng, &cluster, &nodes, duration_ms));
         let faults = faults.collect();
@@ -176,6 +189,10 @@ impl Scenario {
             batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
             cluster: ClusterSpec {
                 max_lag: Duration::from_secs(pick(rng, [12, 30])),
+                returned: nodes
+                    .first()
+                    .copied()
+                    .filter(|_| matches!(command, Command::Elect(_)) && rng.bool()),
                 ..cluster
             },
             command,
@@ -192,6 +209,7 @@ impl Default for ClusterSpec {
             has_racks: false,
             is_combined: false,
             topics: Vec::new(),
+            returned: None,
             fetch_backoff: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
             is_old: false,
@@ -205,7 +223,7 @@ impl Default for ClusterSpec {
 }
 
 impl ClusterSpec {
-    fn random(rng: &mut Rng, command: Command) -> Self {
+    pub(crate) fn random(rng: &mut Rng, command: Command) -> Self {
         let brokers = match command {
             Command::Roll(roll) if roll.parallel > 1 => 6,
             // The cost of a run grows with the brokers, and a roll is by far the longest command.
@@ -233,7 +251,7 @@ impl ClusterSpec {
                     Traffic::Idle
                 },
                 first_broker: BrokerId(rng.i32(1..=brokers)),
-                is_imbalanced: matches!(command, Command::Elect),
+                is_imbalanced: matches!(command, Command::Elect(_)),
             }
         });
         let topics = topics.collect();
@@ -315,7 +333,7 @@ fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTree
         Command::Roll(_) if rng.u8(..12) == 0 => (1..=last).map(BrokerId).collect(),
         Command::Roll(roll) if roll.parallel > 1 => [first, cluster.broker_after(first, 3)].into(),
         Command::Roll(_) | Command::CheckStop => [first, BrokerId(rng.i32(1..=last))].into(),
-        Command::DrainAndRestore | Command::Elect => [first].into(),
+        Command::DrainAndRestore | Command::Elect(_) => [first].into(),
     }
 }
 

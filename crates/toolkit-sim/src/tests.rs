@@ -1,3 +1,4 @@
+mod admissions;
 mod rolls;
 
 use std::time::Duration;

@@ -223,8 +223,9 @@ impl Cluster {
             .apply(&state, self.now, Duration::ZERO);
     }
 
-    /// Creates a topic, without the partitions that would have no active replica.
-    pub(super) fn create_topic(&mut self, topic: &TopicSpec) {
+    /// Creates a topic, without the partitions that would have no active replica. The `returned`
+    /// broker leads only those that have no other.
+    pub(super) fn create_topic(&mut self, topic: &TopicSpec, returned: Option<BrokerId>) {
         let (name, topic_id) = (topic.name.as_str(), uuid(self.controller.metadata.offset));
         self.controller.append(TopicRecord {
             name: name.into(),
@@ -243,12 +244,15 @@ impl Cluster {
             let replicas = Replicas::from_iter(ring.take(topic.replication_factor));
             let isr =
                 replicas.filtered(|id| self.controller.metadata.image.cluster().is_active(id));
+            let settled = isr.filtered(|id| Some(id) != returned);
             let leader = if topic.is_imbalanced {
-                isr.last()
+                settled.last()
             } else {
-                isr.first()
+                settled.first()
             };
-            let Some(leader) = leader else { break };
+            let Some(leader) = leader.or(isr.first()) else {
+                break;
+            };
             let record = PartitionRecord {
                 partition_id: index,
                 topic_id,

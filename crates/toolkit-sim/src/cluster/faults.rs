@@ -64,7 +64,9 @@ impl Cluster {
             }
             Fault::Vanish | Fault::ClientCut => node.disconnect(Disconnect::Silence),
             Fault::FullSessionCache => node.memory.fetch_sessions.clear(),
-            Fault::TemporaryTopic if has_controller => self.create_topic(&temporary_topic(id)),
+            Fault::TemporaryTopic if has_controller => {
+                self.create_topic(&temporary_topic(id), None)
+            }
             Fault::Rebalance if has_controller => {
                 self.commit(rebalance(&self.controller.view(), MAX_ELECTIONS_PER_ROUND));
             }

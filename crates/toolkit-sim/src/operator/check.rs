@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::Verdict;
-use klamm_client::leadership::{ViewOptions, ViewPoller};
+use klamm_client::leadership::{Check, CheckOptions};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
@@ -13,38 +12,34 @@ use crate::checker::StopRules;
 use crate::report::Milestone;
 
 impl Operator {
-    pub(super) async fn check_stop(&self) {
-        for _ in 0..4 {
-            self.complete("check --stop", async |admin| {
-                self.check_each_stop(admin).await
-            })
-            .await;
-            sleep(Duration::from_secs(4)).await;
+    /// Checks the stop of the scenario's nodes together, and of each node alone.
+    pub(super) async fn check_stops(&self) {
+        let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
+        let mut stops = Vec::from_iter(single.chain([self.scenario.nodes.clone()]));
+        self.world.lock().cluster.rng.shuffle(&mut stops);
+        for nodes in stops {
+            let name = format!("check --stop {nodes:?}");
+            self.complete(&name, async |admin| self.check(admin, &nodes).await)
+                .await;
+            sleep(Duration::from_secs(1)).await;
         }
     }
 
-    /// One view has a verdict for every node, and for the scenario's nodes together.
-    async fn check_each_stop(&self, admin: &Admin) -> Exit {
+    async fn check(&self, admin: &Admin, nodes: &BTreeSet<BrokerId>) -> Exit {
         let rules = StopRules {
             excluded_topics: self.fragile_topics(),
             ..Default::default()
         };
-        let mut views = ViewPoller::new(ViewOptions::HEALTH);
-        let mut view = views.poll(admin, &self.scenario.nodes).await?.clone();
-        view.retain_topics(|name| !rules.excluded_topics.contains(name));
-        let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
-        for nodes in single.chain([self.scenario.nodes.clone()]) {
-            let assessment = view.check_stop(&nodes);
-            if view.require_nodes(&nodes).is_err() || assessment.verdict() == Verdict::Unsafe {
-                self.reach(Milestone::StopRefused);
-                continue;
-            }
-            self.world.check(|checker, cluster| {
-                checker.note_unverified(cluster, &assessment.unverified);
-                checker.check_stop(cluster, &nodes, &rules);
-                checker.end_command(cluster);
-            });
-        }
+        let mut options = CheckOptions::default();
+        options.stop = nodes.clone();
+        options.strict = self.scenario.strict;
+        let check = Check::new(options).with_topics(|name| !rules.excluded_topics.contains(name));
+        let outcome = check.run(admin, |_| {}).await?;
+        self.note_unverified(&outcome.assessment.unverified);
+        self.world.check(|checker, cluster| match outcome.passed {
+            true => checker.check_stop(cluster, nodes, &rules),
+            false => cluster.reach(Milestone::StopRefused),
+        });
         Ok(())
     }
 }

@@ -1,0 +1,66 @@
+//! `klamm elect`, once or on a schedule.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_client::leadership::{Election, PlanFile, WaveOptions, WholeCluster};
+use klamm_client::{Admin, BrokerId, ElectionType};
+use tokio::time::sleep;
+
+use super::{Exit, Operator};
+use crate::checker::Checker;
+use crate::scenario::ElectSpec;
+
+/// The pause between two scheduled runs.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+impl Operator {
+    /// Runs the scheduled elections. If the last one fails, the operator repairs the cluster,
+    /// restores the drained brokers, and repeats it.
+    pub(super) async fn elect(&self, spec: ElectSpec) {
+        self.set_election_rules(self.scenario.pace || self.scenario.strict, BTreeSet::new());
+        let drained = RefCell::default();
+        let elect = async |admin: &Admin| self.elect_preferred(admin, spec, &drained).await;
+        let mut exit = self.execute("elect", &elect).await;
+        for _ in 1..spec.runs {
+            self.world.check(Checker::end_command);
+            sleep(INTERVAL).await;
+            exit = self.execute("elect", &elect).await;
+        }
+        if exit.is_err() && self.repair_faults().await {
+            if !drained.take().is_empty() {
+                self.restore().await;
+            }
+            exit = self.execute("elect", &elect).await;
+        }
+        self.require("elect", exit);
+        self.world.check(Checker::check_replica_order);
+    }
+
+    async fn elect_preferred(
+        &self,
+        admin: &Admin,
+        spec: ElectSpec,
+        drained: &RefCell<BTreeSet<BrokerId>>,
+    ) -> Exit {
+        let mut options = WaveOptions::default();
+        options.pace = self.scenario.pace;
+        options.strict = self.scenario.strict;
+        options.batch_size = self.scenario.batch_size;
+        let mut election = Election::new(admin, ElectionType::Preferred);
+        if spec.has_plan {
+            election = election.with_plan_file(PlanFile::open(&self.plan_file)?);
+        }
+        let result = election.elect(&WholeCluster, options, drop).await;
+        drained.replace(election.drained());
+        self.note_unverified(election.unverified());
+        self.note_admissions(election.admissions());
+        if !result? {
+            return Err(format!("the outcomes are {:?}", election.finish()).into());
+        }
+        self.world
+            .check(|checker, cluster| checker.check_elected(cluster, |_, _| true));
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The trial of a new leader, in scheduled elections, restores and rolls.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use fastrand::Rng;
+use klamm_client::leadership::RollOptions;
+use klamm_protocol::BrokerId;
+
+use crate::fault::{BadChange, Fault};
+use crate::report::Milestone::{Admission, Continuation};
+use crate::scenario::{Access, ClusterSpec, Command, ElectSpec, LARGE_SCALE, RollSpec, Scenario};
+use crate::traffic::Traffic;
+use crate::{Producers, Report, simulate};
+
+/// Runs scheduled elections while some followers cannot reach broker 1, the preferred leader of
+/// three partitions. The checker requires all leaders and replica lists back after the repair.
+fn elect_beside(fault: Fault, spec: ElectSpec, seed: u64) -> Report {
+    let report = simulate(seed, |rng| {
+        let mut elect = Scenario::new(Command::Elect(spec), &[1], &[3, 3, 3]);
+        elect.strict = true;
+        elect.scale = if seed.is_multiple_of(2) {
+            1
+        } else {
+            LARGE_SCALE
+        };
+        elect.cluster.returned = Some(BrokerId(1));
+        elect.cluster.discovery_time = Duration::from_millis(rng.u64(..5_000));
+        elect.inject(fault, 1, Duration::ZERO, 3_600);
+        if spec.has_plan {
+            elect.inject(Fault::Rebalance, 2, Duration::from_secs(90), 1);
+        }
+        elect
+    });
+    let trace = report.trace.join("\n");
+    assert!(report.violations.is_empty(), "{trace}\n{report}");
+    let led = before_repair(&report).filter(|it| it.contains("(leader 1,"));
+    let led = BTreeSet::from_iter(led.filter_map(|it| it.split_whitespace().nth(1)));
+    assert_eq!(led.len(), 1, "{trace}");
+    assert!(
+        before_repair(&report).all(|it| !it.contains("klamm succeeds")),
+        "{trace}"
+    );
+    report
+}
+
+fn before_repair(report: &Report) -> impl Iterator<Item = &String> {
+    report
+        .trace
+        .iter()
+        .take_while(|it| !it.contains("ends on node 1"))
+}
+
+#[test]
+fn healthy_broker_is_admitted() {
+    let elect = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: true,
+    });
+    for seed in 0..20 {
+        let mut rng = Rng::with_seed(seed);
+        let command = if rng.bool() {
+            elect
+        } else {
+            Command::DrainAndRestore
+        };
+        let mut scenario = Scenario::new(command, &[1], &[]);
+        scenario.cluster = ClusterSpec {
+            returned: Some(BrokerId(1)),
+            discovery_time: Duration::from_millis(rng.u64(..5_000)),
+            access: Access::Direct,
+            ..ClusterSpec::random(&mut rng, command)
+        };
+        scenario.cluster.topics[0].traffic = Traffic::Steady;
+        assert_eq!(
+            scenario.pass(seed).count(Admission("passed")),
+            1,
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn steady_producers_stop_no_roll() {
+    let report = Producers::Steady.survey(0..1).report;
+    assert!(report.violations.is_empty(), "{report}");
+    assert_eq!(report.count(Continuation), 0);
+}
+
+#[test]
+fn scheduled_elections_drain_an_unreachable_leader() {
+    for fault in [Fault::FollowerCut, Fault::LinkCut] {
+        for (seed, runs) in [(0, 10), (1, 3)] {
+            let report = elect_beside(
+                fault,
+                ElectSpec {
+                    runs,
+                    has_plan: true,
+                },
+                seed,
+            );
+            assert_eq!(report.count(Admission("failed")), 1);
+            assert_eq!(report.count(Admission("drained")), runs - 1);
+            let has_shrunk = |it: &String| {
+                it.contains("ISR [") && !it.contains("ISR [1, 2, 3]") && it.contains("-0 (")
+            };
+            assert!(
+                !before_repair(&report).any(has_shrunk),
+                "{:#?}",
+                report.trace
+            );
+        }
+    }
+}
+
+#[test]
+fn elections_without_a_plan_risk_one_partition() {
+    for fault in [Fault::FollowerCut, Fault::LinkCut] {
+        for seed in 0..2 {
+            let report = elect_beside(
+                fault,
+                ElectSpec {
+                    runs: 3,
+                    has_plan: false,
+                },
+                seed,
+            );
+            assert_eq!(report.time_of("AlterPartitionReassignments"), None);
+        }
+    }
+}
+
+#[test]
+fn partly_working_leader_stops_a_roll() {
+    for (change, cause) in [
+        (
+            BadChange::RejectsWrites,
+            "producers do not write to broker 1",
+        ),
+        (BadChange::CutsLink, "resumed when broker 3 took over"),
+    ] {
+        let spec = RollSpec {
+            change: Some(change),
+            settle: RollOptions::default().settle,
+            ..RollSpec::GOOD
+        };
+        let report = Scenario::new(Command::Roll(spec), &[1, 2], &[3]).pass(0);
+        for event in [cause, "klamm has drained it"] {
+            assert!(report.time_of(event).is_some(), "{:#?}", report.trace);
+        }
+        assert_eq!(report.time_of("node 2 exits"), None);
+    }
+}
