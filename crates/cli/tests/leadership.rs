@@ -5,6 +5,7 @@
 mod check;
 mod degraded;
 mod flags;
+mod monitoring;
 mod pace;
 mod reassignments;
 mod recover;
@@ -180,6 +181,16 @@ impl Fixture {
             self.expand(command),
             self.cluster.bootstrap_servers()
         )
+    }
+
+    /// Replaces the cluster id and the addresses in a report of `check` with placeholders.
+    async fn anonymize(&self, report: &str) -> String {
+        let servers = self.cluster.bootstrap_servers();
+        let cluster = usable_cluster(&self.admin).await;
+        report
+            .replace(&cluster.id, "ID")
+            .replace(&servers, "SERVERS")
+            .replace(&servers.replace(',', ", "), "ADDRESSES")
     }
 
     /// Runs a command, and asserts its exit status and a part of its output. Returns standard output.
@@ -594,9 +605,10 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
           t-0        under min ISR 2: replicas [1,2,3], ISR [3]
           next step: stop fewer nodes together, or one at a time
 
+        cluster ID, checked only on the listener at ADDRESSES
         not safe to stop 1,2: 2 problems (1 offline, 1 under_min_isr)
     "#]]
-    .assert_eq(&report.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
+    .assert_eq(&f.anonymize(&report).await);
     f.expect(
         "drain 2 --topic s* --plan @p",
         1,
@@ -605,7 +617,7 @@ async fn check_reports_partitions_that_a_broker_stop_would_leave_offline_or_unde
     .await;
 
     f.kill(3).await;
-    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3. If it is running, see whether a klamm guard has paused it; if so, leave it to the guard. If not, kill it with SIGKILL before you repair its disks or its connection to the controller, because acks=1 writes to it will be lost","if broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories; it copies the replicas from their leaders"],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
+    expect![[r#"{"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down","cause":0,"severity":"warning"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]","cause":0,"severity":"warning"}],"verdict":"unsafe","unverified":[],"causes":[{"cause":"broker_down","node":3,"summary":"broker 3 is down","next_steps":["start broker 3. If a klamm guard has paused it, leave it to the guard. If it is already running and not paused, kill it with SIGKILL before you repair its disks or its connection to the controller, because acks=1 writes to it will be lost","if broker 3 is lost for good, start a new broker with the same id and empty, formatted log directories; it copies the replicas from their leaders"],"commands":[]}],"brokers":[{"broker":1,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":2,"state":"responding","leaders":1,"out_of_sync":0,"lag":0},{"broker":3,"state":"down","leaders":0,"out_of_sync":1,"lag":null}],"counts":{"broker_down":1,"under_replicated":1}"#]].assert_eq(&without_risks(f.expect("check --output json", 1, "").await));
     f.expect(
         "check --stop 1 --output plain",
         1,
@@ -693,6 +705,9 @@ async fn drain_on_a_terminal_prompts_before_the_first_change() {
     let f = Fixture::new(EVEN).await;
     for (reply, counts) in [("n", [2, 2, 2]), ("y", [0, 3, 3])] {
         let mut terminal = Terminal::start(&f.line("drain 1 --plan @p --batch-size 2"), (80, 24));
+        terminal
+            .expect(&format!("Cluster: {}", f.cluster.bootstrap_servers()))
+            .await;
         terminal.expect("Continue? [y/N]").await;
         assert!(!fs::exists(f.expand("@p")).unwrap());
         terminal.press(&format!("{reply}{ENTER}")).await;

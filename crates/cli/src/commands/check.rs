@@ -1,13 +1,15 @@
 //! `klamm check`: reports by exit status whether the cluster is healthy, or whether nodes can stop.
 
 mod causes;
+mod corrections;
+mod metrics;
 mod report;
 mod risks;
 mod steps;
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Check, CheckEvent, CheckOptions, CheckOutcome, LeadershipError};
 
@@ -17,10 +19,11 @@ use crate::connect::{ConnectionArgs, Target, broker_target, connect_problem, rea
 use crate::engines::leadership::require_matches;
 use crate::ui::duration::{self, Shown};
 use crate::ui::errors::{Problem, plan_problem};
+use crate::ui::escape::json_line;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
-use crate::ui::output::{Format, Output, show};
+use crate::ui::output::{Output, show};
 use crate::ui::patterns::{TopicArg, any_matches, none_matches};
 use crate::ui::progress::Progress;
 use crate::ui::unverified::{self, StrictArgs};
@@ -92,17 +95,46 @@ pub(crate) struct CheckArgs {
     connection: ConnectionArgs,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// Aligned columns.
+    Table,
+    /// One JSON object.
+    Json,
+    /// Lines of key=value fields, for grep and awk.
+    Plain,
+    /// Metrics for the node exporter's textfile collector; not with --stop.
+    Prometheus,
+}
+
 pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
+    if args.output == Format::Prometheus && !args.stop.is_empty() {
+        return Err(
+            Problem::misuse("--output prometheus cannot be used with --stop")
+                .because("alerts would fire for problems that exist only after the stop")
+                .next("use --output json"),
+        );
+    }
     let target = broker_target(&args.connection, out)?;
-    let report = crate::connect::block_on(async {
+    let result = crate::connect::block_on(async {
         let result = Interrupt::new().race(check(args, &target, out)).await;
-        result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
+        result.map_err(|by| Problem::interrupted(by, "the check has not passed"))
     })?;
+    if result.is_err() && args.output == Format::Prometheus {
+        show(&metrics::render(None, &target.servers()), out)?;
+    }
+    let report = result?;
     for warning in &report.warnings {
         out.warn(warning);
     }
     unverified::warn(&report.unverified, out);
-    show(&report.render(args.output, out.look()), out)?;
+    let text = match args.output {
+        Format::Table => report.table(out.look()),
+        Format::Json => json_line(&report),
+        Format::Plain => report.plain(),
+        Format::Prometheus => metrics::render(Some(&report), &target.servers()),
+    };
+    show(&text, out)?;
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
 

@@ -119,6 +119,23 @@ pub(crate) fn remove_broker(view: &View, id: BrokerId) -> Option<Remedy> {
     })
 }
 
+/// Returns the next step in case several brokers never return, if all their replicas can be replaced.
+/// They must be removed together, because no new replica list may name a broker that is down.
+pub(crate) fn remove_brokers(view: &View, ids: &BTreeSet<BrokerId>) -> Option<Remedy> {
+    let mut options = PlacementOptions::default();
+    options.remove.clone_from(ids);
+    let assignments = place_replicas(view, &options, |_, _| true).ok()?;
+    let ids = Vec::from_iter(ids.iter().map(ToString::to_string));
+    let (list, file) = (ids.join(","), format!("remove-{}.json", ids.join("-")));
+    let command = command::klamm(&format!("{GENERATE} --remove-broker {list}"));
+    (!assignments.is_empty()).then(|| Remedy {
+        advice: format!(
+            "if brokers {list} are all lost for good, replace their replicas together:"
+        ),
+        commands: vec![format!("{command} > {file}")],
+    })
+}
+
 /// Advises an empty broker in place of one whose replicas cannot be reassigned, if that is safe. An
 /// offline partition could elect the empty replica, and the others would then truncate their logs.
 fn reuse_id(view: &View, obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> String {
@@ -147,7 +164,7 @@ fn reuse_id(view: &View, obstacles: &BTreeMap<PlacementObstacle, BTreeSet<Partit
 }
 
 /// Formats `--topic` for klamm and for Apache Kafka's tools. A topic name can start with a hyphen.
-fn topic_flag(name: &str) -> String {
+pub(crate) fn topic_flag(name: &str) -> String {
     let separator = if name.starts_with('-') { '=' } else { ' ' };
     format!("--topic{separator}{}", quoted(name))
 }

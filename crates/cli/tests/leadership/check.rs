@@ -58,9 +58,10 @@ async fn hung_disk_fails_the_health_check() {
              2  responding      0            0    0
              3  hung            0            0    1
 
+        cluster ID, checked only on the listener at ADDRESSES
         not healthy: 1 problem (1 broker_hung)
     "#]]
-    .assert_eq(&without_risks(health).replace(&f.cluster.bootstrap_servers(), "SERVERS"));
+    .assert_eq(&f.anonymize(&without_risks(health)).await);
     f.cluster.resume_disk(BrokerId(3)).unwrap();
     f.expect("check --wait 2m --settle 0s", 0, "healthy").await;
 }
@@ -203,6 +204,7 @@ async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_
         })
     });
     let advertised = other.listen().await;
+    let address = advertised.to_string();
     bootstrap.on(|_, _: ListPartitionReassignmentsRequest| Reply::Answer(Default::default()));
     bootstrap.on(move |_, _: MetadataRequest| {
         let broker = MetadataResponseBroker {
@@ -219,12 +221,13 @@ async fn check_reports_a_broker_as_unverified_if_its_address_belongs_to_another_
     });
     let server = format!("--bootstrap-server {}", bootstrap.listen().await);
     expect![[r#"
+        cluster c, checked only on the listener at ADDRESS
         unverified: no problem found with stopping 1 in 0 partitions, 1 item not verified
         --- stderr
         warning: the brokers do not support DescribeQuorum, so the controllers were not checked
         warning: not verified: that broker 1 serves requests: its address leads to another cluster, other
         --- exit 0
-    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string());
+    "#]].assert_eq(&klamm(&format!("check --stop 1 {server}")).await.to_string().replace(&address, "ADDRESS"));
     let strict = klamm(&format!("check --strict --output json {server}")).await;
     assert_eq!(strict.code, Some(1), "{strict}");
     assert!(

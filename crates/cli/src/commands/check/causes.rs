@@ -1,12 +1,14 @@
 //! The heading and the next step for each cause of a problem.
 
+use std::collections::BTreeSet;
+
 use klamm_plan::{BrokerId, BrokerStatus, Cause, Controllers, Finding, FindingKind, View};
 use serde::Serialize;
 
 use super::steps::Steps;
-use crate::engines::remedy::{add_replicas, remove_broker};
+use crate::engines::remedy::{add_replicas, remove_broker, remove_brokers};
 
-const GUARD_HINT: &str = "see whether a klamm guard has paused it; if so, leave it to the guard";
+const GUARD_HINT: &str = "a klamm guard has paused it, leave it to the guard";
 
 /// A cause, as the report presents it.
 #[derive(Serialize)]
@@ -45,6 +47,10 @@ impl Diagnosis {
         }
         if let Cause::BrokerDown(id) = *cause {
             steps.extend(remove_broker(view, id));
+            let down = down_brokers(view);
+            if down.len() > 1 && down.last() == Some(&id) {
+                steps.extend(remove_brokers(view, &down));
+            }
         }
         Self {
             cause: name,
@@ -114,13 +120,21 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
                 // It does not learn of the drain, and acknowledges acks=1 writes until it stops.
                 BrokerStatus::Stale => (
                     "broker_stale",
-                    removal(view, id, "stop", "its connection to the controller"),
+                    format!(
+                        "if many partitions were just created, let it catch up. Otherwise, {}",
+                        removal(
+                            view,
+                            id,
+                            "stop",
+                            "its disks and its connection to the controller"
+                        )
+                    ),
                 ),
                 // If it is only paused, it acknowledges its queued acks=1 writes when it resumes.
                 _ => (
                     "broker_silent",
                     format!(
-                        "{GUARD_HINT}. If not, {}",
+                        "if {GUARD_HINT}. Otherwise, {}",
                         removal(view, id, "kill", "its process and its host")
                     ),
                 ),
@@ -209,6 +223,14 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
     }
 }
 
+fn down_brokers(view: &View) -> BTreeSet<BrokerId> {
+    let mut ids = view.cluster.broker_ids();
+    ids.retain(|id| {
+        !view.brokers.contains_key(id) && !view.starting.contains(id) && !view.unlisted.contains(id)
+    });
+    ids
+}
+
 /// Advises starting a broker that is down. Its process may still run, frozen or cut off.
 fn restart(view: &View, id: BrokerId) -> String {
     let mut partitions = view.cluster.partitions();
@@ -221,7 +243,10 @@ fn restart(view: &View, id: BrokerId) -> String {
         "kill it with SIGKILL before you repair its disks or its connection to the controller, \
          because acks=1 writes to it will be lost"
     };
-    format!("start broker {id}. If it is running, {GUARD_HINT}. If not, {otherwise}")
+    format!(
+        "start broker {id}. If {GUARD_HINT}. If it is already running and not paused, \
+         {otherwise}"
+    )
 }
 
 fn drain(id: BrokerId) -> String {
@@ -277,6 +302,19 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
 mod tests {
     use super::*;
     use crate::connect::testing::cluster;
+
+    #[test]
+    fn lost_brokers_are_removed_together() {
+        let command = "klamm reassignments --generate --remove-broker 2,3 > remove-2-3.json";
+        for (up, expected) in [(&[1, 4, 5][..], &[command][..]), (&[1, 4], &[])] {
+            let view = View::new(cluster(up, &[("t", 0, 1, &[1, 2, 3], &[1])]));
+            let steps = Diagnosis::new(&view, &Cause::BrokerDown(BrokerId(3)), &[], &[]).steps;
+            assert_eq!(
+                Vec::from_iter(steps.0.into_iter().flat_map(|it| it.commands)),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn sigkill_is_not_advised_for_an_in_sync_broker() {

@@ -3,26 +3,26 @@
 use std::collections::BTreeMap;
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::{BrokerId, Cause, Controllers, Finding, Unverified, View};
+use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View};
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
 use super::risks::Risks;
-use crate::ui::escape::json_line;
-use crate::ui::output::Format;
 use crate::ui::table::{
-    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+    Align, Cell, Look, Style, Table, abridged, closing, plural, printable, word, wrapped,
 };
 
 /// The number of problems that the table shows for one cause, so that all causes fit on a screen.
 const MAX_ROWS: usize = 10;
+/// The number of addresses by which the table identifies the listener.
+const MAX_ADDRESSES: usize = 3;
 
 #[derive(Serialize)]
 pub(super) struct Report {
     /// Whether the check passed.
     pub(super) ok: bool,
     stop: Vec<i32>,
-    partitions_checked: usize,
+    pub(super) partitions_checked: usize,
     quorum_checked: bool,
     problems: Vec<ProblemRow>,
     verdict: &'static str,
@@ -31,9 +31,12 @@ pub(super) struct Report {
     causes: Vec<Diagnosis>,
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
-    counts: BTreeMap<&'static str, usize>,
+    pub(super) counts: BTreeMap<&'static str, usize>,
     #[serde(flatten)]
-    risks: Risks,
+    pub(super) risks: Risks,
+    pub(super) cluster_id: String,
+    /// The live brokers' advertised addresses on the only listener that was tested.
+    listener_addresses: Vec<String>,
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
 }
@@ -100,35 +103,45 @@ impl Report {
             brokers: broker_rows(view),
             counts,
             risks: match stop {
-                [] => Risks::new(view, verdict),
+                [] => Risks::new(view, outcome.unfiltered(), verdict),
                 _ => Risks::default(),
             },
+            cluster_id: view.cluster.id.clone(),
+            listener_addresses: view.cluster.addresses.values().cloned().collect(),
             warnings: Vec::from_iter(is_unsupported.then(|| warning.to_owned())),
         }
     }
 
-    pub(super) fn render(&self, format: Format, look: Look) -> String {
-        match format {
-            Format::Json => json_line(self),
-            Format::Plain => self.problems.iter().map(ProblemRow::plain).collect(),
-            Format::Table => {
-                let causes = self.causes.iter().enumerate();
-                let mut sections = Vec::from_iter(self.risks.render(look));
-                sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
-                if self.stop.is_empty() {
-                    sections.push(self.broker_table(look));
-                }
-                let is_clean = self.unverified.is_empty() && self.risks.caveat.is_empty();
-                let style = match (self.ok, is_clean) {
-                    (true, true) => Style::Good,
-                    (true, false) => Style::Warn,
-                    (false, _) => Style::Bad,
-                };
-                let summary = self.summary() + &self.risks.caveat;
-                sections.push(closing(&summary, style, look));
-                sections.join("\n")
-            }
+    pub(super) fn plain(&self) -> String {
+        self.problems.iter().map(ProblemRow::plain).collect()
+    }
+
+    pub(super) fn table(&self, look: Look) -> String {
+        let causes = self.causes.iter().enumerate();
+        let mut sections = Vec::from_iter(self.risks.render(look));
+        sections.extend(causes.map(|(index, it)| self.cause_section(index, it, look)));
+        if self.stop.is_empty() {
+            sections.push(self.broker_table(look));
         }
+        let is_clean = self.unverified.is_empty() && self.risks.caveat.is_empty();
+        let style = match (self.ok, is_clean) {
+            (true, true) => Style::Good,
+            (true, false) => Style::Warn,
+            (false, _) => Style::Bad,
+        };
+        let summary = self.summary() + &self.risks.caveat;
+        sections.push(self.scope(look) + &closing(&summary, style, look));
+        sections.join("\n")
+    }
+
+    /// Names the cluster and the listener to which the verdict applies.
+    fn scope(&self, look: Look) -> String {
+        let addresses = abridged(&self.listener_addresses, MAX_ADDRESSES);
+        let text = format!(
+            "cluster {}, checked only on the listener at {addresses}",
+            self.cluster_id
+        );
+        closing(&printable(&text), Style::Plain, look)
     }
 
     /// The closing line. Without a verdict, it must contain neither "safe" nor "healthy".
@@ -230,10 +243,7 @@ impl ProblemRow {
             partition,
             detail: finding.detail,
             cause,
-            severity: match finding.kind.is_critical() {
-                true => "critical",
-                false => "warning",
-            },
+            severity: severity(finding.kind),
         }
     }
 
@@ -248,6 +258,13 @@ impl ProblemRow {
         let (topic, partition) = self.columns();
         let (kind, topic, detail) = (self.kind, word(topic), printable(&self.detail));
         format!("kind={kind} topic={topic} partition={partition} detail={detail}\n")
+    }
+}
+
+pub(super) fn severity(kind: FindingKind) -> &'static str {
+    match kind.is_critical() {
+        true => "critical",
+        false => "warning",
     }
 }
 

@@ -1,10 +1,11 @@
 //! The risks in the report, and their next steps.
 
-use klamm_plan::{BrokerId, Verdict, View};
+use klamm_plan::{BrokerId, FindingKind, MaintenanceRisk, Verdict, View};
 use serde::Serialize;
 
+use super::corrections;
 use super::steps::Steps;
-use crate::engines::remedy::add_replicas;
+use crate::engines::remedy::{Remedy, add_replicas};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 /// The number of risks of one kind that the table shows.
@@ -28,8 +29,13 @@ struct Row {
 }
 
 impl Risks {
-    pub(super) fn new(view: &View, verdict: Verdict) -> Self {
-        let rows = view.risks().into_iter().map(|risk| Row {
+    /// `view` has only the checked topics of `unfiltered`.
+    pub(super) fn new(view: &View, unfiltered: &View, verdict: Verdict) -> Self {
+        let maintenance =
+            unfiltered.maintenance_risks(|name| view.cluster.topics.contains_key(name));
+        let mut findings = view.risks();
+        findings.extend(maintenance.iter().map(|it| it.finding.clone()));
+        let rows = findings.into_iter().map(|risk| Row {
             kind: risk.kind.name(),
             detail: risk.detail,
         });
@@ -43,20 +49,24 @@ impl Risks {
             caveat += &format!("; broker {id} slows down replication");
         }
         let brokers = view.cluster.broker_ids();
-        // During an incident, this step would distract from the urgent ones.
-        if verdict != Verdict::Unsafe
-            && brokers.len() > 1
-            && !view.roll_blockers(&brokers).is_empty()
-        {
-            let mut remedy = add_replicas(view, &brokers);
-            remedy.advice.insert_str(0, "before a roll, ");
-            steps.push(remedy);
+        // During an incident, these steps would distract from the urgent ones.
+        if verdict != Verdict::Unsafe {
+            if brokers.len() > 1 && !view.roll_blockers(&brokers).is_empty() {
+                let mut remedy = add_replicas(view, &brokers);
+                remedy.advice.insert_str(0, "before a roll, ");
+                steps.push(remedy);
+            }
+            steps.extend(maintenance_steps(&maintenance));
         }
         Self {
             rows: rows.collect(),
             steps: Steps(steps),
             caveat,
         }
+    }
+
+    pub(super) fn count(&self, kind: FindingKind) -> usize {
+        self.rows.iter().filter(|it| it.kind == kind.name()).count()
     }
 
     pub(super) fn render(&self, look: Look) -> Option<String> {
@@ -70,6 +80,19 @@ impl Risks {
         }
         (!self.rows.is_empty()).then(|| text + &self.steps.render(look))
     }
+}
+
+/// Returns the steps for the risks that the table shows.
+fn maintenance_steps(risks: &[MaintenanceRisk]) -> Vec<Remedy> {
+    let kinds = risks.chunk_by(|a, b| a.finding.kind == b.finding.kind);
+    let shown = kinds.flat_map(|risks| risks.iter().take(MAX_ROWS));
+    let mut steps = corrections::steps(shown.filter_map(|it| it.correction.as_ref()));
+    if risks.iter().any(|it| it.correction.is_none()) {
+        let wait = "change leaders, throttles or min ISRs only once 'klamm check --strict --wait 10m' \
+                    passes; it then prints the commands";
+        steps.push(wait.to_owned().into());
+    }
+    steps
 }
 
 /// The comparison cannot tell a bad disk from uneven load, which a stop would only move.
@@ -100,7 +123,7 @@ mod tests {
         ] {
             let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 3, replicas, replicas)]));
             view.brokers.get_mut(&BrokerId(3)).unwrap().trails_on = [1, 2].map(BrokerId).into();
-            let risks = Risks::new(&view, Verdict::Safe);
+            let risks = Risks::new(&view, &view, Verdict::Safe);
             assert_eq!(risks.rows.last().unwrap().kind, "slow_follower");
             let step = &risks.steps.0[0];
             assert!(step.advice.contains(advice), "{step:?}");

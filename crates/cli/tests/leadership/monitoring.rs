@@ -1,0 +1,108 @@
+//! `klamm check` as a monitor: its metrics, and the risks that maintenance leaves behind.
+
+use klamm_client::{ConfigChange, ConfigOperation, ConfigResource};
+use klamm_plan::FindingKind;
+
+use super::*;
+
+const REFERENCE: &str = include_str!("../../../../docs/reference/klamm-check.md");
+
+/// Returns the value of the first sample whose name and labels contain `text`.
+fn sample(metrics: &str, text: &str) -> Option<u64> {
+    let mut samples = metrics.lines().filter(|line| !line.starts_with('#'));
+    let (_, value) = samples.find(|line| line.contains(text))?.rsplit_once(' ')?;
+    Some(value.parse().unwrap())
+}
+
+/// Returns the commands that a passing check prints for its risks.
+async fn advised(f: &Fixture, flags: &str) -> Vec<String> {
+    let report = f
+        .run(&format!("check --strict --output json {flags}"))
+        .await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    serde_json::from_value(report["risk_advice"]["commands"].clone()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_count_every_documented_kind() {
+    let mut f = Fixture::new(EVEN).await;
+    let check = "check --output prometheus";
+    let metrics = f.run(check).await;
+    assert_eq!(sample(&metrics, "klamm_check_ok"), Some(1));
+    assert_eq!(sample(&metrics, "under_replicated"), Some(0));
+    let kinds = FindingKind::PROBLEMS.iter().chain(FindingKind::RISKS);
+    let names = metrics
+        .lines()
+        .filter_map(|it| it.strip_prefix("# TYPE ")?.strip_suffix(" gauge"));
+    for name in names.chain(kinds.map(|it| it.name())) {
+        assert!(sample(&metrics, name).is_some(), "{name}\n{metrics}");
+        assert!(
+            REFERENCE.contains(&format!("`{name}`")),
+            "{name} is not documented"
+        );
+    }
+
+    f.kill(3).await;
+    let metrics = f.expect(check, 1, "").await;
+    for (text, value) in [
+        ("check_up", 1),
+        ("check_ok", 0),
+        ("broker_down", 1),
+        ("under_replicated", 6),
+    ] {
+        assert_eq!(sample(&metrics, text), Some(value), "{text}\n{metrics}");
+    }
+    f.expect(&format!("{check} --stop 1"), 2, "cannot be used with")
+        .await;
+}
+
+#[tokio::test]
+async fn unreadable_cluster_has_metrics_without_counts() {
+    let server = FakeServer::offering(&[]);
+    let flags = format!("--timeout 1s --bootstrap-server {}", server.listen().await);
+    let check = klamm(&format!("check --output prometheus {flags}")).await;
+    assert_eq!(check.code, Some(1), "{check}");
+    assert!(check.stderr.contains("error: failed to"), "{check}");
+    assert_eq!(sample(&check.stdout, "klamm_check_up"), Some(0));
+    assert_eq!(sample(&check.stdout, "klamm_check_problems"), None);
+    assert!(sample(&check.stdout, "timestamp") > Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_keeps_a_drained_broker_drained() {
+    let f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @p").await;
+    f.expect("check", 0, "broker 1 is in sync, but leads no")
+        .await;
+    let (before, commands) = (f.partitions().await, advised(&f, "").await);
+    assert_eq!(commands, [f.line("klamm balance --dry-run")]);
+    let preview = klamm(commands[0].strip_prefix("klamm ").unwrap()).await;
+    assert_eq!(preview.code, Some(0), "{preview}");
+    assert_eq!(f.partitions().await, before);
+    f.run("restore @p").await;
+    assert_eq!(advised(&f, "").await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lowered_min_isr_is_a_risk_only_for_checked_topics() {
+    let f = Fixture::new(EVEN).await;
+    let change = ConfigChange {
+        name: "min.insync.replicas".into(),
+        operation: ConfigOperation::Set("1".into()),
+    };
+    let changes = [(ConfigResource::topic("t"), vec![change])].into();
+    let results = f
+        .admin
+        .incremental_alter_configs(&changes, Default::default())
+        .await;
+    assert!(results.unwrap().values().all(Result::is_ok));
+    let command = eventually("the risk", async || advised(&f, "").await.pop()).await;
+    let tool = f.line("kafka-configs.sh");
+    assert_eq!(
+        command,
+        format!("{tool} --alter --topic t --add-config min.insync.replicas=2")
+    );
+    for flags in ["--exclude-topic t", "--no-topic-configs"] {
+        assert_eq!(advised(&f, flags).await, [""; 0], "{flags}");
+    }
+}
