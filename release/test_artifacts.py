@@ -111,10 +111,15 @@ def test_archive_has_completions_manual_and_unit(target: Target) -> None:
         "share/zsh/site-functions/_klamm": "#compdef klamm",
         "share/doc/klamm/docs/concepts.md": "# Concepts",
         "share/doc/klamm/monitoring/alerts.yml": "alert:",
+        "share/doc/klamm/monitoring/check-alerts.yml": "alert:",
         "share/doc/klamm/monitoring/guard-alerts.yml": "alert:",
         "share/man/man1/klamm.1": ".TH klamm 1",
         "share/man/man1/klamm-drill.1": ".TH klamm-drill 1",
         "lib/systemd/system/klamm-controller.service": "ExecStart=/usr/local/bin/klamm controller",
+        "lib/systemd/system/klamm-check.service": "/usr/local/bin/klamm check",
+        "lib/systemd/system/klamm-check.timer": "[Timer]",
+        "lib/systemd/system/klamm-elect.service": "ExecStart=/usr/local/bin/klamm elect",
+        "lib/systemd/system/klamm-elect.timer": "[Timer]",
         "lib/systemd/system/klamm-guard.service": "ExecStart=/usr/local/bin/klamm guard",
     }.items():
         assert text in (target.prefix / path).read_text()

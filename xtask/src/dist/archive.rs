@@ -14,7 +14,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const MANUAL: &str = "share/man/man1";
 /// The manual, its examples and the alert rules. They keep their paths, so that links work.
-const DOCUMENTS: [&str; 11] = [
+const DOCUMENTS: [&str; 13] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -24,10 +24,19 @@ const DOCUMENTS: [&str; 11] = [
     "java/example/pom.xml",
     "java/example/src",
     "monitoring",
+    "release/klamm-check.service",
     "release/klamm-controller.service",
+    "release/klamm-elect.service",
     "release/klamm-guard.service",
 ];
-const UNITS: [&str; 2] = ["klamm-controller.service", "klamm-guard.service"];
+const UNITS: [&str; 6] = [
+    "klamm-check.service",
+    "klamm-check.timer",
+    "klamm-controller.service",
+    "klamm-elect.service",
+    "klamm-elect.timer",
+    "klamm-guard.service",
+];
 
 /// The sources of an archive's files.
 pub(super) struct Contents<'a> {

@@ -1,0 +1,113 @@
+# Run with: promtool test rules monitoring/check-alerts.test.yml
+# Each series has one sample a minute, and turns bad at minute 5. Each alert is checked in the last
+# minute in which it must be silent, and in the first in which it must fire.
+rule_files: [check-alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: klamm_check_up{bootstrap="k1:9092"}
+        values: 1x4 0x10
+    alert_rule_test:
+      - { alertname: KafkaUnreadable, eval_time: 7m }
+      - alertname: KafkaUnreadable
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: critical, bootstrap: "k1:9092" }
+            exp_annotations:
+              summary: "klamm cannot check k1:9092. Run journalctl -u klamm-check for the cause."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_problems{bootstrap="k1:9092",kind="offline",severity="critical"}
+        values: 0x4 2x10
+    alert_rule_test:
+      - { alertname: KafkaCriticalProblem, eval_time: 6m }
+      - alertname: KafkaCriticalProblem
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, bootstrap: "k1:9092", kind: offline }
+            exp_annotations:
+              summary: "Clients or failovers fail on k1:9092 (offline). Run klamm check for the next step."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_problems{bootstrap="k1:9092",kind="broker_down",severity="warning"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - { alertname: KafkaDegraded, eval_time: 19m }
+      - alertname: KafkaDegraded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: broker_down }
+            exp_annotations:
+              summary: "k1:9092 is degraded (broker_down). Run klamm check for the next step."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_unverified{bootstrap="k1:9092"}
+        values: 0x4 1x40
+    alert_rule_test:
+      - { alertname: KafkaUnverified, eval_time: 34m }
+      - alertname: KafkaUnverified
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092" }
+            exp_annotations:
+              summary: "The check of k1:9092 lacks evidence. Run klamm check to see which."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="disk_nearly_full"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - { alertname: KafkaBrokerAtRisk, eval_time: 14m }
+      - alertname: KafkaBrokerAtRisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: disk_nearly_full }
+            exp_annotations:
+              summary: "A broker of k1:9092 needs attention (disk_nearly_full). Run klamm check to see which."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="idle_broker"}
+        values: 0x4 1x130
+    alert_rule_test:
+      - { alertname: KafkaMaintenanceUnfinished, eval_time: 124m }
+      - alertname: KafkaMaintenanceUnfinished
+        eval_time: 125m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: idle_broker }
+            exp_annotations:
+              summary: "Maintenance on k1:9092 may be unfinished (idle_broker). Run klamm check for the next step."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_timestamp_seconds{bootstrap="k1:9092"}
+        values: 0+60x4 240x20
+    alert_rule_test:
+      - { alertname: CheckStale, eval_time: 14m }
+      - alertname: CheckStale
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: critical, bootstrap: "k1:9092" }
+            exp_annotations:
+              summary: "The last check of k1:9092 is over ten minutes old. Run systemctl status klamm-check."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_up{bootstrap="k1:9092"}
+        values: 1x4 stale
+    alert_rule_test:
+      - { alertname: CheckMissing, eval_time: 14m }
+      - alertname: CheckMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "Prometheus has no result of klamm check. Check the node exporter and its textfile directory."
+  - interval: 1m
+    input_series:
+      - series: node_systemd_unit_state{name="klamm-elect.service",state="failed"}
+        values: 0x4 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0 1 0 0
+    alert_rule_test:
+      - { alertname: ScheduledElectionFailing, eval_time: 19m }
+      - alertname: ScheduledElectionFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, name: klamm-elect.service, state: failed }
+            exp_annotations:
+              summary: "The scheduled election keeps failing, and may have drained a broker. Run journalctl -u klamm-elect."
