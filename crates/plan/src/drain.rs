@@ -119,14 +119,21 @@ impl Plan {
         let Some(mut previous) = previous.cloned() else {
             return Ok(merged);
         };
-        if let Operation::Drain(_) = previous.operation {
+        let mut reordered = Vec::new();
+        if !previous.drained().is_empty() {
             let earlier = &previous.drained() & &cluster.broker_ids();
             merged.operation = Operation::Drain(&self.drained() | &earlier);
             previous.operation = merged.operation.clone();
-            // An order that another tool has set since is now the one to restore.
-            (previous.moves).retain(|it| it.locate(cluster) != Err(Obstacle::Reordered));
+            let is_reordered = |it: &mut Move| it.locate(cluster) == Err(Obstacle::Reordered);
+            reordered.extend(previous.moves.extract_if(.., is_reordered));
         }
         merged.supersede(&previous, cluster)?;
+        // Another plan may restore the order from which these moves can be undone. If this drain
+        // changes the partition too, the other plan's order is now the one to restore.
+        let key = |it: &Move| (it.topic.clone(), it.partition);
+        merged.moves.extend(reordered);
+        merged.moves.sort_by_key(key);
+        merged.moves.dedup_by_key(|it| key(it));
         Ok(merged)
     }
 }

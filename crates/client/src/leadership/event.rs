@@ -62,12 +62,15 @@ pub enum Event {
         /// The number of bytes that the read has downloaded so far.
         bytes: u64,
     },
-    /// A broker is [tested](super::Admission) as the leader of one partition.
+    /// A broker is [tested](super::Admission) as the leader of one partition. A run that is
+    /// cancelled before [`Self::TrialEnded`] can leave that partition with a broken leader.
     #[non_exhaustive]
     Trial {
         /// The broker.
         broker: BrokerId,
     },
+    /// A broker has been admitted or refused, and the run can be cancelled safely.
+    TrialEnded,
     /// A broker keeps a [stranded](super::Admission::stranded) partition. It must be drained within
     /// `replica.lag.time.max.ms` of its election, so the caller should report this at once.
     #[non_exhaustive]

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
 use crate::engines::leadership::{
-    Journal, note_backoff, note_untested, refusal_problem, show_event, warn_about_lag,
+    Journal, Trials, note_backoff, note_untested, refusal_problem, warn_about_lag,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -155,8 +155,16 @@ async fn elect(
             .map(|before| dry_run(request, &planned, before, None));
         confirm(request, forecast, &mut interrupt, out).await?;
     }
-    let executed = execute(&mut election, request, &planned, before.as_ref(), out);
-    let (problem, signal) = match interrupt.race(executed).await {
+    let trials = Trials::new(out);
+    let executed = execute(
+        &mut election,
+        request,
+        &planned,
+        before.as_ref(),
+        &trials,
+        out,
+    );
+    let (problem, signal) = match trials.race(&mut interrupt, executed).await {
         Ok(Ok(()) | Err(LeadershipError::NotAdmitted(_))) => (None, None),
         Ok(Err(
             error @ (LeadershipError::Degraded(_)
@@ -272,6 +280,7 @@ async fn execute(
     request: &Request,
     planned: &[TopicPartition],
     before: Option<&Cluster>,
+    trials: &Trials<'_>,
     out: &Output,
 ) -> Result<(), LeadershipError> {
     if request.uses_null_list() {
@@ -288,7 +297,7 @@ async fn execute(
             progress = Progress::new(out);
             note_backoff(pacing, out);
         }
-        show_event(event, &mut progress, out);
+        trials.show(event, &mut progress);
     };
     let result = election.run(planned, waves, notify).await;
     unverified::warn(election.unverified(), out);

@@ -3,9 +3,11 @@
 use klamm_client::BrokerId;
 use klamm_client::leadership::{Admission, AdmissionResult, Event};
 use serde::Serialize;
+use tokio::sync::watch;
 
 use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::progress::Progress;
 
@@ -32,18 +34,60 @@ impl From<&Admission> for AdmissionRow {
     }
 }
 
-/// Shows an event of a run that may be paced. An urgent drain cannot wait for the final report.
-pub(crate) fn show_event<'a>(event: Event, progress: &mut Progress<'a>, out: &'a Output) {
-    let Event::Stranded { broker, .. } = event else {
-        return progress.update(event);
-    };
-    // This erases the progress line.
-    *progress = Progress::new(out);
-    out.warn(&format!(
-        "urgent: a partition that broker {broker} now leads accepts no acks=all writes; run \
-         'klamm {}' before its ISR shrinks",
-        drain_args(broker)
-    ));
+/// Follows the trials of a run that may be paced.
+pub(crate) struct Trials<'a> {
+    out: &'a Output,
+    is_running: watch::Sender<bool>,
+}
+
+impl<'a> Trials<'a> {
+    pub(crate) fn new(out: &'a Output) -> Self {
+        let is_running = watch::Sender::new(false);
+        Self { out, is_running }
+    }
+
+    /// Shows an event of the run. An urgent drain cannot wait for the final report.
+    pub(crate) fn show(&self, event: Event, progress: &mut Progress<'a>) {
+        match event {
+            Event::Trial { .. } | Event::TrialEnded => {
+                self.is_running.send_replace(event != Event::TrialEnded);
+            }
+            Event::Stranded { broker, .. } => {
+                // This erases the progress line.
+                *progress = Progress::new(self.out);
+                self.out.warn(&format!(
+                    "urgent: a partition that broker {broker} now leads may accept no acks=all \
+                     writes; run 'klamm {}' before its ISR shrinks",
+                    drain_args(broker)
+                ));
+            }
+            _ => {}
+        }
+        progress.update(event);
+    }
+
+    /// Like [`Interrupt::race`], but the first signal lets a trial finish.
+    pub(crate) async fn race<T>(
+        &self,
+        interrupt: &mut Interrupt,
+        run: impl Future<Output = T>,
+    ) -> Result<T, Interrupted> {
+        let mut run = std::pin::pin!(run);
+        let result = interrupt.race(&mut run).await;
+        if result.is_err() && *self.is_running.borrow() {
+            self.out.warn(
+                "stopping after the broker's trial, because its partition may have to be taken \
+                 back; a second signal stops at once",
+            );
+            let (mut second, mut is_running) = (Interrupt::new(), self.is_running.subscribe());
+            tokio::select! {
+                biased;
+                _ = is_running.wait_for(|it| !it) => {}
+                _ = second.race(run) => {}
+            }
+        }
+        result
+    }
 }
 
 /// Names the brokers that have received their leaderships without a test.

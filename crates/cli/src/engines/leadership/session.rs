@@ -14,8 +14,8 @@ use super::args::{CommonArgs, ExecutionArgs};
 use super::journal::Journal;
 use super::render::Report;
 use super::{
-    PaceArgs, Scope, conclude, execution_problem, note_backoff, note_untested, refusal_problem,
-    show_event, warn_about_lag,
+    PaceArgs, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
+    refusal_problem, warn_about_lag,
 };
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
@@ -258,11 +258,10 @@ impl<'a> Session<'a> {
     ) -> Result<Exit, Problem> {
         let out = self.out;
         let mut progress = Progress::new(out);
-        let result = interrupt
-            .race(executor.run(self.options(), move |event| {
-                show_event(event, &mut progress, out)
-            }))
-            .await;
+        let trials = &Trials::new(out);
+        let notify = move |event| trials.show(event, &mut progress);
+        let run = executor.run(self.options(), notify);
+        let result = trials.race(interrupt, run).await;
         let execution = executor.finish();
         let saved = self.save(&execution.plan);
         if let Some(scope) = &mut self.scope {

@@ -90,7 +90,7 @@ impl Replica {
             .collect()
     }
 
-    async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
+    pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
         self.log_ends(std::slice::from_ref(name)).await.remove(name)
     }
 }

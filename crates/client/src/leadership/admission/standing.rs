@@ -10,16 +10,33 @@ use crate::BrokerId;
 /// Returns the brokers that need no trial, because they lead a partition with a follower in its
 /// ISR. A single partition may be that of a failed trial, so it must have no [`missing_follower`].
 pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
-    let mut counts = BTreeMap::<BrokerId, usize>::new();
+    let mut counts = followed_partitions(view);
+    counts.retain(|&id, count| match count {
+        0 => false,
+        1 => missing_follower(view, id, ignored).is_none(),
+        _ => true,
+    });
+    counts.into_keys().collect()
+}
+
+/// Returns the leaders that are alone in all their ISRs, each with a [`missing_follower`]. Offsets
+/// cannot reveal them, because a leader below the min ISR appends no `acks=all` records.
+pub(crate) fn isolated_leaders(view: &View) -> Vec<(BrokerId, String)> {
+    let mut counts = followed_partitions(view);
+    counts.retain(|_, count| *count == 0);
+    let evidence = |id| Some((id, missing_follower(view, id, &BTreeSet::new())?));
+    counts.into_keys().filter_map(evidence).collect()
+}
+
+/// Counts the partitions of each leader that have a follower in their ISR.
+fn followed_partitions(view: &View) -> BTreeMap<BrokerId, usize> {
+    let mut counts = BTreeMap::new();
     for (.., partition) in view.cluster.partitions() {
-        if let Some(leader) = partition.leader
-            && partition.reported_isr.len() > 1
-        {
-            *counts.entry(leader).or_default() += 1;
+        if let Some(leader) = partition.leader {
+            *counts.entry(leader).or_default() += usize::from(partition.reported_isr.len() > 1);
         }
     }
-    counts.retain(|&id, count| *count > 1 || missing_follower(view, id, ignored).is_none());
-    counts.into_keys().collect()
+    counts
 }
 
 /// Describes a running replica that does not follow `leader`, although its broker shares an ISR
@@ -90,6 +107,14 @@ mod tests {
         let slow = BrokerState::new(BrokerStatus::Slow, "");
         before_shrinking.brokers.insert(BrokerId(3), slow);
         assert!(!is_proven(&before_shrinking));
+    }
+
+    #[test]
+    fn isolation_needs_a_working_follower() {
+        let count = |isrs| isolated_leaders(&view(isrs)).len();
+        assert_eq!(count(&[&[1], &[1], &[2, 1, 3]]), 1);
+        assert_eq!(count(&[&[1], &[1, 2], &[2, 1, 3]]), 0);
+        assert_eq!(count(&[&[1], &[1]]), 0);
     }
 
     #[test]

@@ -32,6 +32,9 @@ pub(crate) struct Search {
     pub(crate) finds_steady: bool,
 }
 
+/// How long the search lasts if only partitions of a lower [`quality`] are being written.
+const BETTER_SEARCH: Duration = Duration::from_secs(2);
+
 type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
 /// Chooses the best of `candidates` for a trial of broker `id`, or returns why there is none.
@@ -53,7 +56,17 @@ pub(crate) async fn choose_partition(
     let first = broker.log_ends(&names).await;
     let started = Instant::now();
     let (mut written, mut waited) = (BTreeMap::new(), Duration::ZERO);
-    while written.is_empty() && waited < search.timeout {
+    // The first partition that grows may be a poor test, so a better one gets a little more time.
+    let best_quality = candidates.values().copied().map(quality).max();
+    let time_limit = |written: &BTreeMap<TopicPartition, i64>| {
+        let grown = candidates.iter().filter(|it| written.contains_key(it.0));
+        match grown.map(|(_, partition)| quality(partition)).max() {
+            None => search.timeout,
+            found if found < best_quality => BETTER_SEARCH.min(search.timeout),
+            _ => Duration::ZERO,
+        }
+    };
+    while waited < time_limit(&written) {
         // A broker can have thousands of partitions, so the polls become less frequent.
         waited = (2 * waited).max(POLL_INTERVAL).min(search.timeout);
         sleep_until(started + waited).await;
@@ -76,14 +89,11 @@ pub(crate) async fn choose_partition(
         (
             traffic(name) > Traffic::Idle,
             view.may_lead(&name.topic, partition, id).is_ok(),
-            // The stall of a sole follower may be its own fault.
-            partition.isr.len() > 2,
+            quality(partition),
             partition.leader == Some(id),
             // A failure on an internal topic would affect the most applications.
             !name.topic.starts_with("__"),
             traffic(name),
-            // An election's view lacks the min ISRs and reassignments, and this rules out both.
-            partition.isr.len() == partition.replicas.len(),
             written.get(name),
         )
     });
@@ -94,6 +104,14 @@ pub(crate) async fn choose_partition(
         false => Traffic::Steady,
     };
     Ok((name.clone(), traffic(name).min(limit)))
+}
+
+/// Ranks a partition by how conclusive its trial would be.
+fn quality(partition: &Partition) -> (bool, bool) {
+    // An election's view lacks the min ISRs and reassignments, and a complete ISR rules out both.
+    let is_complete = partition.isr.len() == partition.replicas.len();
+    // The stall of a sole follower may be its own fault.
+    (is_complete, partition.isr.len() > 2)
 }
 
 /// Returns a partition if its high watermark should advance while broker `id` leads it.

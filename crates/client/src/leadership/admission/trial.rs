@@ -163,6 +163,16 @@ impl Trial {
         }
     }
 
+    /// Takes the partition back after a trial without a result, to a member of `isr` that responds.
+    pub(crate) async fn withdraw(&self, isr: &[BrokerId], supervisor: &mut impl Supervisor) {
+        let mut running = self.conditions.firewalled.clone();
+        for follower in &self.followers {
+            running.extend(follower.log_end(&self.name).await.map(|_| follower.id));
+        }
+        running.retain(|id| isr.contains(id));
+        self.take_back(&running, supervisor).await;
+    }
+
     async fn conclude(
         &self,
         observation: Observation,

@@ -22,6 +22,7 @@ use super::health::{
 use super::paced::{PacedWork, Pacer, Stranded, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
 use crate::leadership::admission::Trial;
+use crate::leadership::admission::standing::isolated_leaders;
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::{
@@ -145,10 +146,14 @@ impl<'a> Election<'a> {
         if let Some(finding) = leaders.keys().find_map(|&id| view.fault(id)) {
             return Err(LeadershipError::Degraded(finding));
         }
-        match view.unverified.first() {
-            Some(item) => Err(LeadershipError::Unverified(item.clone())),
-            None => Ok(()),
+        if let Some(item) = view.unverified.first() {
+            return Err(LeadershipError::Unverified(item.clone()));
         }
+        for (id, evidence) in isolated_leaders(view) {
+            self.admissions.retain(|it| it.broker != id);
+            (self.admissions).push(Admission::new(id, AdmissionResult::Deferred, evidence));
+        }
+        require_admitted(&self.admissions)
     }
 
     async fn elect_in_waves(
@@ -442,16 +447,22 @@ impl PacedWork for Election<'_> {
         let (Some(drains), Some(view)) = (&mut self.drains, &self.view) else {
             return Ok(());
         };
-        if admission.result != AdmissionResult::Failed {
+        if admission.result == AdmissionResult::Deferred {
             return drains.end_take_back(&view.cluster, admission);
         }
-        let result = Box::pin(drains.drain(self.admin, view, admission.broker)).await;
-        let recorded = self.admissions.last_mut().expect("it has been recorded");
+        let result = Box::pin(drains.drain(self.admin, view, admission)).await;
+        let recorded = (self.admissions.iter_mut())
+            .find(|it| it.broker == admission.broker)
+            .expect("it has been recorded");
         match result {
             Ok(()) => recorded.stranded = None,
             Err(cause) => recorded.detail += &format!("; its drain is incomplete: {cause}"),
         }
         Ok(())
+    }
+
+    fn is_blocked(&self, id: &TopicPartition) -> bool {
+        self.obstacle(id).is_some_and(|it| !it.is_overridable())
     }
 
     fn must_wait(&self, id: &TopicPartition) -> bool {

@@ -68,9 +68,14 @@ pub(super) trait PacedWork: Work {
         successor: BrokerId,
     ) -> Result<Vec<BrokerId>, Stranded>;
 
-    /// Keeps later runs from electing a broker that has just been refused.
+    /// Keeps later runs from electing a broker that was refused.
     async fn after_refusal(&mut self, _: &Admission) -> Result<(), LeadershipError> {
         Ok(())
+    }
+
+    /// Whether `change` would be skipped although its new leader may lead.
+    fn is_blocked(&self, _change: &Self::Change) -> bool {
+        false
     }
 
     /// Whether the last view shows that `change` replaces a working leader.
@@ -139,6 +144,7 @@ pub(super) async fn run_paced<W: PacedWork>(
         if let Some(broker) = pacer.find_untested(work, &ready) {
             remaining.splice(..0, ready);
             Box::pin(pacer.admit(work, &mut gate, broker, &mut remaining)).await?;
+            (pacer.notify)(Event::TrialEnded);
             // The drain of such a broker cannot wait for two more views.
             if remaining.is_empty() && work.admissions().iter().any(|it| it.stranded.is_some()) {
                 return Ok(());

@@ -227,7 +227,9 @@ async fn read_brokers<'a>(
     }
     if options.replication {
         let brokers = Brokers::responding(admin, &view);
-        let mut findings = replication::check(brokers, &view, scope, options.topic_configs).await;
+        // Without the topics' lists, a leftover throttle rate would excuse every stalled follower.
+        let reads_lists = options.topic_configs || options.is_unprivileged && !view.uses_zookeeper;
+        let mut findings = replication::check(brokers, &view, scope, reads_lists).await;
         (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
         let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
         if !findings.faults.is_empty() || !rejected.is_empty() {

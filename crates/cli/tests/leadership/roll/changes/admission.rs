@@ -1,5 +1,7 @@
 //! Paced commands after broker 1 has returned, outside a roll, with a closed inter-broker port.
 
+use klamm_client::TopicPartition;
+
 use super::*;
 
 const ELECT: &str = "klamm elect --election-type preferred --all-topic-partitions --pace --strict";
@@ -18,10 +20,14 @@ impl Campaign {
         .await;
     }
 
+    fn spawn(&self, line: &str) -> Child {
+        let words = line.trim().strip_prefix("klamm ").unwrap();
+        crate::support::start_with_env(words, self.dir.path(), &[])
+    }
+
     /// Runs a command line, and returns its standard error.
     async fn expect(&self, line: &str, status: i32, text: &str) -> String {
-        let words = line.trim().strip_prefix("klamm ").unwrap();
-        let finished = finish(crate::support::start_with_env(words, self.dir.path(), &[])).await;
+        let finished = finish(self.spawn(line)).await;
         assert_eq!(finished.code, Some(status), "{line}\n{finished}");
         assert!(finished.to_string().contains(text), "{line}\n{finished}");
         finished.stderr
@@ -47,8 +53,7 @@ async fn failed_broker_stays_drained_until_its_repair() {
         assert!(!text.contains("testing broker"), "{text}");
 
         let restore = text.lines().last().unwrap();
-        c.expect(restore, 1, "no follower fetches from broker 1")
-            .await;
+        c.expect(restore, 1, "has taken the partition back").await;
         for partition in partitions(&admin).await {
             assert!(partition.is_led_by_preferred() && partition.isr.len() == 3);
             assert_ne!(partition.leader, Some(BrokerId(1)));
@@ -84,4 +89,45 @@ async fn election_without_a_plan_prints_the_drain() {
         usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
         0
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_election_leaves_the_broker_drained() {
+    let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+    let (admin, servers) = (c.create_topic().await, c.servers());
+    let before = partitions(&admin).await;
+    c.restart_first(&admin, Change::ClosedPort).await;
+    let elect = format!("{ELECT} --plan elect.json --bootstrap-server {servers}");
+    let until = async |what, holds: &dyn Fn(&[Partition]) -> bool| {
+        eventually(what, async || {
+            holds(&partitions(&admin).await).then_some(())
+        })
+        .await;
+    };
+    let leads = |all: &[Partition]| all.iter().any(|it| it.leader == Some(BrokerId(1)));
+    let is_last = |all: &[Partition]| all.iter().all(|it| it.replicas[2] == BrokerId(1));
+    let commands = async {
+        let child = c.spawn(&elect);
+        until("the trial", &leads).await;
+        crate::support::interrupt(&child);
+        assert_eq!(finish(child).await.code, Some(130));
+        until("the drain", &|all| is_last(all) && !leads(all)).await;
+
+        // This is the state after a crash between saving the drain and applying it.
+        let orders = (before.iter())
+            .map(|it| {
+                (
+                    TopicPartition::new("t", it.index),
+                    Some(it.replicas.clone()),
+                )
+            })
+            .collect();
+        let reordered = admin.alter_partition_reassignments(&orders, Default::default());
+        reordered.await.unwrap();
+        until("the original orders", &|all| !is_last(all)).await;
+        c.expect(&elect, 1, "the broker stays drained").await;
+        until("the drain", &|all| is_last(all) && !leads(all)).await;
+    };
+    let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
+    assert!(failed_writes.is_empty(), "{failed_writes:?}");
 }

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use crate::leadership::admission::Trial;
 use crate::leadership::{
-    Admission, ExecuteOptions, Executor, LeadershipError, Outcome, PlanFile, ViewOptions, read_view,
+    Admission, AdmissionResult, ExecuteOptions, Executor, LeadershipError, Outcome, PlanFile,
+    ViewOptions, read_view,
 };
 use crate::{Admin, BrokerId};
 
@@ -67,20 +68,33 @@ impl DrainFile {
         self.file.save(&plan).map_err(LeadershipError::Journal)
     }
 
-    /// Drains `broker` without pacing. The brokers keep their faults from the `previous` view.
+    /// Drains a refused broker without pacing. The brokers keep their faults from the `previous`
+    /// view.
+    ///
+    /// A later run completes an interrupted drain. The broker may have been repaired by then, so
+    /// that run takes no leadership from it.
     pub(super) async fn drain(
         &mut self,
         admin: &Admin,
         previous: &View,
-        broker: BrokerId,
+        refusal: &Admission,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let broker = refusal.broker;
+        let has_just_failed = refusal.result == AdmissionResult::Failed;
         self.replaced = None;
         let mut view = read_view(admin, ViewOptions::METADATA).await?;
         for (id, fault) in previous.faulty_brokers() {
             view.brokers.entry(id).and_modify(|it| it.clone_from(fault));
         }
         let view = view.for_moves();
-        let plan = self.record(&view.cluster, broker, |_, _| true)?;
+        let is_selected = |topic: &str, index| {
+            let leader = view
+                .cluster
+                .partition(topic, index)
+                .and_then(|it| it.leader);
+            has_just_failed || leader != Some(broker)
+        };
+        let plan = self.record(&view.cluster, broker, is_selected)?;
         let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
         let options = ExecuteOptions {
             batch_size: NonZeroUsize::MAX,

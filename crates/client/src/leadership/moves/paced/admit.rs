@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use klamm_plan::Obstacle;
 
-use super::take_back::{PacedSupervisor, reread};
+use super::take_back::{PacedSupervisor, Stranded, reread};
 use super::{PacedWork, Pacer};
 use crate::client::Route;
 use crate::leadership::admission::standing::missing_follower;
-use crate::leadership::admission::{Search, Supervisor, Traffic, Trial, Verdict, choose_partition};
+use crate::leadership::admission::{Search, Traffic, Trial, Verdict, choose_partition};
 use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::find;
 use crate::leadership::moves::health::Gate;
 use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
@@ -41,9 +42,10 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<(), LeadershipError> {
-        if work.admissions().iter().any(|it| it.broker == broker) {
+        let earlier = work.admissions().iter().find(|it| it.broker == broker);
+        if let Some(refusal) = earlier.cloned() {
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
-            return Ok(());
+            return work.after_refusal(&refusal).await;
         }
         let admission = match missing_follower(work.view(), broker, &gate.ignored()) {
             Some(evidence) => Some(Admission::new(broker, AdmissionResult::Deferred, evidence)),
@@ -142,35 +144,45 @@ impl<N: FnMut(Event)> Pacer<N> {
         self.leaders.insert(broker);
         // This entry remains if the run is cancelled.
         let detail = format!("its trial as the leader of {name} has not finished");
-        let unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
+        let mut unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
+        unfinished.stranded = Some(name.clone());
         work.admissions().push(unfinished);
         let mut supervisor = PacedSupervisor {
             work,
             change,
-            stranded_because: None,
+            taken_back: None,
         };
         let verdict = trial.run(Duration::ZERO, &mut supervisor).await;
+        let is_undecided = matches!(verdict, Verdict::FollowerFailed(_) | Verdict::NotLeading(_));
+        if is_undecided && supervisor.taken_back.is_none() {
+            let latest = reread(supervisor.work.admin(), trial, Route::Avoiding(broker)).await?;
+            let Some(partition) = latest.as_ref().and_then(|it| find(it, name)) else {
+                work.admissions().pop();
+                return Ok(None);
+            };
+            if partition.leader == Some(broker) {
+                trial.withdraw(&partition.isr, &mut supervisor).await;
+            }
+        }
         let (result, detail) = match verdict {
-            Verdict::Passed => (AdmissionResult::Passed, format!("{name} commits records")),
+            Verdict::Passed => (
+                AdmissionResult::Passed,
+                format!("its followers replicate {name}"),
+            ),
             Verdict::Untested(reason) => (AdmissionResult::Untested, reason.to_owned()),
             Verdict::NotReplicating(evidence) | Verdict::NotWritten(evidence) => {
                 (AdmissionResult::Failed, evidence)
             }
-            Verdict::FollowerFailed(evidence) => (AdmissionResult::Deferred, evidence),
-            Verdict::NotLeading(evidence) => {
-                let latest = reread(supervisor.work.admin(), trial, Route::Avoiding(broker));
-                if latest.await?.is_none() {
-                    work.admissions().pop();
-                    return Ok(None);
-                }
-                if let Some(previous) = trial.before.leader {
-                    supervisor.take_back(trial, previous).await;
-                }
+            // The other brokers have confirmed that it was the leader.
+            Verdict::NotLeading(evidence) if supervisor.taken_back.is_some() => {
+                (AdmissionResult::Failed, evidence)
+            }
+            Verdict::FollowerFailed(evidence) | Verdict::NotLeading(evidence) => {
                 (AdmissionResult::Deferred, evidence)
             }
         };
         let mut admission = Admission::new(broker, result, detail);
-        if let Some(cause) = supervisor.stranded_because {
+        if let Some(Err(Stranded(cause))) = supervisor.taken_back {
             admission.detail += &format!("; {name} was not taken back, because {cause}");
             admission.stranded = Some(name.clone());
         }
@@ -197,7 +209,8 @@ fn skip<W: PacedWork>(
 
 /// Returns the broker with which `change` replaces a working leader, now or after a wait.
 fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<BrokerId> {
-    let broker = work.new_leader(change).filter(|_| work.must_wait(change))?;
+    let moves = work.must_wait(change) && !work.is_blocked(change);
+    let broker = work.new_leader(change).filter(|_| moves)?;
     let (view, (topic, index)) = (work.view(), W::partition(change));
     let verdict = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
     (verdict.err().is_none_or(Obstacle::is_overridable)).then_some(broker)

@@ -19,20 +19,21 @@ use crate::{Admin, BrokerId, ElectionType, TopicPartition, TopicSelection};
 pub(super) struct PacedSupervisor<'w, W: Work> {
     pub(super) work: &'w mut W,
     pub(super) change: &'w W::Change,
-    pub(super) stranded_because: Option<String>,
+    /// The result of taking the partition back, if that was tried.
+    pub(super) taken_back: Option<Result<(), Stranded>>,
 }
 
 impl<W: PacedWork> Supervisor for PacedSupervisor<'_, W> {
     async fn take_back(&mut self, trial: &Trial, successor: BrokerId) -> bool {
-        self.stranded_because = self.move_to(trial, successor).await.err().map(|it| it.0);
-        self.stranded_because.is_none()
+        let result = self.move_to(trial, successor).await;
+        self.taken_back.insert(result).is_ok()
     }
 
     fn report_wait(&mut self, _: &Trial) {}
 }
 
 /// Why a partition was not taken back.
-pub(in crate::leadership::moves) struct Stranded(String);
+pub(in crate::leadership::moves) struct Stranded(pub(super) String);
 
 impl<E: std::fmt::Display> From<E> for Stranded {
     fn from(cause: E) -> Self {
