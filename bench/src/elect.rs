@@ -8,6 +8,7 @@
 //! large load, it also allows half the longest send, a third of the delay, and 45 s. With 50 ms,
 //! the longest send must be under 0.5 s. No move may skip a partition. With 50 ms and the large
 //! load, `roll --drain` may have a third of the longest send of `--no-pace`, apart from the starts.
+//! On evenly loaded brokers with 50 ms, it may have a fifth of a script's, and take 250 s.
 
 mod clients;
 mod cluster;
@@ -72,6 +73,8 @@ enum Scenario {
     Tools,
     /// A whole `klamm roll`, with and without `--drain`; the peer is `klamm roll --no-pace`
     Roll,
+    /// `klamm roll --drain` on evenly loaded brokers; the peer is a plain restart script
+    EvenRoll,
     /// The automatic rebalancer of klamm's controller; the peer is `klamm elect`
     Rebalancer,
     /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
@@ -81,12 +84,15 @@ enum Scenario {
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
-    use Method::{Apache, DrainedRoll, Idle, Paced, PacedRoll, Rebalancer, Unpaced, UnpacedRoll};
+    use Method::{
+        Apache, DrainedRoll, Idle, Paced, PacedRoll, Rebalancer, Script, Unpaced, UnpacedRoll,
+    };
 
     // The first default method is the peer.
     let (defaults, others): (&[Method], &[Method]) = match options.scenario {
         Scenario::Tools => (&[Unpaced, Paced], &[Apache, Idle]),
         Scenario::Roll => (&[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
+        Scenario::EvenRoll => (&[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
         Scenario::Rebalancer => (&[Unpaced, Rebalancer], &[]),
         Scenario::Cpu | Scenario::Secured => (&[], &[]),
     };
@@ -98,13 +104,18 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     if let Some(method) = methods.iter().find(|it| !all.contains(it)) {
         return Err(format!("--methods: {method} is not part of this scenario").into());
     }
+    let sizes = match options.scenario {
+        Scenario::EvenRoll if options.size.is_empty() => vec![Size::Even],
+        Scenario::EvenRoll => return Err("--size: this scenario has its own load".into()),
+        _ => Vec::from_iter(selected(&options.size)),
+    };
     namespace::enter(options.real_disk)?;
     match options.scenario {
         Scenario::Cpu => return cpu::run(&options.moves, report),
         Scenario::Secured => return secured::run(options.samples.get(), report),
-        Scenario::Tools | Scenario::Roll | Scenario::Rebalancer => {}
+        Scenario::Tools | Scenario::Roll | Scenario::EvenRoll | Scenario::Rebalancer => {}
     }
-    for size in selected(&options.size) {
+    for size in sizes {
         for backoff in selected(&options.backoff) {
             let setup = Setup {
                 size,
@@ -130,8 +141,10 @@ fn compare(
     let log = |text: &str| eprintln!("[{:4} s] {text}", start.elapsed().as_secs());
     log(&format!("{setup}: starting"));
     let mut testbed = Testbed::start(setup, options.java_only)?;
-    log("warming up");
-    testbed.warm_up()?;
+    if setup.size != Size::Even {
+        log("warming up");
+        testbed.warm_up()?;
+    }
     let mut samples = Vec::new();
     for turn in 1..=options.samples.get() {
         for &method in methods {

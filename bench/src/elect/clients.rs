@@ -53,10 +53,10 @@ impl Clients {
             true => &[JAVA],
             false => &[JAVA, TRANSACTIONS, ACKS_ONE],
         };
-        let mut commands = vec![
-            (java, TOPIC, [partitions, rate], java_ids),
-            (librdkafka(), BACKGROUND_TOPIC, [1, BACKGROUND_RATE], &[]),
-        ];
+        let mut commands = vec![(java, TOPIC, [partitions, rate], java_ids)];
+        if size != Size::Even {
+            commands.push((librdkafka(), BACKGROUND_TOPIC, [1, BACKGROUND_RATE], &[]));
+        }
         if !java_only {
             let load = [partitions, LIBRDKAFKA_RATE];
             commands.push((librdkafka(), TOPIC, load, &[LIBRDKAFKA]));

@@ -24,11 +24,12 @@ const POLL: Poll = Poll::within(Duration::from_secs(600)).every(POLL_INTERVAL);
 /// A partition was skipped if its new leader is not in the metadata this long after the command.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Whether leaders leave the preferred broker or return to it.
+/// Whether leaders leave the preferred broker, return to it, or spread over all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     Away,
     Back,
+    Spread,
 }
 
 pub(super) struct Cluster {
@@ -43,20 +44,30 @@ impl Direction {
         match self {
             Self::Away => [first, second, PREFERRED],
             Self::Back => [PREFERRED, first, second],
+            Self::Spread => {
+                let mut order = [PREFERRED, first, second];
+                order.rotate_left(partition as usize % BROKERS.len());
+                order
+            }
         }
     }
 }
 
 impl Cluster {
-    /// Creates [`TOPIC`], and one partition of each fixed topic. [`PREFERRED`] leads all of them.
-    pub(super) fn start(spec: Spec, partitions: u16, fixed_topics: &[&str]) -> Result<Self> {
+    /// Creates [`TOPIC`], and one partition of each fixed topic, which [`PREFERRED`] leads.
+    pub(super) fn start(
+        spec: Spec,
+        partitions: u16,
+        layout: Direction,
+        fixed_topics: &[&str],
+    ) -> Result<Self> {
         let cluster = Self {
             nodes: spec.start_nodes(|_| true),
             partitions,
             runtime: crate::runtime()?,
         };
         cluster.wait_for("all brokers", |it| it.brokers.len() == BROKERS.len())?;
-        let replicas = Vec::from_iter((0..partitions).map(|it| Direction::Back.order(it.into())));
+        let replicas = Vec::from_iter((0..partitions).map(|it| layout.order(it.into())));
         let mut topics = vec![new_topic(TOPIC, &replicas, &[])];
         topics.extend(
             fixed_topics
@@ -91,11 +102,18 @@ impl Cluster {
         })
     }
 
+    pub(super) fn wait_for_full_isrs(&self) -> Result<()> {
+        self.wait_for_partitions("full ISRs", |it| it.isr_nodes.len() == BROKERS.len())
+    }
+
     /// Counts the partitions that [`PREFERRED`] leads, in the metadata of one broker.
     pub(super) fn leader_count(&self, observer: u32) -> Result<usize> {
+        self.count_on(observer, |it| it.leader_id == PREFERRED as i32)
+    }
+
+    fn count_on(&self, observer: u32, holds: impl Fn(&Partition) -> bool) -> Result<usize> {
         let read = async { metadata(&connect(&self.nodes.broker(observer)).await?).await };
-        let metadata = self.runtime.block_on(read)?;
-        Ok(count(&metadata, |it| it.leader_id == PREFERRED as i32))
+        Ok(count(&self.runtime.block_on(read)?, holds))
     }
 
     pub(super) fn wait_for_leader_count(&self, holds: impl Fn(usize) -> bool) -> Result<()> {
@@ -105,7 +123,7 @@ impl Cluster {
 
     /// Waits for the leaders to return, and counts those that do not.
     pub(super) fn count_skipped(&self) -> Result<usize> {
-        let skipped = || Ok(usize::from(self.partitions) - self.leader_count(PREFERRED)?);
+        let skipped = || self.count_on(PREFERRED, |it| it.leader_id != it.replica_nodes[0]);
         let poll = Poll::within(SKIP_TIMEOUT).every(POLL_INTERVAL);
         match poll.until_blocking("leaders to return", || matches!(skipped(), Ok(0))) {
             Ok(()) => Ok(0),

@@ -16,7 +16,7 @@ pub(super) fn run(sizes: &[NonZeroU16], report: &mut Report) -> Result<()> {
     for moves in sizes.iter().map(|it| it.get()) {
         let spec = Spec::separate(1, 3).controllers(klamm());
         let spec = BROKERS.iter().fold(spec, |it, &id| it.broker(id, klamm()));
-        let cluster = Cluster::start(spec, moves, &[])?;
+        let cluster = Cluster::start(spec, moves, Direction::Back, &[])?;
         cluster.reorder(Direction::Away)?;
         let sample = elect(&cluster.nodes, &process::klamm_tool("elect"), &["--pace"])?;
         cluster.wait_for_preferred_leaders()?;

@@ -72,7 +72,7 @@ impl Figure {
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
         use Method::{DrainedRoll, Paced, Unpaced};
-        use Size::Large;
+        use Size::{Even, Large};
 
         match (method, self, setup.backoff, setup.size) {
             (_, Self::Skipped, ..) => Target::most(0.0),
@@ -84,6 +84,8 @@ impl Figure {
             (Paced, Self::Time, Default, Large) => Target::most(45_000.0),
             (Paced, Self::Longest, Short, _) => Target::most((SLOW_MS - 1) as f64),
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
+            (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
+            (DrainedRoll, Self::Time, Short, Even) => Target::most(250_000.0),
             _ => Target::NONE,
         }
     }

@@ -21,6 +21,8 @@ pub(super) enum Method {
     PacedRoll,
     /// `klamm roll --no-pace`
     UnpacedRoll,
+    /// Restart each broker, wait for the ISRs, and elect all its leaders at once
+    Script,
     /// The automatic rebalancer of klamm's controller
     Rebalancer,
     /// No election
@@ -46,6 +48,7 @@ impl fmt::Display for Method {
             Self::DrainedRoll => "`klamm roll --drain`",
             Self::PacedRoll => "`klamm roll`",
             Self::UnpacedRoll => "`klamm roll --no-pace`",
+            Self::Script => "restart script",
             Self::Rebalancer => "automatic rebalancer",
             Self::Idle => "no election",
         })

@@ -37,6 +37,9 @@ pub(super) enum Size {
     Small,
     /// 400 leaders, 800 records/s, 5 ms per fsync
     Large,
+    /// 200 leaders on each broker, 600 records/s, 5 ms per fsync, and no background application
+    #[value(skip)]
+    Even,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -79,6 +82,7 @@ impl Size {
         match self {
             Self::Small => 100,
             Self::Large => 400,
+            Self::Even => 600,
         }
     }
 
@@ -86,13 +90,14 @@ impl Size {
         match self {
             Self::Small => 500,
             Self::Large => 800,
+            Self::Even => 600,
         }
     }
 
     pub(super) fn fsync_delay(self) -> Duration {
         Duration::from_millis(match self {
             Self::Small => 2,
-            Self::Large => 5,
+            Self::Large | Self::Even => 5,
         })
     }
 }

@@ -13,7 +13,7 @@ use super::ledger::{ACKS_ONE, CLIENT_NAMES};
 use super::logs::{Logs, count_backoffs};
 use super::method::{Method, elect};
 use super::roll::{self, Phase};
-use super::setup::Setup;
+use super::setup::{Setup, Size};
 use crate::Result;
 use crate::events::now_ms;
 use crate::process::{apache_tool, klamm_tool};
@@ -33,7 +33,11 @@ pub(super) struct Testbed {
 impl Testbed {
     pub(super) fn start(setup: Setup, java_only: bool) -> Result<Self> {
         let fixed_topics = [BACKGROUND_TOPIC, "__transaction_state"];
-        let cluster = Cluster::start(setup.spec(), setup.size.leaders(), &fixed_topics)?;
+        let layout = match setup.size {
+            Size::Small | Size::Large => Direction::Back,
+            Size::Even => Direction::Spread,
+        };
+        let cluster = Cluster::start(setup.spec(), setup.size.leaders(), layout, &fixed_topics)?;
         let mut clients = Clients::start(&cluster.nodes, setup.size, java_only)?;
         clients.recover()?;
         Ok(Self {
@@ -109,7 +113,10 @@ impl Testbed {
         phases: &mut Vec<(Phase, i64)>,
     ) -> Result<Vec<(Figure, f64)>> {
         let (cluster, nodes) = (&self.cluster, &self.cluster.nodes);
-        let mut roll = |flags| roll::run(cluster, &mut self.clients, flags, phases);
+        let mut roll = |flags| match self.setup.size {
+            Size::Even => roll::run(nodes, flags),
+            _ => roll::run_in_phases(cluster, &mut self.clients, flags, phases),
+        };
         let command = match method {
             Method::Paced => elect(nodes, &klamm_tool("elect"), &["--pace"])?,
             Method::Unpaced => elect(nodes, &klamm_tool("elect"), &[])?,
@@ -117,6 +124,11 @@ impl Testbed {
             Method::DrainedRoll => roll(&["--drain"])?,
             Method::PacedRoll => roll(&[])?,
             Method::UnpacedRoll => roll(&["--no-pace"])?,
+            Method::Script => {
+                let start = now_ms();
+                roll::run_script(cluster)?;
+                return Ok(vec![(Figure::Time, (now_ms() - start) as f64)]);
+            }
             Method::Rebalancer => {
                 cluster.set_rebalancing(true);
                 cluster.wait_for_leader_count(|it| it > 0)?;
