@@ -146,13 +146,15 @@ impl Watch {
         wait: Duration,
     ) -> Result<Stop, String> {
         let (deadline, waited) = (Deadline::after(wait).at, klamm_net::seconds(wait));
+        // A lost connection counts as a reboot only because the node then stops.
+        let can_stop = !matches!(self.evidence, Evidence::Down);
         let mut command = pin!(async {
             let result = timeout_at(deadline, command).await;
             let expired = format!("the restart command still runs after {waited}");
             match result.map_err(|_| expired)? {
                 Ok(()) => Ok(None),
-                Err(RestartError::Disconnected(cause)) => Ok(Some(cause)),
-                Err(RestartError::Failed(cause)) => Err(cause),
+                Err(RestartError::Disconnected(cause)) if can_stop => Ok(Some(cause)),
+                Err(error) => Err(error.to_string()),
             }
         });
         let mut ended = pin!(self.ended());

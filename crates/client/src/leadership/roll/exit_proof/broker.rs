@@ -4,6 +4,9 @@
 //! Neither suffices alone. A proxy can fail, and a full cache can evict the session, while the
 //! broker runs. A pause or a network partition also gets a broker fenced.
 //!
+//! A broker that leads nothing can restart between two polls without a trace in the metadata. It
+//! then suffices that its session and its connection end together, while its cache has room.
+//!
 //! A tunnel that ends at a restarting broker hides the whole cluster meanwhile. That outage then
 //! replaces one half of the evidence, and the roll reports the exit as unverified.
 
@@ -26,12 +29,16 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// Lengthens that interval in a large cluster, so that all watches poll 20 times a second together.
 const INTERVAL_PER_BROKER: Duration = Duration::from_millis(50);
 
+/// The metadata shows any restart that hides a process for longer than this.
+const MAX_UNSEEN_RESTART: Duration = Duration::from_secs(5);
+
 /// Waits until the process that `probe` has marked ends.
 pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
     let probe = match probe {
         Some(probe) if probe.is_identified => probe,
         tunnel => return left(tunnel, presence).await,
     };
+    let mut found_at = Instant::now();
     loop {
         if let Some(address) = presence.address().filter(|_| probe.is_direct) {
             probe.address = address;
@@ -43,10 +50,18 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
             never = async { loop { presence.tick().await } } => never,
         };
         match mark {
-            Mark::Found => presence.reset(),
+            Mark::Found => {
+                found_at = Instant::now();
+                presence.reset();
+            }
             Mark::Lost if presence.refresh().await => {
                 let has_witness = probe.is_direct && presence.earlier.brokers.len() > 1;
-                if presence.has_departed() || presence.had_outage && !has_witness {
+                let may_be_unseen =
+                    presence.led().next().is_none() && found_at.elapsed() < MAX_UNSEEN_RESTART;
+                if presence.has_departed()
+                    || presence.had_outage && !has_witness
+                    || may_be_unseen && probe.rules_out_eviction().await
+                {
                     return;
                 }
                 probe.mark().await;
@@ -253,6 +268,45 @@ mod tests {
                 .await
                 .unwrap();
             assert!(probe.mark().await);
+            let mut presence = Presence::new(admin, broker, &cluster);
+            let result = timeout(5 * MAX_INTERVAL, ended(Some(&mut probe), &mut presence)).await;
+            assert_eq!(result.is_ok(), has_ended, "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fast_restart_of_a_drained_broker_is_an_exit() {
+        let found = ErrorCode::INVALID_FETCH_SESSION_EPOCH;
+        let lost = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
+        for (case, code, new_session, has_ended) in [
+            ("restart", lost, 8, true),
+            ("proxy restart", found, 8, false),
+            ("proxy restart and eviction", lost, 0, false),
+        ] {
+            let (server, admin) = single_broker().await;
+            let respond = |code: ErrorCode, session_id| {
+                server.on(move |_, _: FetchRequest| {
+                    Reply::Answer(FetchResponse {
+                        error_code: code.0,
+                        session_id,
+                        ..Default::default()
+                    })
+                });
+            };
+            let broker = BrokerId(1);
+            let mut cluster = observe(&admin, &TopicSelection::All).await.unwrap();
+            cluster.topics.clear();
+            let address = cluster.addresses[&broker].parse().unwrap();
+            let mut probe = Probe::new(&admin, broker, Some(&address), None)
+                .await
+                .unwrap();
+            respond(ErrorCode::NONE, 7);
+            assert!(probe.mark().await);
+            server.on(|_, _: FetchRequest| Reply::Close);
+            assert_eq!(probe.poll().await, Mark::Unreachable);
+            sleep(MAX_INTERVAL).await;
+
+            respond(code, new_session);
             let mut presence = Presence::new(admin, broker, &cluster);
             let result = timeout(5 * MAX_INTERVAL, ended(Some(&mut probe), &mut presence)).await;
             assert_eq!(result.is_ok(), has_ended, "{case}");

@@ -25,6 +25,7 @@ const CLOSE_EPOCH: i32 = -1;
 const WRONG_EPOCH: i32 = i32::MAX;
 
 /// A mark on a broker's process: a fetch session or, if the broker grants none, a connection.
+#[derive(Clone)]
 pub(crate) struct Probe {
     admin: Admin,
     broker: BrokerId,
@@ -117,7 +118,10 @@ impl Probe {
                 .map(|it| it.error_code);
         }
         match code.map(ErrorCode) {
-            Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH) => Mark::Found,
+            Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH) => {
+                self.connection = self.admin.client.pool().working(&self.address);
+                Mark::Found
+            }
             Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND) => Mark::Lost,
             // A throttled response has no error.
             Some(_) => Mark::Unknown,
@@ -125,12 +129,26 @@ impl Probe {
         }
     }
 
+    /// Whether only an exit explains a [lost](Mark::Lost) session. An eviction closes no connection
+    /// and needs a full cache, whereas a proxy's restart leaves the session in place.
+    pub(super) async fn rules_out_eviction(&self) -> bool {
+        if self.session.is_none() || !self.is_disconnected() {
+            return false;
+        }
+        let mut second = self.clone();
+        second.mark().await;
+        second.close().await;
+        second.session.is_some()
+    }
+
+    /// Whether the connection on which the mark was last found has closed.
+    fn is_disconnected(&self) -> bool {
+        (self.connection.as_ref()).is_some_and(|it| it.connection.is_closed())
+    }
+
     /// A timeout does not count here, because nothing could later show that it was only a pause.
     fn poll_connection(&self, error: Option<ClientError>) -> Mark {
-        let is_closed = self
-            .connection
-            .as_ref()
-            .is_some_and(|it| it.connection.is_closed());
+        let is_closed = self.is_disconnected();
         match error {
             // A broker that hung when it was to be marked has no connection either.
             None if is_closed || self.connection.is_none() => Mark::Lost,
