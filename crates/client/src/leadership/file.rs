@@ -3,12 +3,17 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use klamm_plan::{FormatError, Plan, RecoveryJournal, RollPlan};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
 const MAX_BYTES: u64 = 512 << 20;
+
+/// A lock is tried several times, because [`RollFile::is_in_use`] holds it for a moment.
+const LOCK_ATTEMPTS: usize = 10;
+const LOCK_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A plan file, locked against other processes for as long as this value exists. Its methods block.
 #[derive(Debug)]
@@ -130,6 +135,24 @@ impl RollFile {
         self.plan.as_ref()
     }
 
+    /// Reads an existing file without locking it, even while a roll is running.
+    pub fn read(path: impl AsRef<Path>) -> Result<RollPlan, PlanFileError> {
+        require_regular(path.as_ref())?;
+        read(&File::open(path)?, RollPlan::from_json)
+    }
+
+    /// Whether a process has locked an existing file.
+    pub fn is_in_use(path: impl AsRef<Path>) -> Result<bool, PlanFileError> {
+        let path = path.as_ref();
+        require_regular(path)?;
+        let file = File::open(path)?;
+        match file.try_lock_shared() {
+            Ok(()) => Ok(is_replaced(&file, path)?),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) => Err(error.into()),
+        }
+    }
+
     pub(super) fn save(&mut self, plan: &RollPlan) -> Result<(), PlanFileError> {
         self.file.replace(&plan.to_json())?;
         self.plan = Some(plan.clone());
@@ -157,29 +180,15 @@ impl LockedFile {
             }
             resolved => resolved?,
         };
-        let metadata = fs::metadata(&path)?;
-        if !metadata.is_file() || metadata.len() > MAX_BYTES {
-            return Err(invalid(format!(
-                "expected a regular file of at most {} MiB",
-                MAX_BYTES >> 20
-            )));
-        }
+        require_regular(&path)?;
         // NFS grants exclusive locks only on files that are open for writing.
         let writable = File::options().read(true).write(true).open(&path);
-        let mut file = writable.or_else(|_| File::open(&path))?;
+        let file = writable.or_else(|_| File::open(&path))?;
         lock(&file)?;
-        // Another process may have replaced the file between the open and the lock.
-        #[cfg(unix)]
-        {
-            use std::os::unix::fs::MetadataExt;
-            if file.metadata()?.ino() != fs::metadata(&path)?.ino() {
-                return Err(PlanFileError::Locked);
-            }
+        if is_replaced(&file, &path)? {
+            return Err(PlanFileError::Locked);
         }
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        let text = klamm_config::decode_text(&bytes).map_err(invalid)?;
-        let content = parse(&text).map_err(invalid)?;
+        let content = read(&file, parse)?;
         let file = Some(file);
         Ok((Self { path, file }, Some(content)))
     }
@@ -216,11 +225,48 @@ impl LockedFile {
     }
 }
 
+fn require_regular(path: &Path) -> Result<(), PlanFileError> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > MAX_BYTES {
+        return Err(invalid(format!(
+            "expected a regular file of at most {} MiB",
+            MAX_BYTES >> 20
+        )));
+    }
+    Ok(())
+}
+
+fn read<T>(
+    mut file: &File,
+    parse: impl Fn(&str) -> Result<T, FormatError>,
+) -> Result<T, PlanFileError> {
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    let text = klamm_config::decode_text(&bytes).map_err(invalid)?;
+    parse(&text).map_err(invalid)
+}
+
 fn lock(file: &File) -> Result<(), PlanFileError> {
-    file.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => PlanFileError::Locked,
-        TryLockError::Error(error) => error.into(),
-    })
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Ok(()) => return Ok(()),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_BACKOFF),
+            Err(TryLockError::Error(error)) => return Err(error.into()),
+        }
+    }
+    Err(PlanFileError::Locked)
+}
+
+/// Whether another process has replaced `file` since it was opened, so that its lock means nothing.
+#[cfg(unix)]
+fn is_replaced(file: &File, path: &Path) -> io::Result<bool> {
+    use std::os::unix::fs::MetadataExt;
+    Ok(file.metadata()?.ino() != fs::metadata(path)?.ino())
+}
+
+#[cfg(not(unix))]
+fn is_replaced(_: &File, _: &Path) -> io::Result<bool> {
+    Ok(false)
 }
 
 fn invalid(cause: impl ToString) -> PlanFileError {
