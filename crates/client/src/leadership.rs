@@ -77,7 +77,10 @@ pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,
 };
-pub use roll::{RestartError, Roll, RollEvent, RollOptions, RollWait, StopCause, WaitReason};
+pub use roll::{
+    RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollOptions, RollPart, RollWait,
+    StopCause, WaitReason, Waiver,
+};
 pub use weights::{weigh_by_rate, weigh_by_size};
 
 use crate::{BrokerId, ClientError, ElectLeadersError};

@@ -75,4 +75,10 @@ pub enum PlanError {
     /// A rolling restart cannot restart this node again, because it has not restarted it yet.
     #[error("the plan file records no restart of node {0}, so it cannot be restarted again")]
     NotRestarted(BrokerId),
+    /// No external restart can begin before this node of the roll has finished.
+    #[error("node {0} of this roll is unfinished")]
+    Unfinished(BrokerId),
+    /// An external restart of this node is to be checked, but the roll has prepared none.
+    #[error("the plan records no prepared restart of node {0}")]
+    NotPrepared(BrokerId),
 }

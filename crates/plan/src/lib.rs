@@ -62,9 +62,9 @@ pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,
 };
+pub use roll::{ExternalRestart, RollNode, RollPhase, RollPlan, RollProgress, RollState};
 #[doc(hidden)]
 pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};
-pub use roll::{RollNode, RollPlan, RollState};
 pub use verdict::{Assessment, Cause, Verdict};
 pub use view::{
     BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,

@@ -1,8 +1,11 @@
 //! The plan of a rolling restart: its nodes, how far each has got, and which ones go next.
 
 mod drain;
+mod external;
 mod listeners;
 mod node;
+mod phase;
+mod progress;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -11,8 +14,13 @@ use std::num::NonZeroUsize;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+pub use self::external::ExternalRestart;
 pub use self::listeners::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use self::node::{RollNode, RollState};
+use self::phase::Purpose;
+pub use self::phase::RollPhase;
+use self::progress::MissingEvidence;
+pub use self::progress::RollProgress;
 use crate::{BrokerStatus, Cause, Controllers, FormatError, Plan, PlanError, View};
 
 const VERSION: u32 = 1;
@@ -37,6 +45,8 @@ pub struct RollPlan {
     /// The replica orders that the roll may have changed, and must restore.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "drain")]
     drain: Option<Plan>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unverified: Vec<MissingEvidence>,
 }
 
 impl RollPlan {
@@ -76,6 +86,11 @@ impl RollPlan {
             host: None,
             rack: rack_of(id).map(ToString::to_string),
             state: RollState::Pending,
+            phase: None,
+            purpose: Purpose::First,
+            step: None,
+            spent_ms: 0,
+            external: None,
             is_reachable: false,
             requested_at_ms: None,
             repeated_after_ms: 0,
@@ -95,18 +110,38 @@ impl RollPlan {
                 .map(|it| it.voter_listeners.clone())
                 .unwrap_or_default(),
             drain: stored.and_then(|it| it.drain.clone()),
+            unverified: stored.map(|it| it.unverified.clone()).unwrap_or_default(),
         })
     }
 
-    /// Plans another restart of a node, to apply a correction or a revert. It precedes the other
-    /// pending restarts, and the node need not be running.
+    /// Returns the node with this id.
+    pub fn node(&self, id: BrokerId) -> Option<&RollNode> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Plans another restart of a node, to apply a correction. It precedes the other pending
+    /// restarts, and the node need not be running.
     pub fn repeat(&mut self, id: BrokerId) -> Result<(), PlanError> {
+        self.repeat_for(id, Purpose::Correction)
+    }
+
+    /// Like [`Self::repeat`], but the node [awaits a repair](RollNode::awaits_repair) even if it has
+    /// not failed.
+    pub fn revert(&mut self, id: BrokerId) -> Result<(), PlanError> {
+        self.repeat_for(id, Purpose::Revert)
+    }
+
+    fn repeat_for(&mut self, id: BrokerId, purpose: Purpose) -> Result<(), PlanError> {
         let node = self
             .nodes
             .iter_mut()
             .find(|it| it.id == id && it.is_touched());
         let node = node.ok_or(PlanError::NotRestarted(id))?;
-        (node.state, node.finished_at_ms) = (RollState::Pending, None);
+        node.enter(RollPhase::Waiting);
+        node.purpose = purpose;
+        node.spent_ms = 0;
+        node.external = None;
+        self.unverified.retain(|it| it.node != Some(id.0));
         Ok(())
     }
 
@@ -127,7 +162,7 @@ impl RollPlan {
     /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
     /// nothing, so it needs no check.
     pub fn next_repair(&self, view: &View) -> Option<&RollNode> {
-        (self.in_state(RollState::Pending)).find(|node| node.is_touched() && node.is_down(view))
+        (self.nodes.iter()).find(|node| node.is_repeat_pending() && node.is_down(view))
     }
 
     /// Fails if the plan belongs to another cluster.
@@ -241,15 +276,11 @@ impl RollPlan {
         }
         // The step's partitions could fail over to a broker that clients cannot reach. Waiting does
         // not help if that broker awaits its own repair.
-        let awaits_repair = |id| {
-            self.nodes
-                .iter()
-                .any(|it| it.id == id && it.is_repeat_pending())
-        };
+        let is_repeated = |id| self.node(id).is_some_and(RollNode::is_repeat_pending);
         let mut others = view
             .brokers
             .keys()
-            .filter(|&&id| !step.contains(&id) && !awaits_repair(id));
+            .filter(|&&id| !step.contains(&id) && !is_repeated(id));
         others.find_map(|&id| Some((id, view.newly_unreachable(initial, id)?.detail)))
     }
 
@@ -268,6 +299,15 @@ impl RollPlan {
         if !plan.nodes.is_sorted_by(|a, b| a.id < b.id) {
             let cause = "the nodes must be sorted by id, and listed only once";
             return Err(FormatError::Invalid(cause.to_owned()));
+        }
+        let after_restart = RollPhase::Starting..RollPhase::Verified;
+        let is_invalid = |it: &&RollNode| it.phase.is_some_and(|it| !after_restart.contains(&it));
+        if let Some(node) = plan.nodes.iter().find(is_invalid) {
+            let cause = format!(
+                "the phase of node {} must be that of a restarted node",
+                node.id
+            );
+            return Err(FormatError::Invalid(cause));
         }
         Ok(plan)
     }

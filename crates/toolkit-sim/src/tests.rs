@@ -1,4 +1,5 @@
 mod admissions;
+mod roll_admission;
 mod rolls;
 
 use std::time::Duration;

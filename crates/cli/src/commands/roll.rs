@@ -2,20 +2,23 @@
 
 mod advice;
 mod args;
+mod progress;
 mod report;
 mod shell;
+mod status;
 mod terminal;
 
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, StopCause};
+use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, RollPart, StopCause};
 use klamm_plan::{BrokerStatus, Controllers, PlanError, RollNode, RollState};
 
 use advice::{Advisor, extent};
 pub(crate) use args::RollArgs;
-use report::{Progress, Report};
+use progress::Progress;
+use report::Report;
 use shell::Shell;
 
 use crate::connect::{Target, block_on, broker_target, read_problem};
@@ -35,6 +38,9 @@ const UNCHANGED: &str = "no node was restarted";
 const RETRY_WINDOW: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn run(args: &RollArgs, out: &Output) -> Result<Exit, Problem> {
+    if let Some(path) = args.plan.as_deref().filter(|_| args.status) {
+        return status::run(path, args.output, out);
+    }
     let target = broker_target(&args.connection, out)?;
     let open = |path: &Path| RollFile::open(path).map_err(|error| open_problem(path, &error));
     let file = args.plan.as_deref().map(open).transpose()?;
@@ -62,7 +68,7 @@ async fn roll(
     Advisor::add_bootstrap_servers(target, roll.view());
 
     if let (Some(at_ms), Some(path)) = (roll.finished_at_ms(), &args.plan) {
-        let report = Report::new(roll.nodes(), &[], args.dry_run);
+        let report = Report::new(roll.current_plan(), &[], args.dry_run);
         show(&report.render(args.output, out.look()), out)?;
         return already_finished(path, at_ms, args.dry_run, out);
     }
@@ -79,14 +85,14 @@ async fn roll(
         out.warn("--parallel does not apply to brokers that klamm cannot connect to");
     }
     let steps = roll.forecast();
-    let forecast = Report::new(roll.nodes(), &steps, true);
-    let (false, Some(command), Some(path), Some(mut file)) =
-        (args.dry_run, &args.restart, &args.plan, file)
-    else {
+    let forecast = Report::new(roll.current_plan(), &steps, true);
+    let (false, Some(path), Some(mut file)) = (args.dry_run, &args.plan, file) else {
         return show(&forecast.render(args.output, out.look()), out).map(|()| Exit::Done);
     };
     let is_finished = |node: &&RollNode| node.state == RollState::Finished;
-    if let finished @ 1.. = roll.nodes().iter().filter(is_finished).count() {
+    if let finished @ 1.. = roll.nodes().iter().filter(is_finished).count()
+        && args.part() == RollPart::Whole
+    {
         let (path, nodes) = (path.display(), plural(finished, "node"));
         out.warn(&format!(
             "{path} records the restart of {nodes}, which is not repeated"
@@ -102,7 +108,13 @@ async fn roll(
 
     let mut progress = Progress::new(out);
     let shell = Shell::new(args.parallel.get() == 1);
-    let restart = |node: &_| shell.restart(command, node);
+    let restart = |node: &_| {
+        let command = args
+            .restart
+            .as_deref()
+            .expect("a whole roll requires --restart");
+        shell.restart(command, node)
+    };
     let verify = |node: &_| shell.verify(args.verify.as_deref(), node);
     let result = async {
         loop {
@@ -122,8 +134,9 @@ async fn roll(
     };
     let result = interrupt.race(result).await;
     drop(shell);
-    let mut report = Report::new(roll.nodes(), &progress.steps, false);
+    let mut report = Report::new(roll.current_plan(), &progress.steps, false);
     report.interrupted = result.is_err();
+    report.completed = matches!(result, Ok(Ok(()))).then(|| args.part());
     let shown = show(&report.render(args.output, out.look()), out);
     for name in roll.removed_listeners() {
         out.warn(&format!("this roll has removed listener {name}"));
@@ -183,6 +196,15 @@ async fn plan<'a>(
         Err(LeadershipError::Plan(error @ PlanError::NotRestarted(_))) => {
             let next = "pass the stopped roll's file to --plan, or remove the node from --again";
             return Err(Problem::misuse(error.to_string()).next(next));
+        }
+        Err(LeadershipError::Plan(error @ PlanError::Unfinished(id))) => {
+            let problem = plan_problem(error).next("restart no other node until it has finished:");
+            return Err(problem.commands(advisor.finish_first(stored, id)));
+        }
+        Err(LeadershipError::Plan(error @ PlanError::NotPrepared(id))) => {
+            let problem = Problem::misuse(error.to_string())
+                .next("check the path of the plan, or run this and then restart the node:");
+            return Err(problem.commands(vec![args.command_for_part(RollPart::Before(id))]));
         }
         Err(LeadershipError::Plan(error @ PlanError::FinishedRoll(_))) => {
             let next = "after a revert, delete the file, because its nodes lack the change";

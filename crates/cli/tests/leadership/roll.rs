@@ -3,6 +3,8 @@
 #[cfg(feature = "tls")]
 mod changes;
 mod drains;
+mod failures;
+mod halves;
 mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,13 +18,15 @@
 mod judge;
 mod sample;
 pub(super) mod standing;
+mod steady;
 mod traffic;
 mod trial;
 
 use std::fmt;
 use std::time::Duration;
 
-pub(super) use self::traffic::{Search, Traffic, choose_partition};
+pub(super) use self::steady::TrafficWatch;
+pub(super) use self::traffic::{Traffic, choose_partition};
 pub(super) use self::trial::{Supervisor, Trial, Verdict};
 use crate::{BrokerId, TopicPartition};
 

@@ -1,104 +1,45 @@
 //! Restarts the nodes of a cluster in steps, with a function that the caller supplies.
 //!
-//! Each step waits until its nodes can stop, saves the plan, restarts them (`restart`), and awaits
-//! proof that their old processes have ended (`exit_proof`). It then checks the new processes
-//! (`finish`, `listeners`), tests each broker as the leader of one partition (`trial`), and returns
-//! the rest of its leadership (`leaders`). A restarted node that fails later still ends the run
-//! (`monitor`).
+//! Start reading at `phases`, which has the whole algorithm. Each of its actions has a module, `run`
+//! has the waiting that they share, and `failure` the one rule for a node that fails.
 
+mod advice;
+mod coordinators;
 mod event;
+mod execute;
 mod exit_proof;
-mod finish;
+mod failure;
 mod leaders;
 mod listeners;
 mod monitor;
+mod options;
+mod phases;
 mod restart;
 mod rivals;
 mod run;
+mod safe_stop;
+mod start;
 mod trial;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::num::NonZeroUsize;
-use std::time::{Duration, SystemTime};
 
 use klamm_plan::{
-    BrokerStatus, Controllers, Partition, PlanError, RollNode, RollPlan, RollState, View,
+    BrokerStatus, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View,
 };
 use klamm_protocol::BrokerId;
 
+pub use self::advice::{RollAdvice, RollChoice, Waiver};
 pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
+pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::read::view::forwarder;
 use super::{
     Election, LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view,
 };
 use crate::{Admin, ClientError, ElectionType, ServerAddress, TopicSelection};
-
-/// Options of [`Roll::plan`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct RollOptions {
-    /// The nodes to restart. If empty, all brokers are restarted.
-    pub nodes: BTreeSet<BrokerId>,
-    /// Whether to restart all voters of the controller quorum too.
-    pub controllers: bool,
-    /// The most brokers of one rack to restart together. The default is 1.
-    pub parallel: NonZeroUsize,
-    /// The limit of each wait: for a safe stop, for the restart, for the node to be in sync, and
-    /// for its verification. Elections do not count towards it. The default is 30 minutes.
-    pub wait: Duration,
-    /// How long the cluster must be stable after a restart, after leadership has returned, and
-    /// after a failed check. The default is 10 seconds. A shorter time also replaces the wait for
-    /// clients to forget a broker's old address, and for an idle partition's ISR to hold.
-    pub settle: Duration,
-    /// Whether missing evidence keeps a node from being stopped, or from finishing.
-    pub strict: bool,
-    /// Whether to [pace](super::ExecuteOptions::pace) the elections. The default is true.
-    pub pace: bool,
-    /// The nodes of the stored plan to [restart again](RollPlan::repeat).
-    pub again: BTreeSet<BrokerId>,
-    /// The names of the listeners whose faults and changes are accepted.
-    pub excluded_listeners: BTreeSet<String>,
-    /// Whether to drain each broker before its restart, and restore it afterwards.
-    pub drain: bool,
-    /// Whether a removed listener stops the roll, until [`Roll::allow_removal`] accepts it.
-    pub keep_listeners: bool,
-    /// The wall clock. This field is only for simulations.
-    #[doc(hidden)]
-    pub clock: fn() -> SystemTime,
-}
-
-impl Default for RollOptions {
-    fn default() -> Self {
-        Self {
-            nodes: BTreeSet::new(),
-            controllers: false,
-            parallel: NonZeroUsize::MIN,
-            wait: Duration::from_secs(30 * 60),
-            settle: Duration::from_secs(10),
-            strict: false,
-            pace: true,
-            again: BTreeSet::new(),
-            excluded_listeners: BTreeSet::new(),
-            drain: false,
-            keep_listeners: false,
-            clock: SystemTime::now,
-        }
-    }
-}
-
-impl RollOptions {
-    /// Returns `wait`, unless the caller has chosen a settling time below the default.
-    fn shorten(&self, wait: Duration) -> Duration {
-        if self.settle < Self::default().settle {
-            self.settle
-        } else {
-            wait
-        }
-    }
-}
 
 /// Why a restart did not succeed. Either kind ends the roll.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -137,6 +78,8 @@ pub struct Roll<'a> {
     view: View,
     /// Reads the later views.
     views: ViewPoller,
+    /// The ELRs of the unwritable partitions whose leaders await a repeated restart.
+    with_elr: Cluster,
     active_controller: Option<BrokerId>,
     /// The last known address of each node.
     addresses: BTreeMap<BrokerId, ServerAddress>,
@@ -172,14 +115,7 @@ impl<'a> Roll<'a> {
             let cause = "DescribeQuorum is denied, so only brokers can be restarted";
             return Err(LeadershipError::unreadable("the controller quorum", cause));
         }
-        let mut stored = stored.cloned();
-        for &id in &options.again {
-            stored
-                .as_mut()
-                .ok_or(PlanError::NotRestarted(id))?
-                .repeat(id)?;
-        }
-        let plan = RollPlan::new(&view, &options.nodes, options.controllers, stored.as_ref())?;
+        let plan = options.plan(&view, stored)?;
         let mut checked = view.clone();
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
@@ -188,6 +124,7 @@ impl<'a> Roll<'a> {
             options,
             is_checked: Box::new(is_checked),
             plan,
+            with_elr: Cluster::new(&view.cluster.id),
             view,
             views: ViewPoller::new(ViewOptions::HEALTH),
             active_controller: None,
@@ -199,6 +136,11 @@ impl<'a> Roll<'a> {
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners().await?;
         Ok(roll)
+    }
+
+    /// The plan, with the progress and the missing evidence of all runs.
+    pub fn current_plan(&self) -> &RollPlan {
+        &self.plan
     }
 
     /// The nodes and their progress.
@@ -249,6 +191,11 @@ impl<'a> Roll<'a> {
 
     /// Predicts the remaining steps. A run chooses each step from the cluster's state at that time.
     pub fn forecast(&self) -> Vec<BTreeSet<BrokerId>> {
+        match self.options.part {
+            RollPart::Whole => {}
+            RollPart::Before(id) => return vec![[id].into()],
+            RollPart::After(_) => return Vec::new(),
+        }
         let (mut plan, mut view) = (self.plan.clone(), self.view.clone());
         view.retain_topics(&self.is_checked);
         let steps = std::iter::from_fn(|| {
@@ -262,6 +209,9 @@ impl<'a> Roll<'a> {
     /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its
     /// error ends the roll. Dropping the future cancels the run; a later roll with the same `file`
     /// then continues it.
+    ///
+    /// A running broker that fails a check is drained, until a later run has checked it again.
+    /// [`Self::advice`] lists the ways to continue.
     pub async fn run<F>(
         &mut self,
         file: &mut RollFile,
@@ -300,38 +250,11 @@ impl<'a> Roll<'a> {
             election.run(&[], Default::default(), |_| {}).await?;
         }
         let mut run = Run::new(self, file, notify);
-        run.save()?;
-        let mut failures = run.monitor.failures();
-        run.inspect_first_view();
-        let mut result = loop {
-            let next_step = async {
-                if let Some(watch) = run.find_repair().await? {
-                    return Ok(vec![watch]);
-                }
-                run.finish_restarted(&mut verify).await?;
-                match run.roll.nodes().iter().any(is_open) {
-                    true => run.wait_for_safe_stop().await,
-                    false => run.restore_remaining().await.map(|()| Vec::new()),
-                }
-            };
-            // A failure interrupts every phase except a restart, whose outcome must be recorded.
-            let watches = tokio::select! {
-                biased;
-                _ = failures.changed() => Ok(Vec::new()),
-                watches = next_step => watches,
-            };
-            let result = match watches.and_then(|it| run.require_no_failure().map(|()| it)) {
-                Ok(watches) if !watches.is_empty() => run.restart(watches, &mut restart).await,
-                result => break result.map(drop),
-            };
-            if let Err(error) = result.and(run.require_no_failure()) {
-                break Err(error);
-            }
-        };
+        let mut result = run.run_phases(&mut restart, &mut verify).await;
         if let Err(LeadershipError::Roll { node, cause }) = &mut result
-            && run.roll.stop_cause == Some(StopCause::NotReplicating)
+            && let Some(outcome) = run.drain_failed(*node).await
         {
-            *cause = format!("{cause}; {}", run.evacuate(*node).await);
+            *cause = format!("{cause}; {outcome}");
         }
         run.monitor.close().await;
         result
@@ -349,7 +272,10 @@ impl<'a> Roll<'a> {
         // A continued roll can begin with a node that an earlier run left down. A replica that
         // lags on a running node still counts, because it may be why its topic is excluded.
         let left_down: BTreeSet<_> = (self.nodes().iter())
-            .filter(|node| node.is_touched() && node.absence(&self.view).is_some())
+            .filter(|node| {
+                node.is_touched() && node.absence(&self.view).is_some()
+                    || self.options.part == RollPart::After(node.id)
+            })
             .map(|node| node.id)
             .collect();
         let is_in_sync = |it: &Partition| {
@@ -365,29 +291,30 @@ impl<'a> Roll<'a> {
         view.retain_topics(|name| {
             (self.is_checked)(name) || topics == Topics::Awaited && was_in_sync(name)
         });
-        if let Some(node) = self.next_repeat(&view) {
-            // This restart is the repair, and waiting would only let the ISRs shrink.
-            if let Some(broker) = view.brokers.get_mut(&node.id) {
-                broker.serves_no_follower = false;
-            }
-            let names = BTreeSet::from_iter(node.unwritable(&view).into_iter().map(|it| it.0));
-            if !names.is_empty() {
-                let with_elr = observe_with_elr(self.admin, &TopicSelection::named(names)).await?;
-                node.exempt_unwritable(&mut view, &with_elr);
-            }
+        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
+        let unwritable = repeated.flat_map(|it| it.unwritable(&view));
+        let names = BTreeSet::from_iter(unwritable.map(|(name, _)| name));
+        if !names.is_empty() {
+            self.with_elr = observe_with_elr(self.admin, &TopicSelection::named(names)).await?;
         }
         Ok(view)
     }
 
-    /// Returns the node of the next step, if that step restarts it again.
-    fn next_repeat(&self, view: &View) -> Option<&RollNode> {
-        let next = || {
-            self.plan
-                .next_step(view, self.active_controller, NonZeroUsize::MIN)
-        };
+    /// Returns the ids of the nodes that satisfy `keep`.
+    fn select(&self, keep: impl Fn(&RollNode) -> bool) -> BTreeSet<BrokerId> {
         self.nodes()
             .iter()
-            .find(|it| it.is_repeat_pending() && next().contains(&it.id))
+            .filter(|it| keep(it))
+            .map(|it| it.id)
+            .collect()
+    }
+
+    fn is_touched(&self, id: BrokerId) -> bool {
+        self.plan.node(id).is_some_and(RollNode::is_touched)
+    }
+
+    fn brokers_in(&self, nodes: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
+        self.select(|it| it.is_broker && nodes.contains(&it.id))
     }
 
     /// Resolves a broker's host. Clients do not cache an advertised IP address, so that has none.

@@ -6,6 +6,7 @@ mod evidence;
 mod large;
 mod offsets;
 mod pace;
+mod roll;
 mod states;
 mod unserved;
 mod waves;
@@ -29,7 +30,7 @@ use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, ReplicaState, ResponsePartitionData,
+    DescribeQuorumRequest, DescribeQuorumResponse, Node, ReplicaState, ResponsePartitionData,
     ResponseTopicData,
 };
 use klamm_protocol::messages::list_offsets::{
@@ -66,6 +67,10 @@ fn zookeeper_mode() -> Vec<(ApiKey, VersionRange)> {
 
 /// Controllers 7 to 9 and the brokers follow the metadata log, except for `stopped`.
 fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
+    set_quorum_with_endpoints(cluster, stopped, &[]);
+}
+
+fn set_quorum_with_endpoints(cluster: &Cluster, stopped: &'static [i32], nodes: &[Node]) {
     let start = Instant::now();
     let state = move |replica_id| {
         let is_running = !stopped.contains(&replica_id);
@@ -79,6 +84,7 @@ fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
         }
     };
     for server in &cluster.brokers {
+        let nodes = nodes.to_vec();
         server.on(move |_, _: DescribeQuorumRequest| {
             let log = ResponsePartitionData {
                 leader_id: 7,
@@ -93,6 +99,7 @@ fn set_quorum(cluster: &Cluster, stopped: &'static [i32]) {
             };
             Reply::Answer(DescribeQuorumResponse {
                 topics: vec![topic],
+                nodes: nodes.clone(),
                 ..Default::default()
             })
         });

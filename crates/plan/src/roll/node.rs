@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::{BrokerStatus, Controllers, Partition, View};
+use super::{ExternalRestart, Purpose, RollPhase};
+use crate::{BrokerStatus, Controllers, PartitionId, View};
 
 /// A node in a [`RollPlan`](crate::RollPlan).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,20 @@ pub struct RollNode {
     pub rack: Option<String>,
     /// How far the restart has got.
     pub state: RollState,
+    /// The phase within [`RollState::Restarted`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) phase: Option<RollPhase>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) purpose: Purpose,
+    /// The number of the step that last restarted the node, counted from 1 over all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<usize>,
+    /// How long the node's completed phases took. The nodes of a step share that time.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub spent_ms: u64,
+    /// The restart that another tool performs, until the roll has found the new process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalRestart>,
     /// Whether the client could connect to the node before its restart, and so must again.
     pub is_reachable: bool,
     /// When the restart was first requested, in Unix milliseconds.
@@ -75,6 +90,10 @@ pub enum RollState {
 #[serde(remote = "BrokerId")]
 struct StoredId(i32);
 
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 impl RollNode {
     /// Returns the roles as `process.roles` lists them.
     pub fn roles(&self) -> &'static str {
@@ -83,24 +102,6 @@ impl RollNode {
             (true, false) => "broker",
             (false, _) => "controller",
         }
-    }
-
-    /// Whether the roll has ever requested a restart of this node, so that it may have the change.
-    pub fn is_touched(&self) -> bool {
-        self.state != RollState::Pending || self.requested_at_ms.is_some()
-    }
-
-    /// Whether the node is waiting to be [restarted again](crate::RollPlan::repeat).
-    pub fn is_repeat_pending(&self) -> bool {
-        self.state == RollState::Pending && self.is_touched()
-    }
-
-    /// Records a fault. A finished node must then pass the checks after its restart again.
-    pub fn fail(&mut self, cause: String) {
-        if self.state == RollState::Finished {
-            (self.state, self.finished_at_ms) = (RollState::Restarted, None);
-        }
-        self.failure = Some(cause);
     }
 
     /// Describes a failure of a restarted broker. Unless its new process `was_in_sync`, most
@@ -161,13 +162,13 @@ impl RollNode {
 
     /// Says why the node is not in sync after its restart, if it is not.
     pub fn lag(&self, view: &View) -> Option<String> {
-        self.lag_except(view, |_| false)
+        self.lag_except(view, &BTreeSet::new())
     }
 
     pub(super) fn lag_except(
         &self,
         view: &View,
-        is_ignored: impl Fn(&Partition) -> bool,
+        ignored: &BTreeSet<PartitionId>,
     ) -> Option<String> {
         let id = self.id;
         if let Some(reason) = (self.absence(view)).or_else(|| Some(view.fault(id)?.detail)) {
@@ -186,7 +187,7 @@ impl RollNode {
             partition.replicas.contains(&id)
                 && !partition.isr.contains(&id)
                 && (partition.leader.is_some() || partition.offline.contains(&id))
-                && !is_ignored(partition)
+                && !ignored.contains(&(name.clone(), partition.index))
                 && !reassignment().is_some_and(|it| it.adding.contains(&id))
         });
         let (name, _, partition) = behind.next()?;
@@ -195,8 +196,12 @@ impl RollNode {
             more => format!(" and {more} more"),
         };
         let index = partition.index;
+        let offsets = match view.brokers.get(&id).and_then(|it| it.lag) {
+            Some(lag @ 1..) => format!("; total offset lag: {lag}"),
+            _ => String::new(),
+        };
         Some(format!(
-            "broker {id} is not in the ISR of {name}-{index}{more}"
+            "broker {id} is not in the ISR of {name}-{index}{more}{offsets}"
         ))
     }
 }

@@ -8,18 +8,32 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 
 use super::{RollNode, RollPlan};
-use crate::{BrokerStatus, Cluster, PartitionId, Unverified, View};
+use crate::{Assessment, BrokerStatus, Cause, Cluster, PartitionId, Unverified, View};
 
 impl RollPlan {
-    /// Like [`RollNode::lag`], but ignores the partitions whose leader is alone in the ISR and
-    /// awaits its own repair. No follower may be able to reach that leader.
+    /// Returns the partitions that may get no follower back until their leader has restarted again.
+    /// A single missing follower is probably just catching up, unless the leader is known to be bad.
+    pub fn stranded_partitions(&self, view: &View) -> BTreeSet<PartitionId> {
+        let mut stranded = BTreeSet::new();
+        for leader in self.nodes.iter().filter(|it| it.is_repeat_pending()) {
+            for (name, topic, it) in view.cluster.partitions() {
+                let is_missing = |id: &&BrokerId| !it.isr.contains(id) && view.is_usable(**id);
+                let missing = it.replicas.iter().filter(is_missing).count();
+                if it.leader == Some(leader.id)
+                    && it.isr.len() < view.cluster.min_isr(topic, it, it.leader).max(2)
+                    && (missing > 1 || missing == 1 && leader.awaits_repair())
+                {
+                    stranded.insert((name.clone(), it.index));
+                }
+            }
+        }
+        stranded
+    }
+
+    /// Like [`RollNode::lag`], but ignores the [stranded partitions](Self::stranded_partitions).
     #[doc(hidden)]
     pub fn lag_of(&self, node: &RollNode, view: &View) -> Option<String> {
-        node.lag_except(view, |partition| {
-            self.nodes
-                .iter()
-                .any(|it| it.is_repeat_pending() && partition.isr == [it.id])
-        })
+        node.lag_except(view, &self.stranded_partitions(view))
     }
 
     /// Describes a partition whose ISR has only broker `id`, although another replica's broker
@@ -47,22 +61,28 @@ impl RollPlan {
     }
 }
 
-/// These methods are only for `klamm-client`.
-#[doc(hidden)]
 impl RollNode {
-    /// Returns the partitions that this node leads below their min ISR.
-    pub fn unwritable(&self, view: &View) -> BTreeSet<PartitionId> {
-        let unwritable = view.cluster.partitions().filter(|&(_, topic, it)| {
-            it.leader == Some(self.id) && it.isr.len() < view.cluster.min_isr(topic, it, it.leader)
+    /// Like [`View::check_stop`], for a repeated restart of this node, which has two exemptions.
+    ///
+    /// - The node may lead partitions below their min ISR, if a responding replica would take them
+    ///   over. `with_elr` has their eligible leader replicas.
+    /// - It needs no drain if it serves no follower, because waiting would only let its ISRs shrink.
+    pub fn check_repeated_stop(&self, view: &View, with_elr: &Cluster) -> Assessment {
+        let exempt = self.unwritable_with_successor(view, with_elr);
+        let mut assessment = view.check_stop(&[self.id].into());
+        assessment.problems.retain(|(cause, finding)| match cause {
+            Cause::NotServing(_) => true,
+            Cause::BrokerFaulty(id, _) if *id == self.id && finding.partition.is_none() => {
+                !view.has_current_metadata()
+            }
+            _ => (finding.partition.as_ref()).is_none_or(|it| !exempt.contains(it)),
         });
-        unwritable
-            .map(|(name, _, it)| (name.clone(), it.index))
-            .collect()
+        let risk = exempt.first().map(|it| self.risk_of_loss(it));
+        assessment.unverified.extend(risk);
+        assessment
     }
 
-    /// Removes from `view` the [unwritable](Self::unwritable) partitions that a responding replica
-    /// would take over, and records the risk. `with_elr` has their eligible leader replicas.
-    pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
+    fn unwritable_with_successor(&self, view: &View, with_elr: &Cluster) -> BTreeSet<PartitionId> {
         let mut exempt = self.unwritable(view);
         exempt.retain(|(name, index)| {
             let partitions = view
@@ -83,9 +103,10 @@ impl RollNode {
                 successor.and_then(|&id| view.status(id)) == Some(BrokerStatus::Responding)
             })
         });
-        let Some((name, index)) = exempt.first() else {
-            return;
-        };
+        exempt
+    }
+
+    fn risk_of_loss(&self, (name, index): &PartitionId) -> Unverified {
         let subject = format!(
             "that acks=1 records survive the restart of broker {}",
             self.id
@@ -94,8 +115,29 @@ impl RollNode {
             "it leads partitions below their min ISR, such as {name}-{index}, whose next leaders \
              lack its latest records"
         );
+        Unverified::new(Some(self.id), subject, reason)
+    }
+}
+
+/// These methods are only for `klamm-client`.
+#[doc(hidden)]
+impl RollNode {
+    /// Returns the partitions that this node leads below their min ISR.
+    pub fn unwritable(&self, view: &View) -> BTreeSet<PartitionId> {
+        let unwritable = view.cluster.partitions().filter(|&(_, topic, it)| {
+            it.leader == Some(self.id) && it.isr.len() < view.cluster.min_isr(topic, it, it.leader)
+        });
+        unwritable
+            .map(|(name, _, it)| (name.clone(), it.index))
+            .collect()
+    }
+
+    /// Removes from `view` the [unwritable](Self::unwritable) partitions that a responding replica
+    /// would take over, and records the risk. Prefer [`Self::check_repeated_stop`].
+    pub fn exempt_unwritable(&self, view: &mut View, with_elr: &Cluster) {
+        let exempt = self.unwritable_with_successor(view, with_elr);
         view.unverified
-            .push(Unverified::new(Some(self.id), subject, reason));
+            .extend(exempt.first().map(|it| self.risk_of_loss(it)));
         for (name, topic) in &mut view.cluster.topics {
             topic
                 .partitions

@@ -1,7 +1,8 @@
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use klamm_plan::{
-    BrokerId, BrokerStatus, Controllers, PlanError, Quorum, RollPlan, RollState, View,
+    BrokerId, BrokerStatus, Controllers, PlanError, Quorum, RollPhase, RollPlan, RollState, View,
 };
 
 use crate::{cluster, ids};
@@ -198,9 +199,98 @@ fn unwritable_leader_stops_only_with_a_successor() {
         let partition = view.cluster.partition_mut("t", 0).unwrap();
         (partition.isr, partition.elr) = (ids(&[1]), elr.map(ids));
         let with_elr = view.cluster.clone();
-        plan(&view, &[1], false, None).nodes[0].exempt_unwritable(&mut view, &with_elr);
-        let assessment = view.check_stop(&ids(&[1]));
+        let node = &plan(&view, &[1], false, None).nodes[0];
+        let assessment = node.check_repeated_stop(&view, &with_elr);
+        node.exempt_unwritable(&mut view, &with_elr);
+        assert_eq!(view.check_stop(&ids(&[1])), assessment);
         assert_eq!(assessment.problems.is_empty(), can_stop, "{elr:?}");
         assert_eq!(assessment.unverified.len(), usize::from(can_stop));
     }
+}
+
+/// A roll of brokers 1 and 2, which have both finished.
+fn finished(view: &View) -> RollPlan {
+    let mut plan = plan(view, &[1, 2], false, None);
+    for node in &mut plan.nodes {
+        node.requested_at_ms = Some(1);
+        node.enter(RollPhase::Verified);
+    }
+    plan
+}
+
+#[test]
+fn isolated_leader_restarts_again_without_a_drain() {
+    let mut view = view();
+    let broker = view.brokers.get_mut(&BrokerId(1)).unwrap();
+    broker.status = BrokerStatus::Hung;
+    broker.serves_no_follower = true;
+    let node = &finished(&view).nodes[0];
+    assert_ne!(view.check_stop(&ids(&[1])).problems, []);
+    assert_eq!(node.check_repeated_stop(&view, &view.cluster).problems, []);
+    view.brokers.get_mut(&BrokerId(2)).unwrap().status = BrokerStatus::Hung;
+    assert_ne!(node.check_repeated_stop(&view, &view.cluster).problems, []);
+}
+
+#[test]
+fn follower_does_not_wait_for_a_leader_that_awaits_its_repair() {
+    for (replicas, has_failed, waits) in [
+        (&[1, 2, 3][..], false, false),
+        (&[1, 2], true, false),
+        (&[1, 2], false, true),
+    ] {
+        let mut view = view();
+        let partition = view.cluster.partition_mut("t", 0).unwrap();
+        partition.replicas = ids(replicas);
+        partition.isr = ids(&[1]);
+        let mut plan = finished(&view);
+        assert!(plan.lag_of(&plan.nodes[1], &view).is_some());
+        plan.nodes[0].failure = has_failed.then(|| "isolated".to_owned());
+        plan.repeat(BrokerId(1)).unwrap();
+        assert_eq!(plan.lag_of(&plan.nodes[1], &view).is_some(), waits);
+    }
+}
+
+#[test]
+fn catching_up_names_the_lag() {
+    let mut view = view();
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
+    view.brokers.get_mut(&BrokerId(2)).unwrap().lag = Some(500);
+    let lag = finished(&view).nodes[1].lag(&view).unwrap();
+    assert!(lag.ends_with("total offset lag: 500"), "{lag}");
+}
+
+#[test]
+fn remaining_time_survives_a_resume() {
+    let view = view();
+    let mut stored = plan(&view, &[], false, None);
+    stored.nodes[0].spent_ms = 60_000;
+    assert_eq!(stored.progress().remaining, None);
+    stored.nodes[0].enter(RollPhase::Verified);
+    stored.nodes[1].enter(RollPhase::InSync);
+    stored.nodes[1].spent_ms = 20_000;
+    let text = stored.to_json();
+    let stored = RollPlan::from_json(&text).unwrap();
+    let progress = plan(&view, &[], false, Some(&stored)).progress();
+    assert_eq!((progress.begun, progress.total), (2, 9));
+    assert_eq!(progress.remaining, Some(Duration::from_secs(40 + 7 * 60)));
+    assert!(RollPlan::from_json(&text.replace("in_sync", "verified")).is_err());
+}
+
+#[test]
+fn two_failed_nodes_do_not_block_their_external_restarts() {
+    let mut plan = finished(&view());
+    let (one, two) = (BrokerId(1), BrokerId(2));
+    plan.nodes[1].fail("crash".to_owned());
+    assert_eq!(
+        plan.begin_external_restart(one),
+        Err(PlanError::Unfinished(two))
+    );
+    plan.nodes[0].fail("crash".to_owned());
+    assert_eq!(plan.begin_external_restart(one), Ok(()));
+    plan.nodes[0].enter(RollPhase::Stopping);
+    plan.nodes[0].failure = None;
+    assert_eq!(
+        plan.begin_external_restart(two),
+        Err(PlanError::Unfinished(one))
+    );
 }

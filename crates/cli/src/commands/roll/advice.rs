@@ -1,12 +1,15 @@
 //! The next steps after a roll has been refused, or has stopped.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use klamm_client::leadership::{Roll, StopCause, ViewOptions, WaitReason, read_view};
+use klamm_client::leadership::{
+    Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
+};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cause, RollNode, RollState, View};
+use klamm_plan::{Cause, RollNode, RollPhase, RollPlan, View};
 
-use super::args::{RollArgs, id_list};
+use super::args::{RollArgs, flag, id_list};
 use crate::connect::Target;
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
@@ -53,103 +56,92 @@ impl Advisor<'_> {
 
     /// Explains a roll that has stopped at `node`.
     pub(super) async fn stopped(&self, roll: &Roll<'_>, node: BrokerId, cause: &str) -> Problem {
-        let nodes = roll.nodes();
-        let failed = select(nodes, |it| {
-            it.failure.is_some() && it.state != RollState::Pending
-        });
+        let advice = roll.advice();
         let mut commands = vec![command::klamm("check")];
-        let next = if failed.contains(&node) {
-            let is_restarted_broker =
-                |it: &RollNode| it.is_broker && it.state == RollState::Restarted;
-            if select(nodes, is_restarted_broker).contains(&node)
-                && self.needs_drain(roll, node).await
-            {
-                commands.extend([
-                    format!(
-                        "# if broker {node} runs but fails clients, drain it; restore it later"
-                    ),
-                    command::klamm(&format!("drain {node} --plan drain-{node}.json")),
-                ]);
-            }
+        let next = if advice.failed.contains(&node) {
             format!("read the log of node {node}, check the cluster, and choose how to continue:")
+        } else if roll.stop_cause() == Some(&StopCause::Expired(WaitReason::Coordinator)) {
+            "let it finish, and continue; if loading is always slow, check that the log cleaner \
+             compacts __consumer_offsets:"
+                .to_owned()
+        } else if let Some(StopCause::NotAdmitted(id)) = roll.stop_cause() {
+            format!(
+                "make sure that the other brokers can connect to the inter-broker listener of \
+                 broker {id}, which must take over; then choose how to continue:"
+            )
         } else {
-            commands.extend(self.replacements(nodes).await);
+            commands.extend(self.replacements(roll.nodes()).await);
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
-        commands.extend(self.choices(roll));
-        let waiver = match roll.stop_cause() {
-            Some(StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name)) => format!(
-                "\nklamm check does not test it; --exclude-listener {name} accepts the fault"
-            ),
-            Some(StopCause::Unverified | StopCause::Expired(WaitReason::Unverified)) => {
-                "\nto accept this, omit --strict".into()
-            }
-            Some(StopCause::Expired(WaitReason::NoSuccessor)) => {
-                "\nto accept this risk, pass the topic to --exclude-topic".into()
-            }
-            Some(StopCause::NotReplicating) => {
-                "\nmake sure that the other brokers can connect to its inter-broker listener".into()
-            }
-            _ => String::new(),
-        };
+        commands.extend(advice.choices.iter().flat_map(|it| self.lines(it)));
+        let mut causes = vec![cause.to_owned()];
+        causes.extend(roll.stop_cause().and_then(hint));
+        causes.extend(advice.waiver.and_then(describe_waiver));
+        causes.push(extent(roll));
         Problem::failure(format!("the roll stopped at node {node}"))
-            .because(format!("{cause}{waiver}\n{}", extent(roll)))
+            .because(causes.join("\n"))
             .next(next)
             .commands(commands)
     }
 
-    /// A broker that fails during its restore counts as drained, but already leads partitions.
-    async fn needs_drain(&self, roll: &Roll<'_>, node: BrokerId) -> bool {
-        let leads = |view: View| {
-            let mut partitions = view.cluster.partitions();
-            partitions.any(|(.., it)| it.leader == Some(node) && it.isr.len() > 1)
-        };
-        !roll.drained().contains(&node) || self.read().await.is_some_and(leads)
+    /// Returns the commands that finish node `id`, which keeps `--before` from starting another.
+    pub(super) fn finish_first(&self, plan: Option<&RollPlan>, id: BrokerId) -> Vec<String> {
+        let mut lines = Vec::new();
+        let node = plan.and_then(|it| it.node(id));
+        if node.is_some_and(|it| it.external.is_some() || it.phase() > RollPhase::Stopping) {
+            lines.push(format!("# if node {id} has restarted and works, check it"));
+            lines.push(self.args.command_for_part(RollPart::After(id)));
+        }
+        lines.extend(self.lines(&RollChoice::Correct([id].into())));
+        lines
     }
 
     /// Adds the progress and the next steps to the `problem` of an interrupted roll.
     pub(super) fn interrupted(&self, problem: Problem, roll: &Roll<'_>) -> Problem {
-        let restarting = select(roll.nodes(), |it| it.state == RollState::Restarting).into_iter();
+        let restarting = select(roll.nodes(), |it| it.phase() == RollPhase::Stopping).into_iter();
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
             .next(String::from_iter(checks) + "choose one command:")
-            .commands(self.choices(roll))
+            .commands(Vec::from_iter(
+                roll.advice().choices.iter().flat_map(|it| self.lines(it)),
+            ))
     }
 
-    /// A correction restarts every changed node, because none may keep the faulty version.
-    fn choices(&self, roll: &Roll<'_>) -> Vec<String> {
-        let mut commands = vec![
-            "# if the change is good and the nodes are running, continue".to_owned(),
-            self.args.continuation(&BTreeSet::new()),
-        ];
-        let changed = select(roll.nodes(), RollNode::is_touched);
-        if !changed.is_empty() {
-            let names = named(&changed);
-            commands.push(format!(
-                "# after correcting the change, restart {names} again and continue"
-            ));
-            commands.push(self.args.continuation(&changed));
-            commands.push(format!(
-                "# after reverting the change, restart only {names}"
-            ));
-            commands.push(self.args.reversal(&changed));
-        }
-        // A node that has failed must pass the roll's checks before it leads again.
-        let (drained, failed) = (
-            roll.drained(),
-            select(roll.nodes(), |it| it.failure.is_some()),
-        );
-        if let Some(plan) = &self.args.plan
-            && !drained.is_empty()
-            && drained.is_disjoint(&failed)
-        {
-            let path = std::path::Path::new(".").join(plan).display().to_string();
-            commands.extend([
-                "# or only restore the drained nodes, once they work".to_owned(),
-                command::klamm(&format!("restore {} --pace", quoted(&path))),
-            ]);
-        }
-        commands
+    /// Returns the command of a choice, below a comment that says when it applies.
+    fn lines(&self, choice: &RollChoice) -> Vec<String> {
+        let comment = match choice {
+            RollChoice::Continue => {
+                "if the change is good and the nodes are running, continue".to_owned()
+            }
+            RollChoice::Correct(nodes) if self.args.part() != RollPart::Whole => {
+                format!(
+                    "to correct or revert the change, run this, restart {}, and run --after",
+                    named(nodes)
+                )
+            }
+            RollChoice::Correct(nodes) => {
+                format!(
+                    "after correcting the change, restart {} again and continue",
+                    named(nodes)
+                )
+            }
+            RollChoice::Revert(nodes) => {
+                format!("after reverting the change, restart only {}", named(nodes))
+            }
+            RollChoice::Restore => "or only restore the drained nodes, once they work".to_owned(),
+            _ => return Vec::new(),
+        };
+        let command = match choice.options(&self.args.options()) {
+            Some(options) => self.args.command_for(&options),
+            None => {
+                let path = Path::new(".").join(self.args.plan.clone().unwrap_or_default());
+                command::klamm(&format!(
+                    "restore {} --pace",
+                    quoted(&path.to_string_lossy())
+                ))
+            }
+        };
+        vec![format!("# {comment}"), command]
     }
 
     /// Returns the steps for the brokers that are down without this roll having stopped them.
@@ -175,13 +167,48 @@ impl Advisor<'_> {
     }
 }
 
+/// Says where to look for the fault.
+fn hint(cause: &StopCause) -> Option<String> {
+    const NOT_REDIRECTED: &str = "a producer that gets authorization errors may not follow the \
+        drain, and then needs the correction or the revert";
+    Some(match cause {
+        StopCause::NotReplicating => {
+            "make sure that the other brokers can connect to its inter-broker listener".to_owned()
+        }
+        StopCause::NotWritten => format!(
+            "look for authentication, authorization and record errors in the producers' logs; \
+             continue unchanged only if those producers have finished\n{NOT_REDIRECTED}"
+        ),
+        StopCause::Verification => NOT_REDIRECTED.to_owned(),
+        _ => return None,
+    })
+}
+
+fn describe_waiver(waiver: Waiver) -> Option<String> {
+    Some(match waiver {
+        Waiver::ExcludeListener(name) => {
+            let name = quoted(&name);
+            format!("a health check does not test it; --exclude-listener {name} accepts the fault")
+        }
+        Waiver::ExcludeTopics(topics) => {
+            let flags = topics.iter().map(|it| flag("exclude-topic", it));
+            format!(
+                "to accept this risk, add {}",
+                Vec::from_iter(flags).join(" ")
+            )
+        }
+        Waiver::OmitStrict => "to accept this, omit --strict".to_owned(),
+        _ => return None,
+    })
+}
+
 /// Says which nodes have the change, and which are drained.
 pub(super) fn extent(roll: &Roll<'_>) -> String {
     let nodes = roll.nodes();
-    let restarted = select(nodes, |it| {
-        matches!(it.state, RollState::Restarted | RollState::Finished)
+    let restarted = select(nodes, |it| it.phase() > RollPhase::Stopping);
+    let repeating = select(nodes, |it| {
+        it.is_repeated() && it.phase() == RollPhase::Waiting
     });
-    let repeating = select(nodes, RollNode::is_repeat_pending);
     let label = if !repeating.is_empty() {
         "restarted"
     } else {
@@ -191,7 +218,7 @@ pub(super) fn extent(roll: &Roll<'_>) -> String {
         (label, restarted),
         (
             "restart not confirmed",
-            select(nodes, |it| it.state == RollState::Restarting),
+            select(nodes, |it| it.phase() == RollPhase::Stopping),
         ),
         ("still with the earlier change", repeating),
         ("not restarted", select(nodes, |it| !it.is_touched())),
@@ -205,7 +232,7 @@ fn select(nodes: &[RollNode], keep: impl Fn(&RollNode) -> bool) -> BTreeSet<Brok
     nodes.iter().filter(|it| keep(it)).map(|it| it.id).collect()
 }
 
-fn named(ids: &BTreeSet<BrokerId>) -> String {
+pub(super) fn named(ids: &BTreeSet<BrokerId>) -> String {
     let noun = if ids.len() == 1 { "node" } else { "nodes" };
     format!("{noun} {}", id_list(ids))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use klamm_client::leadership::{RollFile, RollOptions};
+use klamm_client::leadership::{RollFile, RollOptions, RollPart};
 use klamm_client::{Admin, BrokerId};
 
 use crate::connect::ConnectionArgs;
@@ -21,26 +21,40 @@ use crate::ui::output::Format;
 use crate::ui::patterns::TopicArg;
 use crate::ui::unverified::StrictArgs;
 
+/// The arguments that select and restart the nodes of a whole roll.
+const WHOLE_ROLL: [&str; 8] = [
+    "nodes",
+    "rack",
+    "restart",
+    "again",
+    "verify_each",
+    "controllers",
+    "parallel",
+    "dry_run",
+];
+
 /// Restart brokers and controllers in turn, without making a partition unavailable.
 ///
 /// Each step waits until its nodes can stop, and runs the restart command. Once the new process is
 /// in sync and its listeners work, klamm returns its leadership, and waits until the cluster is
-/// stable. The roll stops if a node that it has restarted fails. The active controller goes last.
+/// stable. If a restarted node fails a check, klamm drains it and stops. The active controller goes
+/// last.
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     after_long_help = "\
-Example:
+Examples:
   klamm roll --plan roll.json --bootstrap-server kafka-1:9092 \\
       --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'
+  klamm roll --plan roll.json --status
 
 Exit status:
-  0         every node was restarted, or this was a dry run
+  0         every node passed, or this was a dry run; with --before, restart now
   1         a node or a command failed, or a wait expired; see the next step
   2         invalid arguments, an unreadable plan, or one finished over 1 h ago
   128+N     interrupted by signal N; run the command again to continue
 
-Reference: docs/guides/rolling-restart.md"
+Reference: docs/reference/klamm-roll.md"
 )]
 pub(crate) struct RollArgs {
     /// Ids of the nodes to restart. The default is all brokers.
@@ -51,16 +65,16 @@ pub(crate) struct RollArgs {
     #[arg(long)]
     rack: Vec<String>,
 
-    /// Shell command that restarts one node; required unless this is a dry run.
+    /// Shell command that restarts one node; required for a whole roll.
     ///
     /// It finds the node in KLAMM_NODE_ID, KLAMM_NODE_HOST, KLAMM_NODE_RACK and KLAMM_NODE_ROLES.
-    #[arg(long, value_name = "COMMAND", required_unless_present = "dry_run")]
+    #[arg(long, value_name = "COMMAND", required_unless_present_any = ["dry_run", "mode"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) restart: Option<String>,
 
     /// Shell command that tests one node after its leadership has returned.
     ///
-    /// It has the restart command's environment. A failure stops the roll.
+    /// It has the restart command's environment. A failure drains the broker, and stops the roll.
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     pub(super) verify: Option<String>,
 
@@ -70,10 +84,33 @@ pub(crate) struct RollArgs {
 
     /// Restart these nodes of the plan file again, after a correction or a revert.
     ///
-    /// They go first, and need not be running if the controllers have a quorum.
+    /// They go first, and need not be running if the controllers have a quorum. If they are the
+    /// only selected nodes, this is a revert, and --verify waits until all have restarted.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = node_id)]
     #[arg(requires = "plan")]
     pub(super) again: Vec<BrokerId>,
+
+    /// Verify the nodes of --again one by one, even if no other node is selected.
+    #[arg(long, requires = "again")]
+    verify_each: bool,
+
+    /// Only prepare the restart of this node, which another tool then performs.
+    ///
+    /// Exit status 0 means that the node can be restarted now. Pass the same flags to --after.
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
+    #[arg(group = "mode", requires = "plan", conflicts_with_all = WHOLE_ROLL)]
+    before: Option<BrokerId>,
+
+    /// Only check this node after that restart, and return its leadership.
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
+    #[arg(group = "mode", requires = "plan", conflicts_with_all = WHOLE_ROLL)]
+    after: Option<BrokerId>,
+
+    /// Show the progress in the plan file, even while the roll runs. This needs no connection.
+    #[arg(long, group = "mode", requires = "plan", conflicts_with_all = WHOLE_ROLL)]
+    #[arg(conflicts_with_all = ["verify", "exclude_topic", "exclude_listener", "wait", "settle"])]
+    #[arg(conflicts_with_all = ["drain", "pace", "no_pace", "strict"])]
+    pub(super) status: bool,
 
     /// Restart all controllers too.
     #[arg(long)]
@@ -162,11 +199,24 @@ impl RollArgs {
         options
             .excluded_listeners
             .extend(self.exclude_listener.clone());
-        (options.controllers, options.parallel) = (self.controllers, self.parallel);
-        (options.wait, options.settle) = (self.wait, self.settle);
-        (options.strict, options.pace) = (self.evidence.strict, self.pace || !self.no_pace);
+        options.verify_each = self.verify_each;
+        options.part = self.part();
+        options.controllers = self.controllers;
+        options.parallel = self.parallel;
+        options.wait = self.wait;
+        options.settle = self.settle;
+        options.strict = self.evidence.strict;
+        options.pace = self.pace || !self.no_pace;
         options.drain = self.drain;
         options
+    }
+
+    pub(super) fn part(&self) -> RollPart {
+        match (self.before, self.after) {
+            (Some(id), _) => RollPart::Before(id),
+            (_, Some(id)) => RollPart::After(id),
+            _ => RollPart::Whole,
+        }
     }
 
     /// Whether a topic must stay available.
@@ -174,19 +224,27 @@ impl RollArgs {
         !self.exclude_topic.iter().any(|it| it.matches(topic))
     }
 
-    /// The command that restarts some nodes `again`, and then the remaining ones.
-    pub(super) fn continuation(&self, again: &BTreeSet<BrokerId>) -> String {
-        let mut words = Vec::from_iter(self.nodes.iter().map(ToString::to_string));
-        words.extend(self.controllers.then(|| "--controllers".to_owned()));
+    /// Returns this command with the selection of nodes in `options`.
+    pub(super) fn command_for(&self, options: &RollOptions) -> String {
+        let RollOptions { nodes, again, .. } = options;
+        let mut words = match options.part {
+            RollPart::Before(id) => vec![format!("--before {id}")],
+            RollPart::After(id) => vec![format!("--after {id}")],
+            _ if !again.is_empty() && nodes == again => vec![id_list(nodes)],
+            _ => nodes.iter().map(ToString::to_string).collect(),
+        };
+        words.extend(options.controllers.then(|| "--controllers".to_owned()));
         words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
+        words.extend(options.verify_each.then(|| "--verify-each".to_owned()));
         words.extend(self.common_flags());
         command::klamm(&format!("roll {}", words.join(" ")))
     }
 
-    /// The command that restarts the `changed` nodes again, and no others.
-    pub(super) fn reversal(&self, changed: &BTreeSet<BrokerId>) -> String {
-        let (ids, flags) = (id_list(changed), self.common_flags().join(" "));
-        command::klamm(&format!("roll {ids} --again {ids} {flags}"))
+    /// Returns this command for half a step.
+    pub(super) fn command_for_part(&self, part: RollPart) -> String {
+        let mut options = self.options();
+        options.part = part;
+        self.command_for(&options)
     }
 
     /// Omits `--yes` and `--output`, because a person runs the command.
@@ -238,7 +296,7 @@ pub(super) fn id_list(ids: &BTreeSet<BrokerId>) -> String {
 }
 
 /// Formats a flag for a shell, on one line.
-fn flag(name: &str, value: &str) -> String {
+pub(super) fn flag(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     let value = quoted(value)
         .replace('\n', r"'$'\n''")
@@ -260,11 +318,11 @@ mod tests {
 
     #[test]
     fn printed_command_keeps_every_option() {
-        let words = "roll|3|1|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
+        let words = "roll|1|3|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
             --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
-            --exclude-listener=A|--no-pace|--drain";
+            --exclude-listener=A|--no-pace|--drain|--verify-each";
         let line = Line::parse_from(words.split('|'));
-        let printed = line.args.continuation(&[BrokerId(1)].into());
+        let printed = line.args.command_for(&line.args.options());
         let script = printed.replacen("klamm", "printf '%s|'", 1);
         let output = std::process::Command::new("bash")
             .args(["-c", &script])

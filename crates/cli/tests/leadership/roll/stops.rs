@@ -51,7 +51,7 @@ async fn failed_verification_stops_the_roll_until_it_passes() {
         ] {
             assert!(text.contains(part), "{text}");
         }
-        assert_eq!((f.finished(), f.counts().await), ([].into(), [2; 3]));
+        assert_eq!((f.finished(), f.counts().await), ([].into(), [0, 3, 3]));
     }
     f.expect(&format!("{ROLL} --again 2"), 2, "no restart of node 2")
         .await;

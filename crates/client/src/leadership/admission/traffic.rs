@@ -10,10 +10,6 @@ use super::POLL_INTERVAL;
 use super::sample::Replica;
 use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
 
-/// A partition is steady if it grows in each of this many consecutive periods.
-const PERIODS: u32 = 5;
-const PERIOD: Duration = Duration::from_secs(2);
-
 /// How a partition was written just before its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Traffic {
@@ -23,27 +19,20 @@ pub(crate) enum Traffic {
     Steady,
 }
 
-/// How [`choose_partition`] looks for traffic.
-#[derive(Clone, Copy)]
-pub(crate) struct Search {
-    /// The time after which the partitions count as idle.
-    pub(crate) timeout: Duration,
-    /// Whether to take the time that [`Traffic::Steady`] needs.
-    pub(crate) finds_steady: bool,
-}
-
 /// How long the search lasts if only partitions of a lower [`quality`] are being written.
 const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
 type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
-/// Chooses the best of `candidates` for a trial of broker `id`, or returns why there is none.
+/// Chooses the best of `candidates` for a trial of broker `id`, or returns why there is none. They
+/// count as idle if none grows within `timeout`, even if they were `steady` before.
 pub(crate) async fn choose_partition(
     admin: &Admin,
     view: &View,
     id: BrokerId,
     candidates: Vec<TopicPartition>,
-    search: Search,
+    steady: &BTreeSet<TopicPartition>,
+    timeout: Duration,
 ) -> Result<(TopicPartition, Traffic), &'static str> {
     let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
     let candidates: BTreeMap<_, _> = (candidates.into_iter())
@@ -61,14 +50,14 @@ pub(crate) async fn choose_partition(
     let time_limit = |written: &BTreeMap<TopicPartition, i64>| {
         let grown = candidates.iter().filter(|it| written.contains_key(it.0));
         match grown.map(|(_, partition)| quality(partition)).max() {
-            None => search.timeout,
-            found if found < best_quality => BETTER_SEARCH.min(search.timeout),
+            None => timeout,
+            found if found < best_quality => BETTER_SEARCH.min(timeout),
             _ => Duration::ZERO,
         }
     };
     while waited < time_limit(&written) {
         // A broker can have thousands of partitions, so the polls become less frequent.
-        waited = (2 * waited).max(POLL_INTERVAL).min(search.timeout);
+        waited = (2 * waited).max(POLL_INTERVAL).min(timeout);
         sleep_until(started + waited).await;
         let latest = broker.log_ends(&names).await;
         if first.is_empty() || latest.is_empty() {
@@ -76,14 +65,10 @@ pub(crate) async fn choose_partition(
         }
         written = growth(&first, &latest);
     }
-    let steady = match search.finds_steady && !written.is_empty() {
-        true => find_steady(&broker, first, started).await,
-        false => BTreeSet::new(),
-    };
     let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
-        (true, _) => Traffic::Steady,
-        (false, true) => Traffic::Written,
-        (false, false) => Traffic::Idle,
+        (true, _) if !written.is_empty() => Traffic::Steady,
+        (_, true) => Traffic::Written,
+        (_, false) => Traffic::Idle,
     };
     let best = candidates.iter().max_by_key(|&(name, partition)| {
         (
@@ -125,27 +110,8 @@ fn find_suitable<'v>(view: &'v View, id: BrokerId, name: &TopicPartition) -> Opt
     is_suitable.then_some(partition)
 }
 
-/// Returns the partitions that grow in every period, from the `ends` that were read at `started`.
-async fn find_steady(
-    broker: &Replica,
-    mut ends: LogEnds,
-    started: Instant,
-) -> BTreeSet<TopicPartition> {
-    for period in 1..=PERIODS {
-        if ends.is_empty() {
-            break;
-        }
-        sleep_until(started + period * PERIOD).await;
-        let names = Vec::from_iter(ends.keys().cloned());
-        let previous = std::mem::replace(&mut ends, broker.log_ends(&names).await);
-        let grown = growth(&previous, &ends);
-        ends.retain(|name, _| grown.contains_key(name));
-    }
-    ends.into_keys().collect()
-}
-
 /// Returns the number of new offsets of each partition that has grown.
-fn growth(before: &LogEnds, after: &LogEnds) -> BTreeMap<TopicPartition, i64> {
+pub(super) fn growth(before: &LogEnds, after: &LogEnds) -> BTreeMap<TopicPartition, i64> {
     let grown = after.iter().filter_map(|(name, end)| {
         let count = end.offset.0.saturating_sub(before.get(name)?.offset.0);
         (count > 0).then(|| (name.clone(), count))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::Unverified;
+use klamm_plan::{RollPhase, RollProgress, Unverified};
 use klamm_protocol::BrokerId;
 
 /// A progress notification of a [`Roll`](super::Roll).
@@ -34,6 +34,10 @@ pub enum RollEvent {
     Inconclusive(Unverified),
     /// Leadership begins to move away from these brokers.
     Draining(BTreeSet<BrokerId>),
+    /// The node has entered this phase, and the plan has been saved.
+    Entered(BrokerId, RollPhase),
+    /// The progress of the whole roll. This precedes the other events of a new phase.
+    Progress(RollProgress),
 }
 
 /// Why a roll has [stopped](crate::leadership::LeadershipError::Roll).
@@ -46,7 +50,7 @@ pub enum StopCause {
     Restart,
     /// A restarted node has crashed, or has become faulty.
     NodeFailed,
-    /// A restarted broker runs, but does not replicate. The roll has tried to drain it.
+    /// A restarted broker runs, but does not replicate.
     NotReplicating,
     /// The listener with this name is broken.
     ListenerBroken(String),
@@ -57,6 +61,12 @@ pub enum StopCause {
     Unverified,
     /// The caller's verification of a node has failed.
     Verification,
+    /// A partition that was written steadily has received no record under a restarted broker. The
+    /// broker rejects its producers, or they have just finished.
+    NotWritten,
+    /// This broker was to take over in a drain, and was not
+    /// [admitted](crate::leadership::Admission) as a leader.
+    NotAdmitted(BrokerId),
 }
 
 /// Why a roll cannot continue yet.
@@ -107,6 +117,8 @@ pub enum WaitReason {
     Drain,
     /// A large cluster is being read.
     Reading,
+    /// A group coordinator is loading, so its groups can neither commit offsets nor rebalance.
+    Coordinator,
 }
 
 impl WaitReason {

@@ -1,45 +1,22 @@
-//! Moves leadership during a roll: away from a broker, and back to it. The [`Executor`] decides
-//! whether a broker may lead.
+//! Moves leadership during a roll: away from a broker, and back to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{
-    Obstacle, Operation, Partition, PartitionId, Plan, RollNode, RollState, Step, Unverified, View,
-};
+use klamm_plan::{Partition, PartitionId, Plan, Step, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
-use super::run::{Run, SETTLE_INTERVAL};
-use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
+use super::execute::Setback;
+use super::run::{Run, SETTLE_INTERVAL, first};
+use super::{Roll, RollEvent, Topics, WaitReason};
 use crate::client::Route;
 use crate::leadership::moves::reorder::reorder;
 use crate::leadership::moves::request::elect;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::forwarder;
-use crate::leadership::{
-    Event, ExecuteOptions, Executor, LeadershipError, Outcome, Poller, ViewOptions, read_view,
-};
+use crate::leadership::{LeadershipError, Poller, read_view};
 use crate::{ElectionType, TopicPartition, TopicSelection};
-
-/// Why leadership has not moved.
-pub(super) enum Setback {
-    /// Another attempt may succeed.
-    Retry(String),
-    Stop(LeadershipError),
-}
-
-impl<E: Into<LeadershipError>> From<E> for Setback {
-    fn from(error: E) -> Self {
-        match error.into() {
-            error @ (LeadershipError::Roll { .. } | LeadershipError::Journal(_)) => {
-                Self::Stop(error)
-            }
-            error => Self::Retry(error.to_string()),
-        }
-    }
-}
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -51,7 +28,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if brokers.is_empty() {
             return Ok(());
         }
-        let plan = self.begin_drain(&view, &brokers)?;
+        let plan = self.begin_drain(&view, &brokers, &BTreeSet::new())?;
         self.execute(plan, view, self.roll.options.pace).await
     }
 
@@ -101,45 +78,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Drains a broker that does not replicate, and describes the result. This is unpaced and
-    /// ignores lag, because the broker will soon remove the other replicas from its ISRs.
-    ///
-    /// The other brokers of its step have the same change. Those that are untested or have failed
-    /// are drained too, which also keeps the automatic rebalancer from electing them.
-    pub(super) async fn evacuate(&mut self, id: BrokerId) -> String {
-        let step_time = self.node_mut(id).requested_at_ms;
-        let suspects = self.roll.plan.in_state(RollState::Restarted).filter(|it| {
-            it.requested_at_ms == step_time
-                && (it.failure.is_some() || !self.passed.contains(&it.id))
-        });
-        let suspects = BTreeSet::from_iter(suspects.map(|it| it.id));
-        let remaining = async {
-            let view = read_view(self.roll.admin, ViewOptions::METADATA)
-                .await?
-                .for_moves();
-            let plan = self.begin_drain(&view, &(&suspects & &view.cluster.broker_ids()))?;
-            let mut executor = self.roll.executor(plan, view);
-            let options = ExecuteOptions {
-                batch_size: NonZeroUsize::MAX,
-                recovery_wait: Duration::ZERO,
-                ..Default::default()
-            };
-            executor.run(options, |_| {}).await?;
-            Ok::<_, LeadershipError>(executor.finish().view.leaderships(&[id].into()).len())
-        };
-        let result = match remaining.await {
-            Ok(0) => "klamm has drained it".to_owned(),
-            Ok(count) => format!("after a drain, it still leads {count} of its partitions"),
-            Err(error) => format!("failed to drain it: {error}"),
-        };
-        format!("{result}; the acks=1 records that it accepted as the leader may be lost")
-    }
-
-    /// Saves the original replica orders, and returns the drain.
-    fn begin_drain(
+    /// Saves the original replica orders, and returns the drain of all but the `kept` partitions.
+    pub(super) fn begin_drain(
         &mut self,
         view: &View,
         brokers: &BTreeSet<BrokerId>,
+        kept: &BTreeSet<PartitionId>,
     ) -> Result<Plan, LeadershipError> {
         // A restore waits for the broker's replicas, which an excluded topic must not prolong.
         let is_selected = |topic: &str, index| {
@@ -147,7 +91,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .cluster
                 .partition(topic, index)
                 .and_then(|it| it.leader);
-            (self.roll.is_checked)(topic) || leader.is_some_and(|id| brokers.contains(&id))
+            let is_led = leader.is_some_and(|id| brokers.contains(&id));
+            (is_led || (self.roll.is_checked)(topic)) && !kept.contains(&(topic.into(), index))
         };
         self.roll.plan.verify_cluster(view)?;
         let plan = self
@@ -155,7 +100,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .plan
             .begin_drain(&view.cluster, brokers, is_selected)?;
         self.save()?;
-        (self.notify)(RollEvent::Draining(brokers.clone()));
+        self.emit(RollEvent::Draining(brokers.clone()));
         Ok(plan)
     }
 
@@ -176,59 +121,87 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Returns the leadership of restarted brokers, if their listeners work and they pass a trial.
+    /// Takes `step` to [`RollPhase::Tested`](klamm_plan::RollPhase::Tested).
+    pub(super) async fn test(&mut self, step: &BTreeSet<BrokerId>) -> Result<(), LeadershipError> {
+        let brokers = self.roll.brokers_in(step);
+        self.wait_for_address_caches(&brokers).await?;
+        for id in self
+            .roll
+            .select(|it| it.is_controller && step.contains(&it.id))
+        {
+            self.check_voter_listeners(id).await?;
+        }
+        self.check_listeners(brokers.clone()).await?;
+        let mut left = self.roll.options.wait;
+        for &id in &brokers {
+            while let Err(setback) = self.run_trial(self.view.clone(), id).await {
+                self.prepare_retry(&[id].into(), setback, &mut left).await?;
+            }
+            self.settle(id, Duration::ZERO).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes `step` to [`RollPhase::Leading`](klamm_plan::RollPhase::Leading).
     pub(super) async fn return_leadership(
         &mut self,
-        mut view: View,
-        brokers: &BTreeSet<BrokerId>,
+        step: &BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
-        let first = *brokers.first().expect("the step has a broker");
-        let (mut untried, mut left) = (brokers.clone(), self.roll.options.wait);
-        loop {
-            let attempt = async {
-                self.check_listeners(&view, brokers.clone()).await?;
-                while let Some(&id) = untried.first() {
-                    self.run_trial(view, id).await?;
-                    untried.remove(&id);
-                    view = self.settle(first, Duration::ZERO).await?;
-                }
-                if !self.roll.drained().is_disjoint(brokers) {
-                    let is_repairing = self.roll.nodes().iter().any(RollNode::is_repeat_pending);
-                    match self.restore(brokers).await {
-                        // A leader that awaits its repair can keep the broker out of an ISR. The
-                        // restore is repeated after that repair.
-                        Err(Setback::Retry(_)) if is_repairing => {}
-                        result => result?,
-                    }
-                    view = self.settle(first, Duration::ZERO).await?;
-                }
-                let displaced = view.cluster.partitions().filter(|(_, _, it)| {
-                    it.preferred_leader()
-                        .is_some_and(|id| brokers.contains(&id) && it.isr.contains(&id))
-                        && it.leader.is_some()
-                        && !it.is_led_by_preferred()
-                        && !it.reassigning
-                });
-                let displaced = displaced.map(|(name, _, it)| (name.as_str(), it.index));
-                let mut plan = klamm_plan::elect(&view.cluster, displaced)?;
-                plan.begin_apply(&view.cluster)?;
-                self.execute(plan, view, self.roll.options.pace).await
-            };
-            let detail = match attempt.await {
-                Ok(()) => return Ok(()),
-                Err(Setback::Stop(error)) => return Err(error),
-                Err(Setback::Retry(cause)) => format!("failed to return leadership: {cause}"),
-            };
-            // Only the time between the attempts counts, because paced elections can take long.
-            let (started, mut poller) = (Instant::now(), Poller::new(left));
-            self.retry(&mut poller, WaitReason::Election.at(first, detail))
-                .await?;
-            let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
-            let settled =
-                self.wait_until(&mut poller, first, Topics::Awaited, settle, |_, _| Ok(()));
-            view = settled.await?;
-            left = left.saturating_sub(started.elapsed());
+        let brokers = self.roll.brokers_in(step);
+        let Some(&first) = brokers.first() else {
+            return Ok(());
+        };
+        let mut left = self.roll.options.wait;
+        while let Err(setback) = self.elect_preferred(&brokers).await {
+            self.prepare_retry(&brokers, setback, &mut left).await?;
         }
+        // Some faults appear only once the broker serves clients.
+        self.settle(first, self.roll.options.settle).await?;
+        self.wait_for_coordinators(first).await
+    }
+
+    async fn elect_preferred(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
+        if !self.roll.drained().is_disjoint(brokers) {
+            self.restore(brokers).await?;
+            self.settle(first(brokers), Duration::ZERO).await?;
+        }
+        let cluster = &self.view.cluster;
+        let displaced = cluster.partitions().filter(|(_, _, it)| {
+            it.preferred_leader()
+                .is_some_and(|id| brokers.contains(&id) && it.isr.contains(&id))
+                && it.leader.is_some()
+                && !it.is_led_by_preferred()
+                && !it.reassigning
+        });
+        let displaced = displaced.map(|(name, _, it)| (name.as_str(), it.index));
+        let mut plan = klamm_plan::elect(cluster, displaced)?;
+        plan.begin_apply(cluster)?;
+        self.execute(plan, self.view.clone(), self.roll.options.pace)
+            .await
+    }
+
+    /// Waits until `brokers` are ready for another attempt. Only the time between the attempts is
+    /// deducted from `left`, because paced elections can take long.
+    async fn prepare_retry(
+        &mut self,
+        brokers: &BTreeSet<BrokerId>,
+        setback: Setback,
+        left: &mut Duration,
+    ) -> Result<(), LeadershipError> {
+        let detail = match setback {
+            Setback::Stop(error) => return Err(error),
+            Setback::Retry(cause) => format!("failed to return leadership: {cause}"),
+        };
+        let node = first(brokers);
+        let started = Instant::now();
+        let mut poller = Poller::new(*left);
+        self.retry(&mut poller, WaitReason::Election.at(node, detail))
+            .await?;
+        let settle = self.roll.options.settle.max(SETTLE_INTERVAL);
+        self.wait_until(&mut poller, node, Topics::Awaited, settle, |_, _| Ok(()))
+            .await?;
+        *left = left.saturating_sub(started.elapsed());
+        self.check_listeners(brokers.clone()).await
     }
 
     /// Returns the leadership of one partition to `broker`. The caller may cancel this.
@@ -239,7 +212,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> Result<(), Setback> {
         let view = self.roll.view_for_return().await?;
         let warnings = view.unverified.iter().cloned().map(RollEvent::Unverified);
-        warnings.for_each(&mut self.notify);
+        warnings.for_each(|it| self.emit(it));
         let is_selected = |name: &str, it| name == topic.as_str() && it == *index;
         let plan = match self.roll.plan.plan_restore(&[broker].into(), is_selected) {
             Some(plan) if !plan.moves().is_empty() => plan,
@@ -252,127 +225,23 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.execute(plan, view, false).await
     }
 
+    /// The brokers count as drained until they could also join the stranded partitions.
     async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
-        if let Some(plan) = self.roll.plan.plan_restore(brokers, |_, _| true) {
+        let stranded = self.roll.plan.stranded_partitions(&self.view);
+        let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
+        if let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) {
             let view = self.roll.view_for_return().await?;
             self.execute(plan, view, self.roll.options.pace).await?;
-            self.roll.plan.finish_restore(brokers);
-            self.save()?;
-        }
-        Ok(())
-    }
-
-    /// Executes a plan on a `view` that has just been read.
-    async fn execute(&mut self, plan: Plan, view: View, pace: bool) -> Result<(), Setback> {
-        if plan.moves().is_empty() {
-            return Ok(());
-        }
-        let is_drain = matches!(plan.operation(), Operation::Drain(_)) && !plan.is_restore();
-        let steps = plan.moves().iter().map(|it| plan.step(it, &view.cluster));
-        let total = steps
-            .filter(|it| matches!(it, Step::Change { elect: true, .. }))
-            .count();
-        if !is_drain && total > 0 {
-            (self.notify)(RollEvent::Electing { done: 0, total });
-        }
-        let mut executor = self.roll.executor(plan, view);
-        if !is_drain {
-            executor.admitted = self.roll.nodes().iter().map(|it| it.id).collect();
-        }
-        if !is_drain && !self.roll.options.strict {
-            // These brokers were just as unreachable when they last led.
-            let nodes = self
-                .roll
-                .nodes()
-                .iter()
-                .filter(|it| it.is_firewalled && !it.is_reachable);
-            executor.firewalled = nodes.map(|it| it.id).collect();
-        }
-        // The roll does the waiting, so that it also watches the rest of the cluster.
-        let options = ExecuteOptions {
-            pace,
-            leader_wait: Some(Duration::ZERO),
-            recovery_wait: Duration::ZERO,
-            ..Default::default()
-        };
-        let result = executor.run(options, |event| {
-            if let Event::Paced {
-                done: done @ 1..,
-                total,
-                ..
-            } = event
-            {
-                (self.notify)(RollEvent::Electing { done, total });
+            if stranded.is_empty() {
+                self.roll.plan.finish_restore(brokers);
+                self.save()?;
             }
-        });
-        match Box::pin(result).await {
-            Err(error @ LeadershipError::NotServing { broker, .. })
-                if self
-                    .roll
-                    .nodes()
-                    .iter()
-                    .any(|it| it.id == broker && it.is_touched()) =>
-            {
-                return Err(self
-                    .fail(broker, StopCause::NodeFailed, error.to_string())
-                    .into());
-            }
-            // The executor may have seen a problem that the roll's partial views lack.
-            result => result.inspect_err(|_| self.roll.views.reset())?,
         }
-        let execution = executor.finish();
-        // These results are final, so a strict roll would gain no evidence by stopping.
-        let mut notes = Vec::from_iter(execution.lagging_leaders.into_iter().map(|id| {
-            let subject = format!("that broker {id} has the latest acks=1 records");
-            Unverified::new(
-                Some(id),
-                subject,
-                "all followers of a drained leader were behind",
-            )
-        }));
-        for (change, outcome) in execution.plan.moves().iter().zip(execution.outcomes) {
-            let partition = format!("{}-{}", change.topic, change.partition);
-            let cause = match outcome {
-                Outcome::Changed
-                | Outcome::NotNeeded
-                | Outcome::Skipped(Obstacle::TopicDeleted | Obstacle::UnknownPartition) => continue,
-                // The check of the stop covers these partitions.
-                Outcome::Skipped(
-                    Obstacle::NoOtherReplica | Obstacle::NotInSync(_) | Obstacle::Reassigning,
-                ) if is_drain => continue,
-                // Another tool's later change takes precedence.
-                Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
-                    if execution.plan.is_restore() =>
-                {
-                    let subject = "that all partitions have their original replica order";
-                    notes.push(Unverified::new(
-                        None,
-                        subject,
-                        format!("{partition}: {obstacle}"),
-                    ));
-                    continue;
-                }
-                Outcome::Skipped(_) if execution.plan.is_unrelated(change, &execution.after) => {
-                    continue;
-                }
-                Outcome::Skipped(obstacle) => obstacle.to_string(),
-                Outcome::Failed(error) => error.to_string(),
-                Outcome::Unknown | Outcome::Pending => "the change was not observed".to_owned(),
-            };
-            return Err(Setback::Retry(format!("{partition}: {cause}")));
-        }
-        let warnings = execution
-            .view
-            .unverified
-            .into_iter()
-            .map(RollEvent::Unverified);
-        let notes = notes.into_iter().map(RollEvent::Inconclusive);
-        warnings.chain(notes).for_each(&mut self.notify);
         Ok(())
     }
 }
 
-impl<'a> Roll<'a> {
+impl Roll<'_> {
     /// Returns a view with the excluded topics, which would otherwise look deleted. The last poll
     /// serves for a large cluster, where the executor reads the partitions of each wave again.
     async fn view_for_return(&self) -> Result<View, LeadershipError> {
@@ -380,9 +249,5 @@ impl<'a> Roll<'a> {
             Some(view) => Ok(view.clone()),
             None => read_view(self.admin, Default::default()).await,
         }
-    }
-
-    fn executor(&self, plan: Plan, view: View) -> Executor<'a> {
-        Executor::with_view(self.admin, plan, view, Instant::now().into_std())
     }
 }

@@ -24,7 +24,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if a listener of one of the restarted `brokers` has a new fault.
     pub(super) async fn check_listeners(
         &mut self,
-        view: &View,
         mut brokers: BTreeSet<BrokerId>,
     ) -> Result<(), LeadershipError> {
         let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
@@ -32,7 +31,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let mut wait = None;
             for (id, result) in self
                 .roll
-                .probe_brokers(view, std::mem::take(&mut brokers))
+                .probe_brokers(&self.view, std::mem::take(&mut brokers))
                 .await
             {
                 let compared = match result {
@@ -63,7 +62,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
         }
         let warnings = unverified.into_iter().map(RollEvent::Unverified);
-        warnings.for_each(&mut self.notify);
+        warnings.for_each(|it| self.emit(it));
         Ok(())
     }
 }
@@ -146,10 +145,6 @@ impl Roll<'_> {
             .copied()
             .filter(|&id| !self.is_touched(id))
             .collect()
-    }
-
-    fn is_touched(&self, id: BrokerId) -> bool {
-        self.nodes().iter().any(|it| it.id == id && it.is_touched())
     }
 
     fn checks_listener(&self, name: &str) -> bool {

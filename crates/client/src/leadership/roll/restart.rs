@@ -1,162 +1,20 @@
-//! The first half of a step: waits until its nodes can stop, and restarts them.
+//! Takes the nodes of a step through [`RollPhase::Stopping`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Finding, RollNode, RollState, Unverified, View};
+use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState, Unverified};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::exit_proof::{Stop, Watch};
-use super::leaders::Setback;
-use super::rivals::QUIET_PERIODS;
 use super::run::{REPORT_INTERVAL, Run};
-use super::{RestartError, Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
+use super::{RestartError, RollEvent, RollPart, StopCause, WaitReason};
 use crate::ClientError;
-use crate::leadership::read::view::{Scope, confirm_voters, forwarder, reread_brokers};
-use crate::leadership::{LeadershipError, Poller};
-
-/// The nodes of a step, and the evidence that their stop lacks.
-type Step = (BTreeSet<BrokerId>, Vec<Unverified>);
+use crate::leadership::LeadershipError;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Returns a node that is to be restarted again and is down. Other nodes may be unable to
-    /// finish without it.
-    pub(super) async fn find_repair(&mut self) -> Result<Option<Watch>, LeadershipError> {
-        if !self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
-            return Ok(None);
-        }
-        self.roll.views.reset();
-        let view = self.roll.read(Topics::Checked, &[].into()).await?;
-        let roll = &*self.roll;
-        Ok(match roll.plan.next_repair(&view) {
-            Some(node) => {
-                Some(Watch::start(roll.admin, node, roll.addresses.get(&node.id), &view).await)
-            }
-            None => None,
-        })
-    }
-
-    /// Waits until the nodes of the next step can stop, and begins to watch them.
-    pub(super) async fn wait_for_safe_stop(&mut self) -> Result<Vec<Watch>, LeadershipError> {
-        let mut poller = Poller::new(self.roll.options.wait);
-        let first = self
-            .roll
-            .forecast()
-            .first()
-            .and_then(|it| it.first().copied());
-        let first = first.expect("a node is pending or restarting");
-        let mut drained = BTreeSet::new();
-        self.roll.views.reset();
-        loop {
-            let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
-            let view = self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check);
-            let mut view = view.await?;
-            if let Some(left) = self.rivals.remaining(self.roll.options.settle) {
-                let left = klamm_net::seconds(left);
-                let detail = format!("no node may restart and no leader change for another {left}");
-                self.report(WaitReason::OtherRoll.at(first, detail));
-                poller.postpone(self.roll.views.pause());
-                if poller.tick().await {
-                    continue;
-                }
-                // Leader changes alone must not fail the roll, so only a restart counts now.
-                let quiet = self.roll.options.settle.saturating_mul(QUIET_PERIODS);
-                view = self
-                    .wait_until(&mut poller, first, Topics::Checked, quiet, check)
-                    .await?;
-            }
-            let wait = match self.choose_step(first, &view).await {
-                Ok((step, _)) if self.roll.options.drain && step != drained => {
-                    match self.drain(&step).await {
-                        // The stop is checked again, and the drain does not count as waiting.
-                        Ok(()) => {
-                            (drained, poller) = (step, Poller::new(self.roll.options.wait));
-                            continue;
-                        }
-                        Err(Setback::Retry(cause)) => {
-                            WaitReason::Drain.at(first, format!("failed to drain: {cause}"))
-                        }
-                        Err(Setback::Stop(error)) => return Err(error),
-                    }
-                }
-                Ok(step) => match self.watch(first, step, &view).await {
-                    Ok(watches) => return Ok(watches),
-                    Err(wait) => wait,
-                },
-                Err(wait) => wait,
-            };
-            self.retry(&mut poller, wait).await?;
-        }
-    }
-
-    async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
-        let located = self.roll.locate_nodes(view).await;
-        located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        let (step, mut unverified) = self.roll.safe_step(view)?;
-        unverified.extend(self.roll.doubtful_successors(view, &step).await);
-        unverified.extend(self.roll.doubtful_voters(&step).await);
-        self.roll.require_evidence(first, &unverified)?;
-        for &id in &step {
-            let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
-            let mut partitions = view.cluster.partitions();
-            self.node_mut(id).is_firewalled |=
-                is_refusing && partitions.any(|(.., it)| it.leader == Some(id) && it.isr.len() > 1);
-        }
-        Ok((step, unverified))
-    }
-
-    async fn watch(
-        &mut self,
-        first: BrokerId,
-        (step, mut unverified): Step,
-        view: &View,
-    ) -> Result<Vec<Watch>, RollWait> {
-        for &id in &step {
-            let (addresses, node) = (self.roll.lookup(id).await, self.node_mut(id));
-            if node.is_broker && node.old_addresses.is_empty() {
-                node.old_addresses = addresses;
-            }
-        }
-        unverified.extend(
-            self.roll
-                .record_listeners(view, |id| step.contains(&id))
-                .await,
-        );
-        let view = match self.roll.views.is_large() {
-            true => {
-                &self
-                    .roll
-                    .recheck_large(first, &step, &mut unverified, view)
-                    .await?
-            }
-            false => view,
-        };
-        let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
-        let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
-        let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
-        let watches = JoinSet::from_iter(watches).join_all().await;
-        for watch in watches.iter().filter(|watch| !watch.is_reachable) {
-            let subject = format!("that the process of node {} ends", watch.node);
-            let reason = "klamm cannot connect to its address, and has only indirect evidence";
-            unverified.push(Unverified::new(Some(watch.node), subject, reason));
-        }
-        if let Err(wait) = self
-            .roll
-            .confirm_stop(first, &step, &unverified, view)
-            .await
-        {
-            JoinSet::from_iter(watches.into_iter().map(Watch::close))
-                .join_all()
-                .await;
-            return Err(wait);
-        }
-        let warnings = unverified.into_iter().map(RollEvent::Unverified);
-        warnings.for_each(&mut self.notify);
-        Ok(watches)
-    }
-
     /// Restarts the watched nodes together. A failure is returned once all commands have ended.
     pub(super) async fn restart<F>(
         &mut self,
@@ -166,23 +24,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     where
         F: Future<Output = Result<(), RestartError>> + Send + 'static,
     {
-        let (wait, now) = (self.roll.options.wait, self.unix_time_ms());
-        for watch in &watches {
-            let node = self.node_mut(watch.node);
-            // An earlier command that has not stopped the node within the limit never will.
-            let is_outstanding = |at: &u64| Duration::from_millis(now.abs_diff(*at)) < wait;
-            let is_interrupted = node.state == RollState::Restarting;
-            let first = node
-                .requested_at_ms
-                .filter(|at| is_interrupted && is_outstanding(at));
-            let first = first.unwrap_or(now);
-            (node.requested_at_ms, node.repeated_after_ms) = (Some(first), now.abs_diff(first));
-            (node.state, node.failure) = (RollState::Restarting, None);
-            node.is_reachable |= watch.is_reachable;
+        let step = self.record_request(&watches);
+        self.advance(&step, RollPhase::Stopping)?;
+        if self.roll.options.part != RollPart::Whole {
+            // The fetch session stays open, so that the second half can recognize the old process.
+            return Ok(());
         }
-        self.save()?;
-        let step = watches.iter().map(|watch| watch.node);
-        (self.notify)(RollEvent::Restarting(step.collect()));
+        self.emit(RollEvent::Restarting(step));
+        let wait = self.roll.options.wait;
         let mut restarts = JoinSet::new();
         for mut watch in watches {
             let command = restart(self.node_mut(watch.node));
@@ -192,7 +41,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         loop {
             match timeout(REPORT_INTERVAL, restarts.join_next()).await {
                 Ok(None) => return result,
-                Ok(Some(Ok((Ok(stop), watch)))) => result = result.and(self.record(&watch, stop)),
+                Ok(Some(Ok((Ok(stop), watch)))) => {
+                    result = result.and(self.record_exit(&watch, stop))
+                }
                 Ok(Some(Ok((Err(detail), watch)))) => {
                     result = result.and(Err(self.fail(watch.node, StopCause::Restart, detail)));
                     watch.close().await;
@@ -208,20 +59,48 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
+    /// Records what a later run must know if this one ends during the restart. Returns the step.
+    fn record_request(&mut self, watches: &[Watch]) -> BTreeSet<BrokerId> {
+        let now = self.unix_time_ms();
+        let roll = &mut *self.roll;
+        let previous_step = roll.nodes().iter().filter_map(|it| it.step).max();
+        let view = roll.views.view().unwrap_or(&self.view);
+        // An earlier command that has not stopped the node within the limit never will.
+        let is_outstanding =
+            |at: &u64| Duration::from_millis(now.abs_diff(*at)) < roll.options.wait;
+        for node in &mut roll.plan.nodes {
+            let Some(watch) = watches.iter().find(|it| it.node == node.id) else {
+                continue;
+            };
+            let is_interrupted = node.phase() == RollPhase::Stopping;
+            let first = (node.requested_at_ms).filter(|at| is_interrupted && is_outstanding(at));
+            let first = first.unwrap_or(now);
+            node.requested_at_ms = Some(first);
+            node.repeated_after_ms = now.abs_diff(first);
+            node.step = Some(previous_step.unwrap_or_default().saturating_add(1));
+            node.failure = None;
+            node.is_reachable |= watch.is_reachable;
+            node.old_session = watch.session();
+            node.external =
+                (roll.options.part != RollPart::Whole).then(|| ExternalRestart::new(node, view));
+        }
+        watches.iter().map(|it| it.node).collect()
+    }
+
     /// Records that a node's process has ended.
-    fn record(&mut self, watch: &Watch, stop: Stop) -> Result<(), LeadershipError> {
-        let (id, node) = (watch.node, self.node_mut(watch.node));
-        (node.state, node.old_session) = (RollState::Restarted, watch.session());
+    fn record_exit(&mut self, watch: &Watch, stop: Stop) -> Result<(), LeadershipError> {
+        let id = watch.node;
+        let node = self.node_mut(id);
+        node.old_session = watch.session();
         if !stop.is_after_command {
             node.repeated_after_ms = 0;
         }
         let lacks_session = node.is_broker && watch.is_reachable && node.old_session.is_none();
-        self.save()?;
-        (self.notify)(RollEvent::Restarted(id));
+        self.advance(&[id].into(), RollPhase::Starting)?;
         if lacks_session {
             let subject = format!("that broker {id} has a new process");
             let reason = "it kept no fetch session, so klamm only saw it disconnect and leave";
-            (self.notify)(RollEvent::Inconclusive(Unverified::new(
+            self.emit(RollEvent::Inconclusive(Unverified::new(
                 Some(id),
                 subject,
                 reason,
@@ -232,124 +111,4 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             Err(self.fail(id, StopCause::Restart, detail))
         })
     }
-}
-
-impl Roll<'_> {
-    /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
-    fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
-        let step = (self.plan).next_step(view, self.active_controller, self.options.parallel);
-        self.check_step(&step, view)
-            .map(|unverified| (step, unverified))
-    }
-
-    fn check_step(
-        &self,
-        step: &BTreeSet<BrokerId>,
-        view: &View,
-    ) -> Result<Vec<Unverified>, RollWait> {
-        if let Some((node, detail)) = self.plan.obstacle(step, view, &self.view) {
-            return Err(WaitReason::UnsafeStop.at(node, detail));
-        }
-        let first = *step.first().expect("a node is pending or restarting");
-        let assessment = view.check_stop(step);
-        if let Some((_, finding)) = assessment.problems.first() {
-            if let Some(partition) = &finding.partition
-                && self
-                    .next_repeat(view)
-                    .is_some_and(|it| it.unwritable(view).contains(partition))
-            {
-                let detail = format!(
-                    "node {first} cannot stop: {finding}; no other responding replica is known to \
-                     have its committed records and to be next in an election, so they may be \
-                     lost if the node does not return"
-                );
-                return Err(WaitReason::NoSuccessor.at(first, detail));
-            }
-            return Err(cannot_stop(first, finding));
-        }
-        self.require_evidence(first, &assessment.unverified)?;
-        Ok(assessment.unverified)
-    }
-
-    /// The last check before a stop. Another node may have failed since `view` was read.
-    async fn confirm_stop(
-        &self,
-        first: BrokerId,
-        step: &BTreeSet<BrokerId>,
-        unverified: &[Unverified],
-        view: &View,
-    ) -> Result<(), RollWait> {
-        self.require_evidence(first, unverified)?;
-        let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
-        // A download of a large cluster's topics would leave time for another failure.
-        let scope = match self.views.is_large() {
-            true => Scope::Partitions(BTreeSet::new()),
-            false => Scope::Everything,
-        };
-        let latest = reread_brokers(self.admin, &scope, view).await;
-        require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)?;
-        if !self
-            .nodes()
-            .iter()
-            .any(|it| it.is_controller && step.contains(&it.id))
-        {
-            return Ok(());
-        }
-        let quorum = confirm_voters(&forwarder(self.admin)).await;
-        let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
-        quorum.caught_up.retain(|id| !step.contains(id));
-        quorum
-            .require_majority()
-            .map_err(|it| cannot_stop(first, &it))
-    }
-
-    /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns the
-    /// partitions that are on the step's nodes or unavailable. Some other ISR is always changing,
-    /// and the next wait covers that.
-    async fn recheck_large(
-        &mut self,
-        first: BrokerId,
-        step: &BTreeSet<BrokerId>,
-        unverified: &mut Vec<Unverified>,
-        view: &View,
-    ) -> Result<View, RollWait> {
-        if self.views.is_partial() {
-            self.views.reset();
-        }
-        let latest = self.read(Topics::Checked, step).await;
-        let mut latest = latest.map_err(|error| WaitReason::Unreadable.at(first, error))?;
-        let mut missing = self.check_step(step, &latest)?;
-        missing.retain(|item| !unverified.contains(item));
-        unverified.append(&mut missing);
-        for topic in latest.cluster.topics.values_mut() {
-            (topic.partitions).retain(|it| {
-                it.isr.len() < topic.min_isr || it.replicas.iter().any(|id| step.contains(id))
-            });
-        }
-        require_no_regression(first, view, &latest).map(|()| latest)
-    }
-
-    /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
-    /// exempt, because its fault may be the cause.
-    fn require_evidence(&self, node: BrokerId, unverified: &[Unverified]) -> Result<(), RollWait> {
-        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
-        let counts = |item: &&Unverified| repeated.clone().all(|it| item.broker != Some(it.id));
-        match unverified
-            .iter()
-            .find(counts)
-            .filter(|_| self.options.strict)
-        {
-            Some(item) => Err(WaitReason::Unverified.at(node, format!("not verified: {item}"))),
-            None => Ok(()),
-        }
-    }
-}
-
-fn require_no_regression(node: BrokerId, before: &View, after: &View) -> Result<(), RollWait> {
-    let finding = after.regression(before, &BTreeSet::new());
-    finding.map_or(Ok(()), |it| Err(WaitReason::Degraded.at(node, it)))
-}
-
-fn cannot_stop(node: BrokerId, finding: &Finding) -> RollWait {
-    WaitReason::UnsafeStop.at(node, format!("node {node} cannot stop: {finding}"))
 }

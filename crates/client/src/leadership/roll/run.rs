@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{RollNode, RollState, View};
+use klamm_plan::{RollNode, RollPhase, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
+use crate::leadership::admission::TrafficWatch;
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
 use crate::retry::Deadline;
 
@@ -30,38 +31,53 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) notify: N,
     pub(super) monitor: Monitor,
     pub(super) rivals: Rivals,
-    /// The brokers that have passed their trial in this run.
-    pub(super) passed: BTreeSet<BrokerId>,
-    /// Whether a trial in this run has waited for an ISR to shrink.
-    pub(super) has_tested_idle: bool,
+    /// The traffic of the brokers that are in sync, and await their trial.
+    pub(super) traffic: BTreeMap<BrokerId, TrafficWatch>,
+    /// Whether a trial in this run has passed, or has waited for an idle partition's ISR to shrink.
+    pub(super) has_tested_change: bool,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
+    /// The latest view that was no worse than the ones before it. Each action begins with it.
+    pub(super) view: View,
+    /// The nodes that were down in the latest view, even if that view was worse.
+    pub(super) down: BTreeSet<BrokerId>,
+    /// The nodes that have failed in this run, each with its first cause.
+    pub(super) failed: BTreeMap<BrokerId, StopCause>,
+    /// When a node last changed its phase.
+    advanced_at: Instant,
     file: &'a mut RollFile,
-    /// The latest view that was no worse than the ones before it.
-    baseline: View,
 }
 
 impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     pub(super) fn new(roll: &'a mut Roll<'b>, file: &'a mut RollFile, notify: N) -> Self {
+        // Nothing has watched these nodes since the previous run, so their checks are repeated.
+        for node in &mut roll.plan.nodes {
+            if node.state == RollState::Restarted {
+                node.enter(RollPhase::Starting);
+            }
+        }
         let mut run = Self {
-            baseline: roll.view.clone(),
+            view: roll.view.clone(),
+            down: roll.select(|it| it.is_down(&roll.view)),
+            failed: BTreeMap::new(),
+            advanced_at: Instant::now(),
             roll,
             notify,
             monitor: Monitor::default(),
             rivals: Rivals::default(),
-            passed: BTreeSet::new(),
-            has_tested_idle: false,
+            traffic: BTreeMap::new(),
+            has_tested_change: false,
             new_addresses: BTreeMap::new(),
             file,
         };
-        run.rivals
-            .observe(&run.baseline, &run.baseline, run.roll.nodes());
+        run.rivals.observe(&run.view, &run.view, run.roll.nodes());
+        run.inspect_first_view();
         run
     }
 
     /// An interrupted trial may have left a leader that does not replicate, and whose ISR would not
     /// last for a second view. A repair comes first, though, because it may remove the cause.
-    pub(super) fn inspect_first_view(&self) {
+    fn inspect_first_view(&self) {
         if !self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
             for node in self.roll.plan.in_state(RollState::Restarted) {
                 self.monitor.inspect(node, &self.roll.view);
@@ -69,17 +85,42 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         }
     }
 
-    /// Fails if the monitor has seen a restarted node fail.
-    pub(super) fn require_no_failure(&mut self) -> Result<(), LeadershipError> {
-        let failures = self.monitor.failures().borrow().clone();
-        let mut result = Ok(());
-        for (node, (cause, detail)) in failures {
-            result = result.and(Err(self.fail(node, cause, detail)));
+    /// Moves `nodes` to their next phase, and saves the plan before it reports that.
+    pub(super) fn advance(
+        &mut self,
+        nodes: &BTreeSet<BrokerId>,
+        phase: RollPhase,
+    ) -> Result<(), LeadershipError> {
+        let elapsed = std::mem::replace(&mut self.advanced_at, Instant::now()).elapsed();
+        let finished_at_ms = (phase == RollPhase::Verified).then(|| self.unix_time_ms());
+        for &id in nodes {
+            let node = self.node_mut(id);
+            node.enter(phase);
+            node.finished_at_ms = finished_at_ms;
+            node.spent_ms = (node.spent_ms).saturating_add(millis(elapsed) / nodes.len() as u64);
         }
-        result
+        self.save()?;
+        self.emit(RollEvent::Progress(self.roll.plan.progress()));
+        for &id in nodes {
+            self.emit(RollEvent::Entered(id, phase));
+            match phase {
+                RollPhase::Starting => self.emit(RollEvent::Restarted(id)),
+                RollPhase::Verified => self.emit(RollEvent::Finished(id)),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
-    /// Returns the view once `check` has passed for `settle`, with the restarted nodes in sync and
+    /// Notifies the caller, and records missing evidence in the plan.
+    pub(super) fn emit(&mut self, event: RollEvent) {
+        if let RollEvent::Unverified(item) | RollEvent::Inconclusive(item) = &event {
+            self.roll.plan.record_unverified(item);
+        }
+        (self.notify)(event);
+    }
+
+    /// Waits until `check` has passed for `settle`, with the restarted nodes in sync and
     /// the cluster no worse than before. After a failure, that must hold for at least the roll's
     /// settling time.
     pub(super) async fn wait_until(
@@ -89,27 +130,29 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         topics: Topics,
         mut settle: Duration,
         check: impl Fn(&Roll<'_>, &View) -> Result<(), RollWait>,
-    ) -> Result<View, LeadershipError> {
+    ) -> Result<(), LeadershipError> {
         let mut passing_since = None;
         loop {
             let view = self.read(node, topics).await;
             let view = view.map_err(|error| WaitReason::Unreadable.at(node, error));
             let checked = view.and_then(|view| {
                 self.assess(node, &view)?;
-                self.baseline = view;
-                check(self.roll, &self.baseline)
+                self.view = view;
+                check(self.roll, &self.view)
             });
             self.require_no_failure()?;
             if let Err(wait) = checked {
-                (passing_since, settle) = (None, settle.max(self.roll.options.settle));
+                passing_since = None;
+                settle = settle.max(self.roll.options.settle);
                 self.retry(poller, wait).await?;
                 continue;
             }
             self.note_new_addresses().await;
+            self.watch_traffic();
             let since = passing_since.get_or_insert_with(Instant::now);
             let left = settle.saturating_sub(since.elapsed());
             if left.is_zero() {
-                return Ok(self.baseline.clone());
+                return Ok(());
             }
             let left_s = klamm_net::seconds(left);
             let detail = format!("the cluster must be stable for another {left_s}");
@@ -124,7 +167,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         &mut self,
         wait: RollWait,
         deadline: Deadline,
-    ) -> Result<View, LeadershipError> {
+    ) -> Result<(), LeadershipError> {
         let node = wait.node;
         self.report(wait);
         sleep(deadline.left().min(SETTLE_INTERVAL.max(self.pause()))).await;
@@ -135,7 +178,11 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         self.roll.views.pause().min(MAX_PAUSE)
     }
 
-    async fn read(&mut self, node: BrokerId, topics: Topics) -> Result<View, LeadershipError> {
+    pub(super) async fn read(
+        &mut self,
+        node: BrokerId,
+        topics: Topics,
+    ) -> Result<View, LeadershipError> {
         let report = |event| {
             if let Event::Reading { bytes } = event {
                 let detail = format!("reading the cluster: {} MB", bytes / 1_000_000);
@@ -149,46 +196,56 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
                 .in_state(RollState::Restarted)
                 .map(|it| it.id),
         );
-        report_download(self.roll.admin, self.roll.read(topics, &watched), report).await
+        let view =
+            report_download(self.roll.admin, self.roll.read(topics, &watched), report).await?;
+        self.down = self.roll.select(|it| it.is_down(&view));
+        Ok(view)
     }
 
-    /// Returns the view once the restarted nodes are in sync, and the cluster is stable for `time`.
+    /// Waits until the restarted nodes are in sync, and the cluster is stable for `time`.
     pub(super) async fn settle(
         &mut self,
         node: BrokerId,
         time: Duration,
-    ) -> Result<View, LeadershipError> {
+    ) -> Result<(), LeadershipError> {
         let mut poller = Poller::new(self.roll.options.wait);
         self.wait_until(&mut poller, node, Topics::Awaited, time, |_, _| Ok(()))
             .await
     }
 
-    /// Fails if a restarted node is not in sync, or if `view` is worse than the baseline.
+    /// Fails if a restarted node is not in sync, or if `view` is worse than [`Self::view`].
     fn assess(&mut self, current: BrokerId, view: &View) -> Result<(), RollWait> {
         let plan = &self.roll.plan;
-        for id in self.rivals.observe(view, &self.baseline, &plan.nodes) {
+        for id in self.rivals.observe(view, &self.view, &plan.nodes) {
             (self.notify)(RollEvent::ForeignRestart(id));
         }
         let (mut own, mut lagging) = (BTreeSet::new(), None);
         for node in plan.nodes.iter().filter(|node| node.is_touched()) {
             own.insert(node.id);
-            if !matches!(node.state, RollState::Restarted | RollState::Finished) {
+            if node.phase() < RollPhase::Starting {
                 continue;
             }
             let lag = plan.lag_of(node, view);
             // An outstanding restart command may still stop the node once more.
-            if node.state == RollState::Finished || lag.is_none() && node.repeated_after_ms == 0 {
+            if node.phase() >= RollPhase::InSync || lag.is_none() && node.repeated_after_ms == 0 {
                 self.monitor.mark_running(node.id);
                 self.monitor.connect(self.roll, node);
             }
             self.monitor.inspect(node, view);
             lagging = lagging.or(lag.map(|lag| WaitReason::NotInSync.at(node.id, lag)));
         }
+        // Only the restart of their leader can repair these partitions, so they are not compared.
+        let repeated = plan.nodes.iter().filter(|it| it.is_repeat_pending());
+        for (name, index) in repeated.flat_map(|it| it.unwritable(view)) {
+            if let Some(topic) = self.view.cluster.topics.get_mut(&name) {
+                topic.partitions.retain(|it| it.index != index);
+            }
+        }
         // A broker without replicas may have been decommissioned.
-        let mut ignored = &self.baseline.cluster.broker_ids() - &view.cluster.broker_ids();
+        let mut ignored = &self.view.cluster.broker_ids() - &view.cluster.broker_ids();
         ignored.extend(own);
         // Another node's failure comes first: it can keep a restarted node from catching up.
-        let regression = view.regression(&self.baseline, &ignored);
+        let regression = view.regression(&self.view, &ignored);
         let regression = regression.filter(|it| it.partition.is_none() || lagging.is_none());
         let regression = regression.map(|finding| WaitReason::Degraded.at(current, finding));
         regression.or(lagging).map_or(Ok(()), Err)
@@ -205,45 +262,13 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         if poller.tick().await {
             return Ok(());
         }
-        let (node, waited) = (wait.node, klamm_net::seconds(self.roll.options.wait));
-        let (cause, detail) = (
-            StopCause::Expired(wait.reason),
-            format!("after {waited}, {}", wait.detail),
-        );
-        Err(match wait.reason {
-            WaitReason::NotInSync => self.fail(node, cause, detail),
-            _ => self.stop(node, cause, detail),
-        })
+        Err(self.expire(wait))
     }
 
     pub(super) fn report(&mut self, wait: RollWait) {
         let detail = wait.detail.clone();
         (self.notify)(RollEvent::WaitingFor(wait));
         (self.notify)(RollEvent::Waiting(detail));
-    }
-
-    /// Records that a node is at fault, so that a later run checks it again.
-    pub(super) fn fail(
-        &mut self,
-        node: BrokerId,
-        cause: StopCause,
-        detail: String,
-    ) -> LeadershipError {
-        self.node_mut(node).fail(detail.clone());
-        let detail = match self.save() {
-            Ok(()) => detail,
-            Err(error) => format!("{detail}; {error}"),
-        };
-        self.stop(node, cause, detail)
-    }
-
-    /// The first cause is kept, because the run returns its first error.
-    fn stop(&mut self, node: BrokerId, cause: StopCause, detail: String) -> LeadershipError {
-        self.roll.stop_cause.get_or_insert(cause);
-        LeadershipError::Roll {
-            node,
-            cause: detail,
-        }
     }
 
     pub(super) fn save(&mut self) -> Result<(), LeadershipError> {
@@ -257,6 +282,15 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
 
     pub(super) fn unix_time_ms(&self) -> u64 {
         let now = (self.roll.options.clock)().duration_since(SystemTime::UNIX_EPOCH);
-        u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+        millis(now.unwrap_or_default())
     }
+}
+
+/// Returns the node that represents a step in its waits.
+pub(super) fn first(step: &BTreeSet<BrokerId>) -> BrokerId {
+    *step.first().expect("a step has a node")
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,20 +4,34 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, Plan, Unverified, View};
+use klamm_plan::{PartitionId, Plan, RollPhase, Unverified, View};
 use klamm_protocol::BrokerId;
 
-use super::leaders::Setback;
+use super::execute::Setback;
 use super::run::Run;
-use super::{Roll, RollEvent, RollOptions, StopCause, WaitReason};
+use super::{Roll, RollEvent, StopCause, WaitReason};
 use crate::TopicPartition;
-use crate::leadership::admission::{Search, Supervisor, Traffic, Trial, Verdict, choose_partition};
+use crate::leadership::admission::{
+    Supervisor, Traffic, TrafficWatch, Trial, Verdict, choose_partition,
+};
 
 /// The limits of the search for a partition that is being written.
 const MIN_SEARCH: Duration = Duration::from_millis(500);
 const MAX_SEARCH: Duration = Duration::from_secs(3);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Begins to watch the traffic of the restarted brokers, which have just been found in sync.
+    pub(super) fn watch_traffic(&mut self) {
+        let roll = &*self.roll;
+        if roll.options.is_hurried() {
+            return;
+        }
+        for id in roll.select(|it| it.is_broker && it.phase() == RollPhase::Starting) {
+            let start = || roll.start_traffic_watch(&self.view, id);
+            self.traffic.entry(id).or_insert_with(start);
+        }
+    }
+
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
     pub(super) async fn run_trial(&mut self, view: View, id: BrokerId) -> Result<(), Setback> {
         // If an earlier run has left this state, a trial would make another partition unwritable.
@@ -25,29 +39,59 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(Setback::Retry(evidence));
         }
         // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle =
-            self.passed.is_empty() && !self.has_tested_idle || self.node_mut(id).failure.is_some();
-        let verdict = match self.roll.prepare_trial(&view, id, tests_idle).await {
+        let tests_idle = !self.has_tested_change || self.node_mut(id).failure.is_some();
+        let verdict = match self.prepare_trial(&view, id, tests_idle).await {
             Ok(trial) => self.try_leader(&view, &trial, tests_idle).await?,
             Err(reason) => Verdict::Untested(reason),
         };
         match verdict {
-            Verdict::Passed => {
-                self.passed.insert(id);
-            }
+            Verdict::Passed => self.has_tested_change = true,
             Verdict::Untested(reason) => {
                 let subject = format!("that followers can fetch from broker {id}");
                 let note = Unverified::new(Some(id), subject, reason);
-                (self.notify)(RollEvent::Inconclusive(note));
+                self.emit(RollEvent::Inconclusive(note));
             }
-            Verdict::NotReplicating(evidence) | Verdict::NotWritten(evidence) => {
+            Verdict::NotReplicating(evidence) => {
                 return Err(self.fail(id, StopCause::NotReplicating, evidence).into());
+            }
+            Verdict::NotWritten(evidence) => {
+                return Err(self.fail(id, StopCause::NotWritten, evidence).into());
             }
             Verdict::FollowerFailed(cause) | Verdict::NotLeading(cause) => {
                 return Err(Setback::Retry(cause));
             }
         }
         Ok(())
+    }
+
+    async fn prepare_trial(
+        &mut self,
+        view: &View,
+        id: BrokerId,
+        tests_idle: bool,
+    ) -> Result<Trial, &'static str> {
+        let steady = self.steady_partitions(view, id).await;
+        let admin = self.roll.admin;
+        let candidates = self.roll.partitions_of(view, id);
+        let timeout = self.roll.options.settle.clamp(MIN_SEARCH, MAX_SEARCH);
+        match choose_partition(admin, view, id, candidates, &steady, timeout).await? {
+            (_, Traffic::Idle) if !tests_idle => Err("its partitions are idle"),
+            (name, traffic) => Trial::new(admin, view, id, name, traffic).await,
+        }
+    }
+
+    /// This takes time only for a repeated trial, or if the watch during the settling has failed.
+    async fn steady_partitions(&mut self, view: &View, id: BrokerId) -> BTreeSet<TopicPartition> {
+        if self.roll.options.is_hurried() {
+            return BTreeSet::new();
+        }
+        if let Some(watch) = self.traffic.remove(&id)
+            && let Some(steady) = watch.finish().await
+        {
+            return steady;
+        }
+        let watch = self.roll.start_traffic_watch(view, id);
+        watch.finish().await.unwrap_or_default()
     }
 
     async fn try_leader(
@@ -71,19 +115,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         };
         let mut supervisor = RollSupervisor { run: self, view };
         let verdict = trial.run(min_duration, &mut supervisor).await;
-        self.has_tested_idle |= tests_idle && matches!(verdict, Verdict::Untested(_));
+        self.has_tested_change |= tests_idle && matches!(verdict, Verdict::Untested(_));
         Ok(verdict)
     }
 }
 
 impl Roll<'_> {
-    /// Prepares a trial on a partition that broker `id` leads or is to lead.
-    async fn prepare_trial(
-        &self,
-        view: &View,
-        id: BrokerId,
-        tests_idle: bool,
-    ) -> Result<Trial, &'static str> {
+    fn start_traffic_watch(&self, view: &View, id: BrokerId) -> TrafficWatch {
+        TrafficWatch::start(self.admin, view, id, self.partitions_of(view, id))
+    }
+
+    /// Returns the partitions that broker `id` leads or is to lead.
+    fn partitions_of(&self, view: &View, id: BrokerId) -> Vec<TopicPartition> {
         let moves = self.plan.drain().into_iter().flat_map(Plan::moves);
         let drained: BTreeSet<PartitionId> = moves
             .filter(|it| it.original[0] == id)
@@ -93,16 +136,7 @@ impl Roll<'_> {
             [it.leader, it.preferred_leader()].contains(&Some(id))
                 || drained.contains(&(name.clone(), it.index))
         });
-        let own =
-            Vec::from_iter(own.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)));
-        let search = Search {
-            timeout: self.options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
-            finds_steady: self.options.settle >= RollOptions::default().settle,
-        };
-        match choose_partition(self.admin, view, id, own, search).await? {
-            (_, Traffic::Idle) if !tests_idle => Err("its partitions are idle"),
-            (name, traffic) => Trial::new(self.admin, view, id, name, traffic).await,
-        }
+        Vec::from_iter(own.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)))
     }
 }
 

@@ -10,17 +10,15 @@ use super::take_back::{PacedSupervisor, Stranded, reread};
 use super::{PacedWork, Pacer};
 use crate::client::Route;
 use crate::leadership::admission::standing::missing_follower;
-use crate::leadership::admission::{Search, Traffic, Trial, Verdict, choose_partition};
+use crate::leadership::admission::{Traffic, Trial, Verdict, choose_partition};
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::find;
 use crate::leadership::moves::health::Gate;
 use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError};
 use crate::{BrokerId, TopicPartition};
 
-const SEARCH: Search = Search {
-    timeout: Duration::from_secs(2),
-    finds_steady: false,
-};
+/// The time after which the partitions of a broker count as idle.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 impl<N: FnMut(Event)> Pacer<N> {
     /// Returns a broker that `wave` would elect, and that has not been admitted.
@@ -95,7 +93,9 @@ impl<N: FnMut(Event)> Pacer<N> {
             .collect();
         let (admin, names) = (work.admin().clone(), own.keys().cloned().collect());
         let (name, traffic) =
-            match choose_partition(&admin, work.view(), broker, names, SEARCH).await {
+            match choose_partition(&admin, work.view(), broker, names, &[].into(), SEARCH_TIME)
+                .await
+            {
                 Ok((_, Traffic::Idle)) => return untested("its partitions are idle"),
                 Ok(chosen) => chosen,
                 Err(reason) => return untested(reason),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{ListenerFault, Listeners, Unverified, View};
+use klamm_plan::{ListenerFault, Listeners, Unverified};
 use klamm_protocol::BrokerId;
 
 use super::{LISTENER_TIMEOUT, Rejection, Roll, RollEvent, Run, WaitReason};
@@ -14,23 +14,22 @@ use crate::leadership::read::voters::{probe_voters, unreachable_voters};
 use crate::retry::Deadline;
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Fails if a controller listener of a restarted voter has a new fault. Returns the latest view.
+    /// Fails if a controller listener of a restarted voter has a new fault.
     pub(crate) async fn check_voter_listeners(
         &mut self,
-        mut view: View,
         id: BrokerId,
-    ) -> Result<View, LeadershipError> {
+    ) -> Result<(), LeadershipError> {
         let deadline = Deadline::after(self.roll.options.wait.min(LISTENER_TIMEOUT));
         loop {
             match self.roll.compare_voter_listeners(id).await {
                 Ok(unverified) => {
                     let notes = unverified.into_iter().map(RollEvent::Inconclusive);
-                    notes.for_each(&mut self.notify);
-                    return Ok(view);
+                    notes.for_each(|it| self.emit(it));
+                    return Ok(());
                 }
                 Err(it) if it.is_transient && !deadline.is_over() => {
                     let wait = WaitReason::Listener.at(id, it.detail);
-                    view = self.keep_watch(wait, deadline).await?;
+                    self.keep_watch(wait, deadline).await?;
                 }
                 Err(it) => return Err(self.fail(id, it.cause, it.detail)),
             }

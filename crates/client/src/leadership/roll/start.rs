@@ -1,15 +1,14 @@
-//! The second half of a step: checks the new processes, and returns their leadership.
+//! Waits until restarted nodes have new processes that are in sync, and that clients can find.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
-use klamm_plan::{RollNode, RollState, View};
+use klamm_plan::{RollNode, RollPhase, RollState, Unverified};
 use klamm_protocol::BrokerId;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::exit_proof::{Mark, Probe, connect};
-use super::run::{REPORT_INTERVAL, Run, SETTLE_INTERVAL};
+use super::run::Run;
 use super::{RollEvent, StopCause, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
 use crate::retry::Deadline;
@@ -19,76 +18,26 @@ use crate::retry::Deadline;
 const ADDRESS_CACHE_TIME: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Takes the restarted nodes to [`RollState::Finished`], once no repeated restart is pending.
-    pub(super) async fn finish_restarted<V>(
+    /// Takes `step` to [`RollPhase::InSync`].
+    pub(super) async fn await_sync(
         &mut self,
-        verify: &mut impl FnMut(&RollNode) -> V,
-    ) -> Result<(), LeadershipError>
-    where
-        V: Future<Output = Result<(), String>>,
-    {
-        let nodes = Vec::from_iter(self.roll.plan.in_state(RollState::Restarted).cloned());
-        let Some(first) = nodes.first().map(|node| node.id) else {
-            return Ok(());
-        };
-        let mut view = self.wait_for_start(&nodes).await?;
-        let brokers = BTreeSet::from_iter(nodes.iter().filter(|it| it.is_broker).map(|it| it.id));
-        if !brokers.is_empty() {
-            self.roll.locate_brokers(&view);
-            for node in &nodes {
-                self.require_new_process(node).await?;
-            }
-            view = self.wait_for_address_caches(view, &brokers).await?;
-        }
-        for node in nodes.iter().filter(|it| it.is_controller) {
-            view = self.check_voter_listeners(view, node.id).await?;
-        }
-        if !brokers.is_empty() {
-            self.return_leadership(view, &brokers).await?;
-            // Some faults appear only once the broker serves clients.
-            view = self.settle(first, self.roll.options.settle).await?;
-        }
-        // A test of the whole cluster fails until the last node has its correction or revert.
-        if self.roll.nodes().iter().any(RollNode::is_repeat_pending) {
-            return Ok(());
-        }
-        let settled_at = Instant::now();
-        let is_last = self.roll.plan.in_state(RollState::Pending).next().is_none();
-        // No view shows whether a listener of an earlier step has broken since.
-        let earlier = self
-            .roll
-            .nodes()
-            .iter()
-            .filter(|it| is_last && it.is_broker);
-        let checked = earlier.map(|it| it.id).chain(brokers).collect();
-        self.check_listeners(&view, checked).await?;
-        self.roll.locate_brokers(&view);
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        let nodes = Vec::from_iter(
+            step.iter()
+                .filter_map(|&id| self.roll.plan.node(id).cloned()),
+        );
+        self.wait_for_start(&nodes).await?;
+        self.roll.locate_brokers(&self.view);
         for node in &nodes {
-            let verification = verify(self.node_mut(node.id));
-            self.verify(node.id, verification).await?;
+            self.require_new_process(node).await?;
+            self.corroborate_external_restart(node);
         }
-        // After any other step, the check of the next stop reads the whole cluster.
-        let reads_all = is_last && self.roll.views.is_partial();
-        if reads_all {
-            self.roll.views.reset();
-        }
-        if reads_all || settled_at.elapsed() >= SETTLE_INTERVAL {
-            self.settle(first, Duration::ZERO).await?;
-        }
-        let now = self.unix_time_ms();
-        for node in &nodes {
-            let node = self.node_mut(node.id);
-            (node.state, node.failure) = (RollState::Finished, None);
-            node.finished_at_ms = Some(now);
-        }
-        self.save()?;
-        let finished = nodes.iter().map(|node| RollEvent::Finished(node.id));
-        finished.for_each(&mut self.notify);
         Ok(())
     }
 
     /// Waits until the new processes are in sync, and the cluster is stable.
-    async fn wait_for_start(&mut self, nodes: &[RollNode]) -> Result<View, LeadershipError> {
+    async fn wait_for_start(&mut self, nodes: &[RollNode]) -> Result<(), LeadershipError> {
         for node in nodes
             .iter()
             .filter(|it| it.is_broker && it.repeated_after_ms == 0)
@@ -111,12 +60,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let repeated = nodes.iter().map(|node| node.repeated_after_ms).max();
         let repeated = Duration::from_millis(repeated.unwrap_or_default());
         let settle = self.roll.options.settle.saturating_add(repeated);
-        let view = self.settle(nodes[0].id, settle).await?;
+        self.settle(nodes[0].id, settle).await?;
         for node in nodes {
             self.node_mut(node.id).repeated_after_ms = 0;
             self.monitor.connect(self.roll, node);
         }
-        Ok(view)
+        Ok(())
     }
 
     /// Fails if the fetch session of the old process has survived, as after a mere pause.
@@ -130,8 +79,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             match probe.poll().await {
                 Mark::Lost => break,
                 Mark::Found => {
-                    self.node_mut(id).state = RollState::Restarting;
-                    let detail = format!("broker {id} has returned with its old process");
+                    self.node_mut(id).enter(RollPhase::Stopping);
+                    let detail = match node.external {
+                        Some(_) => format!("broker {id} still runs its old process"),
+                        None => format!("broker {id} has returned with its old process"),
+                    };
                     return Err(self.fail(id, StopCause::Restart, detail));
                 }
                 Mark::Unreachable | Mark::Unknown => {
@@ -143,6 +95,27 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         self.node_mut(id).old_session = None;
         Ok(())
+    }
+
+    /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
+    /// nothing has watched. The cluster must have lost the broker too.
+    fn corroborate_external_restart(&mut self, node: &RollNode) {
+        let Some(before) = self.node_mut(node.id).external.take() else {
+            return;
+        };
+        let has_left = node.is_down(&self.roll.view) || before.has_new_epochs(&self.view);
+        let reason = match node.old_session {
+            _ if before.was_down => return,
+            Some(_) if has_left => return,
+            Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
+            None => "klamm has no fetch session by which to recognize the old one",
+        };
+        let subject = format!("that node {} has a new process", node.id);
+        self.emit(RollEvent::Inconclusive(Unverified::new(
+            Some(node.id),
+            subject,
+            reason,
+        )));
     }
 
     /// Starts the time for which clients may cache the old addresses of the restarted brokers.
@@ -162,12 +135,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
-    /// Gives clients time to find the brokers that have a new address. Returns the latest view.
-    async fn wait_for_address_caches(
+    /// Gives clients time to find the brokers that have a new address.
+    pub(super) async fn wait_for_address_caches(
         &mut self,
-        mut view: View,
         brokers: &BTreeSet<BrokerId>,
-    ) -> Result<View, LeadershipError> {
+    ) -> Result<(), LeadershipError> {
         // The host of a broker that was down when the run began has only now become known.
         self.note_new_addresses().await;
         let moved = self.new_addresses.iter();
@@ -182,32 +154,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             let detail =
                 format!("clients may use the old address of broker {id} for another {left}");
             let wait = WaitReason::AddressCache.at(id, detail);
-            view = self.keep_watch(wait, deadline).await?;
+            self.keep_watch(wait, deadline).await?;
         }
         // Clients now cache the new addresses, which the repair of a later crash can change again.
         self.new_addresses.clear();
         for &id in brokers {
             self.node_mut(id).old_addresses = self.roll.lookup(id).await;
         }
-        Ok(view)
-    }
-
-    async fn verify(
-        &mut self,
-        node: BrokerId,
-        verification: impl Future<Output = Result<(), String>>,
-    ) -> Result<(), LeadershipError> {
-        let wait = self.roll.options.wait;
-        let running = format!("the verification of node {node} still runs");
-        let mut verification = pin!(timeout(wait, verification));
-        let cause = loop {
-            match timeout(REPORT_INTERVAL, &mut verification).await {
-                Ok(Ok(Ok(()))) => return Ok(()),
-                Ok(Ok(Err(cause))) => break cause,
-                Ok(Err(_)) => break format!("{running} after {}", klamm_net::seconds(wait)),
-                Err(_) => self.report(WaitReason::Verification.at(node, &running)),
-            }
-        };
-        Err(self.fail(node, StopCause::Verification, cause))
+        Ok(())
     }
 }

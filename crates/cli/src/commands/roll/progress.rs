@@ -1,0 +1,138 @@
+//! The lines that `klamm roll` prints while it runs.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use klamm_client::leadership::{RollEvent, WaitReason};
+use klamm_plan::{BrokerId, RollPhase, RollProgress};
+
+use super::advice::named;
+use crate::ui::output::Output;
+use crate::ui::table::{plural, printable};
+use crate::ui::unverified;
+
+/// How long a wait lasts before it is reported, and again.
+const FIRST_REPORT: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A node that is not in sync after this long may have failed to start.
+const SLOW_START: Duration = Duration::from_secs(60);
+
+/// Prints a line for each event. Nothing is redrawn, because the restart command prints too.
+pub(super) struct Progress<'a> {
+    out: &'a Output,
+    /// The steps that this run has begun.
+    pub(super) steps: Vec<BTreeSet<BrokerId>>,
+    overall: RollProgress,
+    warned: BTreeSet<String>,
+    next_report: Instant,
+    phase_started: Instant,
+    /// The reason of the latest wait in this phase of a step.
+    waiting_for: Option<WaitReason>,
+}
+
+impl<'a> Progress<'a> {
+    pub(super) fn new(out: &'a Output) -> Self {
+        Self {
+            out,
+            steps: Vec::new(),
+            overall: RollProgress::default(),
+            warned: BTreeSet::new(),
+            next_report: Instant::now(),
+            phase_started: Instant::now(),
+            waiting_for: None,
+        }
+    }
+
+    pub(super) fn update(&mut self, event: RollEvent) {
+        let is_due = Instant::now() >= self.next_report;
+        let (line, pause) = match event {
+            RollEvent::Progress(overall) => {
+                self.overall = overall;
+                return;
+            }
+            RollEvent::Restarting(step) => {
+                let RollProgress { begun, total, .. } = self.overall;
+                let left = time_left(self.overall);
+                let line = format!("restarting {} ({begun} of {total}{left})", named(&step));
+                self.steps.push(step);
+                (line, FIRST_REPORT)
+            }
+            RollEvent::Draining(brokers) => {
+                let names = Vec::from_iter(brokers.iter().map(|id| format!("broker {id}")));
+                (format!("draining {}", names.join(", ")), FIRST_REPORT)
+            }
+            RollEvent::Restarted(id) => (format!("  node {id} has stopped"), FIRST_REPORT),
+            RollEvent::Entered(id, RollPhase::InSync) => {
+                (format!("  node {id} is back in sync"), FIRST_REPORT)
+            }
+            RollEvent::Finished(id) => (format!("  node {id} has passed its checks"), FIRST_REPORT),
+            RollEvent::Electing { done: 0, total } => (
+                format!(
+                    "  returning the leadership of {}",
+                    plural(total, "partition")
+                ),
+                FIRST_REPORT,
+            ),
+            RollEvent::Electing { done, total } if is_due => (
+                format!("  {done} of {total} leaders elected"),
+                REPORT_INTERVAL,
+            ),
+            RollEvent::WaitingFor(wait) if wait.reason == WaitReason::Reading && !is_due => return,
+            RollEvent::WaitingFor(wait) => {
+                // A setback may last for only one check.
+                let previous = self.waiting_for.replace(wait.reason);
+                let is_new =
+                    previous.map_or(wait.reason == WaitReason::Degraded, |it| it != wait.reason);
+                if is_due || is_new {
+                    let is_overdue = self.phase_started.elapsed() > SLOW_START;
+                    let hint = match wait.reason {
+                        WaitReason::NotInSync if is_overdue => {
+                            "; read its log, and press Ctrl-C to correct or revert the change"
+                        }
+                        WaitReason::NoSuccessor => "; --exclude-topic accepts this risk",
+                        _ => "",
+                    };
+                    self.print(&format!("  waiting: {}{hint}", printable(&wait.detail)));
+                    self.next_report = Instant::now() + REPORT_INTERVAL;
+                }
+                return;
+            }
+            RollEvent::ForeignRestart(id) => {
+                return self.out.warn(&format!(
+                    "node {id} has returned, but this roll did not restart it; make sure that no \
+                     other roll is running"
+                ));
+            }
+            RollEvent::Unverified(item) if self.warned.insert(item.subject.clone()) => {
+                return unverified::warn(&[item], self.out);
+            }
+            RollEvent::Inconclusive(item) if self.warned.insert(item.subject.clone()) => {
+                return self.print(&printable(&format!("  note: not verified: {item}")));
+            }
+            _ => return,
+        };
+        self.print(&line);
+        self.phase_started = Instant::now();
+        self.next_report = Instant::now() + pause;
+        self.waiting_for = None;
+    }
+
+    fn print(&self, line: &str) {
+        let time = Timestamp::now().strftime("%H:%M:%SZ");
+        self.out.talk(&format!("{time} {line}"));
+    }
+}
+
+/// Returns a clause with the remaining time, if it can be estimated.
+pub(super) fn time_left(progress: RollProgress) -> String {
+    let seconds = progress.remaining.unwrap_or_default().as_secs();
+    let minutes = (seconds + 30) / 60;
+    match seconds {
+        0 => String::new(),
+        1..90 => format!(", about {seconds} s left"),
+        90..5_400 => format!(", about {minutes} min left"),
+        _ => format!(", about {} h {} min left", minutes / 60, minutes % 60),
+    }
+}

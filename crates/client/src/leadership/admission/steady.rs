@@ -1,0 +1,110 @@
+//! Finds the partitions that are written without a pause. This takes ten seconds, so it runs in the
+//! background while a roll waits for the cluster to settle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::View;
+use tokio::sync::watch::{self, Receiver, Sender};
+use tokio::time::sleep;
+
+use super::sample::Replica;
+use super::traffic::growth;
+use crate::{Admin, BrokerId, TopicPartition};
+
+/// A partition is steady if it grows in each of this many consecutive periods.
+const PERIODS: u32 = 5;
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// The partitions that were steady in the latest periods, once that is known.
+type Steady = Option<BTreeSet<TopicPartition>>;
+
+/// Samples log end offsets on one broker, until it is dropped or a read fails.
+pub(crate) struct TrafficWatch(Receiver<Steady>);
+
+impl TrafficWatch {
+    pub(crate) fn start(
+        admin: &Admin,
+        view: &View,
+        id: BrokerId,
+        names: Vec<TopicPartition>,
+    ) -> Self {
+        let (sender, receiver) = watch::channel(None);
+        if let Some(broker) = Replica::new(admin, view, id).filter(|_| !names.is_empty()) {
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = sender.closed() => {}
+                    () = sample(&broker, &names, &sender) => {}
+                }
+            });
+        }
+        Self(receiver)
+    }
+
+    /// Waits until the steady partitions are known. Returns `None` if a read has failed.
+    pub(crate) async fn finish(mut self) -> Steady {
+        self.0.wait_for(Option::is_some).await.ok()?.clone()
+    }
+}
+
+/// A failed read is not repeated, because requests could pile up on a broker with a hung disk.
+async fn sample(broker: &Replica, names: &[TopicPartition], steady: &Sender<Steady>) {
+    let mut ends = broker.log_ends(names).await;
+    let mut streaks = Streaks::default();
+    while !ends.is_empty() {
+        sleep(PERIOD).await;
+        let previous = std::mem::replace(&mut ends, broker.log_ends(names).await);
+        streaks.record(growth(&previous, &ends).into_keys());
+        steady.send_replace(streaks.steady().filter(|_| !ends.is_empty()));
+    }
+}
+
+/// For how many consecutive periods each partition has grown, up to the latest one.
+#[derive(Default)]
+struct Streaks {
+    periods: u32,
+    lengths: BTreeMap<TopicPartition, u32>,
+}
+
+impl Streaks {
+    fn record(&mut self, grown: impl IntoIterator<Item = TopicPartition>) {
+        self.periods += 1;
+        let previous = std::mem::take(&mut self.lengths);
+        for name in grown {
+            let length = previous.get(&name).unwrap_or(&0) + 1;
+            self.lengths.insert(name, length);
+        }
+    }
+
+    fn steady(&self) -> Steady {
+        let required = self.periods.min(PERIODS);
+        let unbroken = self.lengths.iter().filter(|&(_, &it)| it >= required);
+        let unbroken = BTreeSet::from_iter(unbroken.map(|(name, _)| name.clone()));
+        (required == PERIODS || unbroken.is_empty()).then_some(unbroken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_latest_periods_count() {
+        for (periods, is_steady) in [
+            ("++++", None),
+            ("+-", Some(false)),
+            ("+++++", Some(true)),
+            ("+++++-", Some(false)),
+            ("+-++++", Some(false)),
+            ("+-+++++", Some(true)),
+        ] {
+            let mut streaks = Streaks::default();
+            for period in periods.chars() {
+                streaks.record((period == '+').then(|| TopicPartition::new("t", 0)));
+            }
+            let found = streaks.steady().map(|it| !it.is_empty());
+            assert_eq!(found, is_steady, "{periods}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The ways to continue a roll that has stopped.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{RollNode, RollPhase};
+use klamm_protocol::BrokerId;
+
+use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
+
+/// What an operator can do after a run has failed, or was cancelled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RollAdvice {
+    /// The nodes whose latest restart has failed. If there are none, the cause lies elsewhere.
+    pub failed: BTreeSet<BrokerId>,
+    /// The alternatives, of which the operator chooses one.
+    pub choices: Vec<RollChoice>,
+    /// How to accept the cause of the stop, if it may be intended.
+    pub waiver: Option<Waiver>,
+}
+
+/// A way to continue with the same plan file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RollChoice {
+    /// If the change is good and the nodes are running: check them again, and continue.
+    Continue,
+    /// After correcting the change: restart these nodes again, and continue.
+    Correct(BTreeSet<BrokerId>),
+    /// After reverting the change: restart only these nodes again.
+    Revert(BTreeSet<BrokerId>),
+    /// Once the drained brokers work: only restore them, by opening the plan as a
+    /// [`PlanFile`](crate::leadership::PlanFile).
+    Restore,
+}
+
+/// A check that the next run can omit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Waiver {
+    /// Add this name to [`RollOptions::excluded_listeners`].
+    ExcludeListener(String),
+    /// Do not check these topics. Committed records may be lost if their leader does not return.
+    ExcludeTopics(BTreeSet<String>),
+    /// Clear [`RollOptions::strict`].
+    OmitStrict,
+}
+
+impl RollChoice {
+    /// Derives the options of the next run from those of the `stopped` one, unless this choice
+    /// needs no run.
+    pub fn options(&self, stopped: &RollOptions) -> Option<RollOptions> {
+        let mut options = RollOptions {
+            again: BTreeSet::new(),
+            verify_each: false,
+            ..stopped.clone()
+        };
+        match self {
+            Self::Continue => {}
+            Self::Correct(nodes) if stopped.part != RollPart::Whole => {
+                options.part = RollPart::Before(*nodes.first()?);
+            }
+            Self::Correct(nodes) => {
+                options.again.clone_from(nodes);
+                options.verify_each = nodes.len() > 1 && options.is_revert();
+            }
+            Self::Revert(nodes) => {
+                options.again.clone_from(nodes);
+                options.nodes.clone_from(nodes);
+                options.controllers = false;
+            }
+            Self::Restore => return None,
+        }
+        Some(options)
+    }
+}
+
+impl Roll<'_> {
+    /// Returns the ways to continue after the latest run.
+    pub fn advice(&self) -> RollAdvice {
+        let failed = self.select(|it| it.failure.is_some() && it.phase() != RollPhase::Waiting);
+        let changed = self.select(RollNode::is_touched);
+        let mut choices = vec![RollChoice::Continue];
+        if self.options.part != RollPart::Whole {
+            // The caller restarts one node at a time, and chooses the others itself.
+            let restarted = self.select(|it| self.options.part == RollPart::After(it.id));
+            let nodes = if failed.is_empty() {
+                &restarted
+            } else {
+                &failed
+            };
+            choices.extend(nodes.iter().map(|&id| RollChoice::Correct([id].into())));
+        } else if !changed.is_empty() {
+            // No node may keep the faulty version.
+            choices.push(RollChoice::Correct(changed.clone()));
+            choices.push(RollChoice::Revert(changed));
+        }
+        // After any failure, the drained brokers must pass the roll's checks before they lead.
+        let is_suspect = |it: &RollNode| {
+            it.failure.is_some() || it.is_repeated() && it.phase() != RollPhase::Verified
+        };
+        if !self.drained().is_empty() && !self.nodes().iter().any(is_suspect) {
+            choices.push(RollChoice::Restore);
+        }
+        RollAdvice {
+            failed,
+            choices,
+            waiver: self.waiver(),
+        }
+    }
+
+    fn waiver(&self) -> Option<Waiver> {
+        match self.stop_cause()? {
+            StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
+                Some(Waiver::ExcludeListener(name.clone()))
+            }
+            StopCause::Unverified | StopCause::Expired(WaitReason::Unverified) => {
+                Some(Waiver::OmitStrict)
+            }
+            StopCause::Expired(WaitReason::NoSuccessor) => {
+                let view = self.views.view()?;
+                let partitions = self
+                    .nodes()
+                    .iter()
+                    .flat_map(|it| self.without_successor(it.id, view));
+                let topics = partitions.map(|(name, _)| name.to_string());
+                Some(Waiver::ExcludeTopics(
+                    topics.filter(|it| (self.is_checked)(it)).collect(),
+                ))
+            }
+            _ => None,
+        }
+    }
+}

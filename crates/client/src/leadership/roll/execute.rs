@@ -1,0 +1,151 @@
+//! Executes a roll's drains and elections, and decides whether an incomplete one is retried.
+
+use std::time::Duration;
+
+use klamm_plan::{Obstacle, Operation, Plan, Step, Unverified, View};
+use tokio::time::Instant;
+
+use super::run::{Run, first};
+use super::{Roll, RollEvent, StopCause};
+use crate::leadership::{
+    AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
+};
+
+/// Why leadership has not moved.
+pub(super) enum Setback {
+    /// Another attempt may succeed.
+    Retry(String),
+    Stop(LeadershipError),
+}
+
+impl<E: Into<LeadershipError>> From<E> for Setback {
+    fn from(error: E) -> Self {
+        match error.into() {
+            error @ (LeadershipError::Roll { .. } | LeadershipError::Journal(_)) => {
+                Self::Stop(error)
+            }
+            error => Self::Retry(error.to_string()),
+        }
+    }
+}
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Executes a plan on a `view` that has just been read.
+    pub(super) async fn execute(
+        &mut self,
+        plan: Plan,
+        view: View,
+        pace: bool,
+    ) -> Result<(), Setback> {
+        if plan.moves().is_empty() {
+            return Ok(());
+        }
+        let drained = match plan.operation() {
+            Operation::Drain(brokers) if !plan.is_restore() => Some(first(brokers)),
+            _ => None,
+        };
+        let steps = plan.moves().iter().map(|it| plan.step(it, &view.cluster));
+        let total = steps
+            .filter(|it| matches!(it, Step::Change { elect: true, .. }))
+            .count();
+        let mut executor = self.roll.executor(plan, view);
+        if drained.is_none() {
+            // The roll has run their trials itself.
+            executor.admitted = self.roll.select(|_| true);
+            if !self.roll.options.strict {
+                // These brokers were just as unreachable when they last led.
+                executor.firewalled = self.roll.select(|it| it.is_firewalled && !it.is_reachable);
+            }
+            if total > 0 {
+                self.emit(RollEvent::Electing { done: 0, total });
+            }
+        }
+        // The roll does the waiting, so that it also watches the rest of the cluster.
+        let options = ExecuteOptions {
+            pace,
+            leader_wait: Some(Duration::ZERO),
+            recovery_wait: Duration::ZERO,
+            ..Default::default()
+        };
+        let run = executor.run(options, |event| match event {
+            Event::Paced { done, total, .. } if done > 0 => {
+                self.emit(RollEvent::Electing { done, total })
+            }
+            _ => {}
+        });
+        let result = Box::pin(run).await;
+        let execution = executor.finish();
+        // A later error can hide a failed trial.
+        let mut admissions = execution.admissions.iter();
+        let result = match admissions.find(|it| it.result == AdmissionResult::Failed) {
+            Some(refusal) => Err(LeadershipError::NotAdmitted(refusal.clone())),
+            None => result,
+        };
+        match result {
+            Ok(()) => self.require_complete(execution, drained.is_some()),
+            Err(LeadershipError::NotAdmitted(refusal)) => {
+                let node = drained.unwrap_or(refusal.broker);
+                Err(self.refuse_successor(node, &refusal).into())
+            }
+            Err(error @ LeadershipError::NotServing { broker, .. })
+                if self.roll.is_touched(broker) =>
+            {
+                let detail = error.to_string();
+                Err(self.fail(broker, StopCause::NodeFailed, detail).into())
+            }
+            Err(error) => {
+                // The executor may have seen a problem that the roll's partial views lack.
+                self.roll.views.reset();
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Fails if a move that the roll needs has not happened. Reports the missing evidence.
+    fn require_complete(&mut self, execution: Execution, is_drain: bool) -> Result<(), Setback> {
+        // These results are final, so a strict roll would gain no evidence by stopping.
+        let mut notes = Vec::from_iter(execution.lagging_leaders.iter().map(|&id| {
+            let subject = format!("that broker {id} has the latest acks=1 records");
+            let reason = "all followers of a drained leader were behind";
+            Unverified::new(Some(id), subject, reason)
+        }));
+        let moves = execution.plan.moves().iter().zip(&execution.outcomes);
+        for (change, outcome) in moves {
+            let partition = format!("{}-{}", change.topic, change.partition);
+            let cause = match outcome {
+                // The check of the stop covers these partitions.
+                Outcome::Skipped(
+                    Obstacle::NoOtherReplica | Obstacle::NotInSync(_) | Obstacle::Reassigning,
+                ) if is_drain => continue,
+                // Another tool's later change takes precedence.
+                Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
+                    if execution.plan.is_restore() =>
+                {
+                    let subject = "that all partitions have their original replica order";
+                    let reason = format!("{partition}: {obstacle}");
+                    notes.push(Unverified::new(None, subject, reason));
+                    continue;
+                }
+                Outcome::Skipped(Obstacle::UnknownPartition) => continue,
+                _ if execution.is_settled(change, outcome) => continue,
+                Outcome::Skipped(obstacle) => obstacle.to_string(),
+                Outcome::Failed(error) => error.to_string(),
+                _ => "the change was not observed".to_owned(),
+            };
+            return Err(Setback::Retry(format!("{partition}: {cause}")));
+        }
+        for item in execution.view.unverified {
+            self.emit(RollEvent::Unverified(item));
+        }
+        for item in notes {
+            self.emit(RollEvent::Inconclusive(item));
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Roll<'a> {
+    pub(super) fn executor(&self, plan: Plan, view: View) -> Executor<'a> {
+        Executor::with_view(self.admin, plan, view, Instant::now().into_std())
+    }
+}

@@ -1,0 +1,291 @@
+//! Chooses the nodes of the next step, and waits until they can stop.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{Assessment, Finding, PartitionId, Unverified, View};
+use klamm_protocol::BrokerId;
+use tokio::task::JoinSet;
+
+use super::execute::Setback;
+use super::exit_proof::Watch;
+use super::rivals::QUIET_PERIODS;
+use super::run::{Run, first};
+use super::{Roll, RollEvent, RollPart, RollWait, Topics, WaitReason};
+use crate::leadership::read::view::{Scope, confirm_voters, forwarder, reread_brokers};
+use crate::leadership::{LeadershipError, Poller};
+
+/// The nodes of a step, and the evidence that their stop lacks.
+type Step = (BTreeSet<BrokerId>, Vec<Unverified>);
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Begins to watch node `id` if it is still down. Its restart then stops nothing.
+    pub(super) async fn watch_if_down(
+        &mut self,
+        id: BrokerId,
+    ) -> Result<Option<Watch>, LeadershipError> {
+        self.roll.views.reset();
+        let view = self.read(id, Topics::Checked).await?;
+        let roll = &*self.roll;
+        Ok(match roll.plan.node(id).filter(|it| it.is_down(&view)) {
+            Some(node) => {
+                Some(Watch::start(roll.admin, node, roll.addresses.get(&id), &view).await)
+            }
+            None => None,
+        })
+    }
+
+    /// Waits until the nodes of the next step can stop, and begins to watch them.
+    pub(super) async fn wait_for_safe_stop(&mut self) -> Result<Vec<Watch>, LeadershipError> {
+        let mut poller = Poller::new(self.roll.options.wait);
+        let first = first(&self.roll.forecast()[0]);
+        let mut drained = BTreeSet::new();
+        self.roll.views.reset();
+        loop {
+            let check = |roll: &Roll<'_>, view: &View| roll.safe_step(view).map(drop);
+            self.wait_until(&mut poller, first, Topics::Checked, Duration::ZERO, check)
+                .await?;
+            if let Some(left) = self.rivals.remaining(self.roll.options.settle) {
+                let left = klamm_net::seconds(left);
+                let detail = format!("no node may restart and no leader change for another {left}");
+                self.report(WaitReason::OtherRoll.at(first, detail));
+                poller.postpone(self.roll.views.pause());
+                if poller.tick().await {
+                    continue;
+                }
+                // Leader changes alone must not fail the roll, so only a restart counts now.
+                let quiet = self.roll.options.settle.saturating_mul(QUIET_PERIODS);
+                self.wait_until(&mut poller, first, Topics::Checked, quiet, check)
+                    .await?;
+            }
+            let view = self.view.clone();
+            let wait = match self.choose_step(first, &view).await {
+                Ok((step, _)) if self.roll.options.drain && step != drained => {
+                    match self.drain(&step).await {
+                        // The stop is checked again, and the drain does not count as waiting.
+                        Ok(()) => {
+                            (drained, poller) = (step, Poller::new(self.roll.options.wait));
+                            continue;
+                        }
+                        Err(Setback::Retry(cause)) => {
+                            WaitReason::Drain.at(first, format!("failed to drain: {cause}"))
+                        }
+                        Err(Setback::Stop(error)) => return Err(error),
+                    }
+                }
+                Ok(step) => match self.watch(first, step, &view).await {
+                    Ok(watches) => return Ok(watches),
+                    Err(wait) => wait,
+                },
+                Err(wait) => wait,
+            };
+            self.retry(&mut poller, wait).await?;
+        }
+    }
+
+    async fn choose_step(&mut self, first: BrokerId, view: &View) -> Result<Step, RollWait> {
+        let located = self.roll.locate_nodes(view).await;
+        located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        let (step, mut unverified) = self.roll.safe_step(view)?;
+        unverified.extend(self.roll.doubtful_successors(view, &step).await);
+        unverified.extend(self.roll.doubtful_voters(&step).await);
+        self.roll.require_evidence(first, &unverified)?;
+        for &id in &step {
+            let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
+            let mut partitions = view.cluster.partitions();
+            self.node_mut(id).is_firewalled |=
+                is_refusing && partitions.any(|(.., it)| it.leader == Some(id) && it.isr.len() > 1);
+        }
+        Ok((step, unverified))
+    }
+
+    async fn watch(
+        &mut self,
+        first: BrokerId,
+        (step, mut unverified): Step,
+        view: &View,
+    ) -> Result<Vec<Watch>, RollWait> {
+        for &id in &step {
+            let (addresses, node) = (self.roll.lookup(id).await, self.node_mut(id));
+            if node.is_broker && node.old_addresses.is_empty() {
+                node.old_addresses = addresses;
+            }
+        }
+        unverified.extend(
+            self.roll
+                .record_listeners(view, |id| step.contains(&id))
+                .await,
+        );
+        let view = match self.roll.views.is_large() {
+            true => {
+                &self
+                    .roll
+                    .recheck_large(first, &step, &mut unverified, view)
+                    .await?
+            }
+            false => view,
+        };
+        let nodes = self.roll.nodes().iter().filter(|it| step.contains(&it.id));
+        let (admin, addresses) = (self.roll.admin, &self.roll.addresses);
+        let watches = nodes.map(|node| Watch::start(admin, node, addresses.get(&node.id), view));
+        let watches = JoinSet::from_iter(watches).join_all().await;
+        for watch in watches.iter().filter(|watch| !watch.is_reachable) {
+            let subject = format!("that the process of node {} ends", watch.node);
+            let reason = "klamm cannot connect to its address, and has only indirect evidence";
+            unverified.push(Unverified::new(Some(watch.node), subject, reason));
+        }
+        if let Err(wait) = self
+            .roll
+            .confirm_stop(first, &step, &unverified, view)
+            .await
+        {
+            JoinSet::from_iter(watches.into_iter().map(Watch::close))
+                .join_all()
+                .await;
+            return Err(wait);
+        }
+        let warnings = unverified.into_iter().map(RollEvent::Unverified);
+        warnings.for_each(|it| self.emit(it));
+        Ok(watches)
+    }
+}
+
+impl Roll<'_> {
+    /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
+    fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
+        let step = match self.options.part {
+            RollPart::Before(id) => [id].into(),
+            _ => (self.plan).next_step(view, self.active_controller, self.options.parallel),
+        };
+        self.check_step(&step, view)
+            .map(|unverified| (step, unverified))
+    }
+
+    fn check_step(
+        &self,
+        step: &BTreeSet<BrokerId>,
+        view: &View,
+    ) -> Result<Vec<Unverified>, RollWait> {
+        if let Some((node, detail)) = self.plan.obstacle(step, view, &self.view) {
+            return Err(WaitReason::UnsafeStop.at(node, detail));
+        }
+        let first = first(step);
+        let assessment = self.assess_stop(step, view);
+        if let Some((_, finding)) = assessment.problems.first() {
+            if let Some(partition) = &finding.partition
+                && self.without_successor(first, view).contains(partition)
+            {
+                let detail = format!(
+                    "node {first} cannot stop: {finding}; no other responding replica is known to \
+                     have its committed records and to be next in an election, so they may be \
+                     lost if the node does not return"
+                );
+                return Err(WaitReason::NoSuccessor.at(first, detail));
+            }
+            return Err(cannot_stop(first, finding));
+        }
+        self.require_evidence(first, &assessment.unverified)?;
+        Ok(assessment.unverified)
+    }
+
+    fn assess_stop(&self, step: &BTreeSet<BrokerId>, view: &View) -> Assessment {
+        match self.plan.node(first(step)) {
+            Some(node) if node.is_repeat_pending() && step.len() == 1 => {
+                node.check_repeated_stop(view, &self.with_elr)
+            }
+            _ => view.check_stop(step),
+        }
+    }
+
+    /// Returns the unwritable partitions that keep their leader `id` from restarting again.
+    pub(super) fn without_successor(&self, id: BrokerId, view: &View) -> BTreeSet<PartitionId> {
+        let Some(node) = self.plan.node(id).filter(|it| it.is_repeat_pending()) else {
+            return BTreeSet::new();
+        };
+        let problems = node.check_repeated_stop(view, &self.with_elr).problems;
+        let blocking = problems.into_iter().filter_map(|(_, it)| it.partition);
+        &BTreeSet::from_iter(blocking) & &node.unwritable(view)
+    }
+
+    /// The last check before a stop. Another node may have failed since `view` was read.
+    async fn confirm_stop(
+        &self,
+        first: BrokerId,
+        step: &BTreeSet<BrokerId>,
+        unverified: &[Unverified],
+        view: &View,
+    ) -> Result<(), RollWait> {
+        self.require_evidence(first, unverified)?;
+        let unreadable = |error: &dyn std::error::Error| WaitReason::Unreadable.at(first, error);
+        // A download of a large cluster's topics would leave time for another failure.
+        let scope = match self.views.is_large() {
+            true => Scope::Partitions(BTreeSet::new()),
+            false => Scope::Everything,
+        };
+        let latest = reread_brokers(self.admin, &scope, view).await;
+        require_no_regression(first, view, &latest.map_err(|error| unreadable(&error))?)?;
+        if !self
+            .nodes()
+            .iter()
+            .any(|it| it.is_controller && step.contains(&it.id))
+        {
+            return Ok(());
+        }
+        let quorum = confirm_voters(&forwarder(self.admin)).await;
+        let mut quorum = (quorum.map_err(|error| unreadable(&error))?).unwrap_or_default();
+        quorum.caught_up.retain(|id| !step.contains(id));
+        quorum
+            .require_majority()
+            .map_err(|it| cannot_stop(first, &it))
+    }
+
+    /// Checks a stop again, because the `view` of a large cluster is old or partial. Returns the
+    /// partitions that are on the step's nodes or unavailable. Some other ISR is always changing,
+    /// and the next wait covers that.
+    async fn recheck_large(
+        &mut self,
+        first: BrokerId,
+        step: &BTreeSet<BrokerId>,
+        unverified: &mut Vec<Unverified>,
+        view: &View,
+    ) -> Result<View, RollWait> {
+        if self.views.is_partial() {
+            self.views.reset();
+        }
+        let latest = self.read(Topics::Checked, step).await;
+        let mut latest = latest.map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        let mut missing = self.check_step(step, &latest)?;
+        missing.retain(|item| !unverified.contains(item));
+        unverified.append(&mut missing);
+        for topic in latest.cluster.topics.values_mut() {
+            (topic.partitions).retain(|it| {
+                it.isr.len() < topic.min_isr || it.replicas.iter().any(|id| step.contains(id))
+            });
+        }
+        require_no_regression(first, view, &latest).map(|()| latest)
+    }
+
+    /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
+    /// exempt, because its fault may be the cause.
+    fn require_evidence(&self, node: BrokerId, unverified: &[Unverified]) -> Result<(), RollWait> {
+        let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
+        let counts = |item: &&Unverified| repeated.clone().all(|it| item.broker != Some(it.id));
+        match unverified
+            .iter()
+            .find(counts)
+            .filter(|_| self.options.strict)
+        {
+            Some(item) => Err(WaitReason::Unverified.at(node, format!("not verified: {item}"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn require_no_regression(node: BrokerId, before: &View, after: &View) -> Result<(), RollWait> {
+    let finding = after.regression(before, &BTreeSet::new());
+    finding.map_or(Ok(()), |it| Err(WaitReason::Degraded.at(node, it)))
+}
+
+fn cannot_stop(node: BrokerId, finding: &Finding) -> RollWait {
+    WaitReason::UnsafeStop.at(node, format!("node {node} cannot stop: {finding}"))
+}

@@ -1,0 +1,86 @@
+//! Restarts that another tool performs between two runs of a roll, while nothing watches the node.
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use super::{RollNode, RollPhase, RollPlan, RollState};
+use crate::{PlanError, View};
+
+/// The number of partitions whose leader epochs are recorded.
+const SAMPLE_SIZE: usize = 8;
+
+/// The state of a node just before another tool restarts it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an external restart object")]
+#[non_exhaustive]
+pub struct ExternalRestart {
+    /// Whether the node was down, so that any process which runs later is new.
+    pub was_down: bool,
+    led: Vec<LedPartition>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a partition object")]
+struct LedPartition {
+    topic: String,
+    partition: i32,
+    leader_epoch: i32,
+}
+
+impl ExternalRestart {
+    /// Records the state of `node` in `view`.
+    pub fn new(node: &RollNode, view: &View) -> Self {
+        let led = view.cluster.partitions().filter_map(|(name, _, it)| {
+            let epoch = it.leader_epoch.filter(|_| it.leader == Some(node.id))?;
+            Some(LedPartition {
+                topic: name.to_string(),
+                partition: it.index,
+                leader_epoch: epoch.0,
+            })
+        });
+        Self {
+            was_down: node.is_down(view),
+            led: led.take(SAMPLE_SIZE).collect(),
+        }
+    }
+
+    /// Whether the node led partitions, and each of them has a higher leader epoch in `view`.
+    pub fn has_new_epochs(&self, view: &View) -> bool {
+        let has_risen = |old: &LedPartition| {
+            let new = view.cluster.partition(&old.topic, old.partition);
+            new.and_then(|it| it.leader_epoch)
+                .is_some_and(|it| it.0 > old.leader_epoch)
+        };
+        !self.led.is_empty() && self.led.iter().all(has_risen)
+    }
+}
+
+impl RollPlan {
+    /// Makes node `id` wait for an external restart, unless another node is unfinished. A failed
+    /// node waits only for a restart in progress, so that two failures do not block each other.
+    pub fn begin_external_restart(&mut self, id: BrokerId) -> Result<(), PlanError> {
+        let has_failed = self.node(id).is_some_and(|it| it.failure.is_some());
+        let is_blocking = |other: &RollNode| match other.phase() {
+            RollPhase::Verified => false,
+            RollPhase::Stopping if other.failure.is_none() => true,
+            _ => other.is_touched() && !has_failed,
+        };
+        if let Some(other) = self.nodes.iter().find(|it| it.id != id && is_blocking(it)) {
+            return Err(PlanError::Unfinished(other.id));
+        }
+        if self.node(id).is_some_and(RollNode::is_touched) {
+            self.repeat(id)?;
+        }
+        Ok(())
+    }
+
+    /// Accepts the caller's claim that it has restarted node `id`, which must then pass its checks.
+    pub fn end_external_restart(&mut self, id: BrokerId) -> Result<(), PlanError> {
+        let is_prepared = |it: &RollNode| it.external.is_some() || it.state == RollState::Restarted;
+        let mut nodes = self.nodes.iter_mut();
+        let node = nodes.find(|it| it.id == id && is_prepared(it));
+        node.ok_or(PlanError::NotPrepared(id))?
+            .enter(RollPhase::Starting);
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! The phase of each node of a roll, and the purpose of its restart.
+
+use serde::{Deserialize, Serialize};
+
+use super::{RollNode, RollState};
+
+/// How far the restart of a [`RollNode`] has got. A node passes through all phases in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RollPhase {
+    /// The restart has not been requested, or is to be repeated.
+    Waiting,
+    /// The restart has been requested, but the old process may still run.
+    Stopping,
+    /// The old process has ended.
+    Starting,
+    /// The new process is in sync, and the cluster has settled.
+    InSync,
+    /// The node's listeners work, and a broker has had its trial as the leader of one partition.
+    Tested,
+    /// A broker has its leadership back, and the cluster has settled again.
+    Leading,
+    /// The node has passed all checks, including the caller's.
+    Verified,
+}
+
+/// Why a node is restarted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Purpose {
+    #[default]
+    First,
+    Correction,
+    Revert,
+}
+
+impl RollPhase {
+    /// Returns a stable identifier for use in reports, such as `in_sync`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Stopping => "stopping",
+            Self::Starting => "starting",
+            Self::InSync => "in_sync",
+            Self::Tested => "tested",
+            Self::Leading => "leading",
+            Self::Verified => "verified",
+        }
+    }
+}
+
+impl RollNode {
+    /// Returns the phase, which refines [`Self::state`].
+    pub fn phase(&self) -> RollPhase {
+        match self.state {
+            RollState::Pending => RollPhase::Waiting,
+            RollState::Restarting => RollPhase::Stopping,
+            RollState::Restarted => self.phase.unwrap_or(RollPhase::Starting),
+            RollState::Finished => RollPhase::Verified,
+        }
+    }
+
+    /// Sets the phase and the state.
+    pub fn enter(&mut self, phase: RollPhase) {
+        self.state = match phase {
+            RollPhase::Waiting => RollState::Pending,
+            RollPhase::Stopping => RollState::Restarting,
+            RollPhase::Verified => RollState::Finished,
+            _ => RollState::Restarted,
+        };
+        self.phase = (self.state == RollState::Restarted).then_some(phase);
+        if phase == RollPhase::Verified {
+            self.failure = None;
+        } else {
+            self.finished_at_ms = None;
+        }
+    }
+
+    /// Records a fault. A finished node must then pass the checks after its restart again.
+    pub fn fail(&mut self, cause: String) {
+        if self.phase() == RollPhase::Verified {
+            self.enter(RollPhase::Starting);
+        }
+        self.failure = Some(cause);
+    }
+
+    /// Whether the roll has ever requested a restart of this node, so that it may have the change.
+    pub fn is_touched(&self) -> bool {
+        self.state != RollState::Pending || self.requested_at_ms.is_some()
+    }
+
+    /// Whether the node's latest or next restart applies a correction or a revert.
+    pub fn is_repeated(&self) -> bool {
+        // A plan of klamm 0.5 or earlier records no purpose.
+        self.purpose != Purpose::First || self.state == RollState::Pending && self.is_touched()
+    }
+
+    /// Whether the node is waiting to be [restarted again](crate::RollPlan::repeat), or that
+    /// restart is not confirmed.
+    pub fn is_repeat_pending(&self) -> bool {
+        self.is_repeated() && self.phase() < RollPhase::Starting
+    }
+
+    /// Whether the node awaits the restart that removes a change which is known to be bad: the node
+    /// has failed, or the change is being reverted.
+    pub fn awaits_repair(&self) -> bool {
+        self.is_repeat_pending() && (self.failure.is_some() || self.purpose == Purpose::Revert)
+    }
+}

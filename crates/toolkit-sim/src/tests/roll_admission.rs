@@ -1,0 +1,55 @@
+//! What a roll does with the results of a leader's trial.
+
+use std::time::Duration;
+
+use crate::fault::{BadChange, Fault};
+use crate::scenario::{Command, RollSpec, Scenario};
+use crate::simulate;
+
+const DEFAULT: RollSpec = RollSpec {
+    settle: Duration::from_secs(10),
+    ..RollSpec::GOOD
+};
+
+#[test]
+fn broker_that_rejects_writes_stays_drained() {
+    let spec = RollSpec {
+        change: Some(BadChange::RejectsWrites),
+        drain: true,
+        ..DEFAULT
+    };
+    let report = Scenario::new(Command::Roll(spec), &[1, 2], &[3]).pass(0);
+    let cause = "has received no record for 60 s; klamm has drained it";
+    assert!(report.time_of(cause).is_some());
+    assert_eq!(report.time_of("Restarted(BrokerId(2))"), None);
+    // This warning is only for a broker that accepts records without replicating them.
+    assert_eq!(report.time_of("may be lost"), None);
+}
+
+#[test]
+fn search_for_steady_traffic_overlaps_the_settling() {
+    let report = Scenario::new(Command::Roll(DEFAULT), &[1], &[3])
+        .pass(0)
+        .since("Restarted");
+    let [in_sync, elected] = ["Settling", "t0-0 (leader 1"].map(|it| report.time_of(it).unwrap());
+    let delay = elected.abs_diff(in_sync);
+    assert!(delay < DEFAULT.settle * 3 / 2, "{delay:?}");
+}
+
+#[test]
+fn drain_tries_a_broken_successor_only_once() {
+    let spec = RollSpec {
+        drain: true,
+        ..DEFAULT
+    };
+    let mut roll = Scenario::new(Command::Roll(spec), &[1], &[3]);
+    roll.cluster.topics[0].partitions = 1;
+    for successor in [2, 3] {
+        roll.inject(Fault::FollowerCut, successor, Duration::ZERO, 3_600);
+    }
+    let report = simulate(0, |_| roll);
+    assert!(report.violations.is_empty(), "{report}");
+    let stop = report.time_of("was not admitted as a leader").unwrap();
+    assert_eq!(report.time_of("klamm fails"), Some(stop));
+    assert!(report.time_of("Restarting") > Some(stop));
+}
