@@ -14,12 +14,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 const MANUAL: &str = "share/man/man1";
 /// The manual, its examples and the alert rules. They keep their paths, so that links work.
-const DOCUMENTS: [&str; 13] = [
+const DOCUMENTS: [&str; 14] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "README.md",
     "SECURITY.md",
+    "ansible",
     "docs",
     "java/example/pom.xml",
     "java/example/src",

@@ -1,0 +1,64 @@
+---
+# Restarts Kafka's nodes one at a time, with klamm's checks around each restart. klamm runs on the
+# control node. docs/guides/ansible.md describes the variables.
+
+- name: Find the nodes that an earlier run has left unfinished
+  hosts: kafka
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Read the plan
+      ansible.builtin.command:
+        argv: [klamm, roll, --plan, "{{ klamm_plan }}", --status, --output, json]
+      delegate_to: localhost
+      become: false
+      run_once: true
+      check_mode: false
+      changed_when: false
+      when: klamm_plan is exists
+      register: klamm_status
+
+    - name: Put those nodes first
+      ansible.builtin.group_by:
+        key: klamm_unfinished
+      changed_when: false
+      when:
+        - klamm_status is not skipped
+        - >-
+          kafka_node_id | int in (klamm_status.stdout | from_json).nodes
+          | rejectattr('state', 'eq', 'finished') | map(attribute='node')
+
+- name: Restart each node
+  hosts: "{{ groups.klamm_unfinished | default([]) + ['kafka'] }}"
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  vars:
+    klamm_roll: >-
+      {{ ['klamm', 'roll', '--yes', '--plan', klamm_plan, '--bootstrap-server', klamm_bootstrap_server]
+      + klamm_flags | default([]) }}
+  tasks:
+    - name: Wait until the node can stop
+      ansible.builtin.command:
+        argv: "{{ klamm_roll + ['--before', kafka_node_id | string] }}"
+      delegate_to: localhost
+      become: false
+      changed_when: true
+      register: klamm_before
+
+    - name: Apply the change, and restart the node
+      ansible.builtin.include_tasks: "{{ kafka_restart_tasks | default('restart.yml') }}"
+
+    - name: Check the node, and return its leadership
+      ansible.builtin.command:
+        argv: "{{ klamm_roll + ['--after', kafka_node_id | string] }}"
+      delegate_to: localhost
+      become: false
+      changed_when: true
+      register: klamm_after
+
+    # Ansible hides the output of a command that succeeds, including what klamm could not verify.
+    - name: Show klamm's notes and warnings
+      ansible.builtin.debug:
+        msg: "{{ klamm_before.stderr_lines + klamm_after.stderr_lines }}"
+      when: not ansible_check_mode
