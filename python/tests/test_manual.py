@@ -1,9 +1,13 @@
 """The examples of the manual pass as written, and fail once their application is broken."""
 
+import os
 import re
+import subprocess
+from pathlib import Path
 
 import pytest
 
+from klamm import Cluster
 from support import ROOT
 
 GUIDE = "docs/guides/testing-applications.md"
@@ -54,3 +58,24 @@ def test_java_example_is_the_one_that_ci_runs() -> None:
     (example,) = examples(GUIDE, "java")
     source = (ROOT / "java/example/src/test/java/example/FailoverTest.java").read_text()
     assert " ".join(example.split()) in " ".join(source.split())
+
+
+def test_verify_script_fails_only_a_rejecting_broker(
+    klamm_cluster: Cluster, tmp_path: Path
+) -> None:
+    (script,) = examples("docs/guides/rolling-restart.md", "sh")
+    (tmp_path / "verify.sh").write_text(script)
+    (tmp_path / "verify.sh").chmod(0o755)
+    (tmp_path / "app.conf").write_text(f"bootstrap.servers={klamm_cluster.bootstrap_servers}\n")
+    (tmp_path / "record.json").write_text("{}")
+    klamm_cluster.create_topic("roll-check", partitions=3)
+    klamm_cluster.fail_requests(2, "Produce", "MESSAGE_TOO_LARGE", until_healed=True)
+
+    def passes(node: int, roles: str = "broker") -> bool:
+        variables = os.environ | {"KLAMM_NODE_ID": str(node), "KLAMM_NODE_ROLES": roles}
+        return subprocess.call("./verify.sh", cwd=tmp_path, env=variables, timeout=120) == 0
+
+    # Node 4 leads no partition, so it passes only as a controller.
+    assert [node for node in (1, 2, 3, 4) if passes(node)] == [1, 3]
+    assert passes(4, "controller")
+    assert len(klamm_cluster.records("roll-check")) == 2
