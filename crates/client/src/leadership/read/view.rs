@@ -25,6 +25,7 @@ mod unserved;
 use std::collections::BTreeSet;
 
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
+use tokio::time::Instant;
 
 pub(crate) use brokers::{Brokers, evidence_timeout, forwarder};
 pub(crate) use identity::{Identity, identify, read_setting};
@@ -220,8 +221,11 @@ async fn read_brokers<'a>(
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
     }
     let mut view = reader.read().await?;
+    let started = Instant::now();
     let identities = identity::verify(admin, &view).await;
-    if !identities.faults.is_empty() {
+    // A broker that has frozen since its metadata was read would otherwise count as responding.
+    let has_timed_out = started.elapsed() >= evidence_timeout(admin);
+    if has_timed_out || !identities.faults.is_empty() {
         reader.faults.extend(identities.faults);
         view = reader.read().await?;
     }
