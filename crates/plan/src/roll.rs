@@ -229,7 +229,9 @@ impl RollPlan {
             return step;
         };
         let repeated = pending.iter().filter(|node| node.is_touched());
-        let repeated = repeated.min_by_key(|node| node.failure.is_none());
+        // A faulty broker keeps the others from stopping, even if the roll has stopped at one of them.
+        let repeated =
+            repeated.min_by_key(|node| (view.fault(node.id).is_none(), node.failure.is_none()));
         let impaired = impaired_brokers(view);
         let can_stop = |node: &RollNode| {
             node.absence(view)

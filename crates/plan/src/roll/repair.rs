@@ -19,9 +19,10 @@ impl RollPlan {
             for (name, topic, it) in view.cluster.partitions() {
                 let is_missing = |id: &&BrokerId| !it.isr.contains(id) && view.is_usable(**id);
                 let missing = it.replicas.iter().filter(is_missing).count();
+                let is_isolated =
+                    missing > 1 && it.isr.len() < view.cluster.min_isr(topic, it, it.leader).max(2);
                 if it.leader == Some(leader.id)
-                    && it.isr.len() < view.cluster.min_isr(topic, it, it.leader).max(2)
-                    && (missing > 1 || missing == 1 && leader.awaits_repair())
+                    && (is_isolated || missing > 0 && leader.awaits_repair())
                 {
                     stranded.insert((name.clone(), it.index));
                 }
@@ -36,26 +37,39 @@ impl RollPlan {
         node.lag_except(view, &self.stranded_partitions(view))
     }
 
-    /// Describes a partition whose ISR has only broker `id`, although another replica's broker
-    /// works. That proves nothing while a repair is pending, because the follower may need it.
+    /// Describes a partition of leader `id` whose ISR lacks a working broker: the leader is alone, or
+    /// that broker follows all its other leaders. That proves nothing while a repair is pending,
+    /// because the follower may need it.
     #[doc(hidden)]
     pub fn missing_follower(&self, id: BrokerId, view: &View) -> Option<String> {
         if self.nodes.iter().any(RollNode::is_repeat_pending) {
             return None;
         }
-        let partitions = view.cluster.partitions();
-        let mut alone = partitions.filter(|(.., it)| it.isr == [id] && !it.reassigning);
-        alone.find_map(|(name, _, partition)| {
-            let works = |&it: &BrokerId| {
-                it != id && view.is_usable(it) && view.cluster.is_online(partition, it)
-            };
-            let (follower, index) = (
-                partition.replicas.iter().copied().find(works)?,
-                partition.index,
+        let settled = || view.cluster.partitions().filter(|(.., it)| !it.reassigning);
+        let mut lagging = BTreeSet::<BrokerId>::new();
+        for (.., it) in settled().filter(|(.., it)| it.leader.is_some_and(|other| other != id)) {
+            lagging.extend(
+                it.replicas
+                    .iter()
+                    .filter(|replica| !it.isr.contains(replica)),
             );
+        }
+        let mut led = settled().filter(|(.., it)| it.leader == Some(id));
+        led.find_map(|(name, _, partition)| {
+            let is_alone = partition.isr == [id];
+            let follower = partition.replicas.iter().copied().find(|&it| {
+                let works = view.is_usable(it) && view.cluster.is_online(partition, it);
+                works && !partition.isr.contains(&it) && (is_alone || !lagging.contains(&it))
+            })?;
+            let state = if is_alone {
+                "is alone"
+            } else {
+                "lacks a follower"
+            };
             Some(format!(
-                "broker {id} is alone in the ISR of {name}-{index}; check that broker {follower} \
-                 can connect to its inter-broker listener"
+                "broker {id} {state} in the ISR of {name}-{}; check that broker {follower} can \
+                 connect to its inter-broker listener",
+                partition.index
             ))
         })
     }

@@ -76,8 +76,19 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             (WaitReason::NotInSync, _) | (WaitReason::Election, Some(RollPhase::InSync)) => {
                 self.fail(wait.node, cause, detail)
             }
+            (WaitReason::Degraded, Some(RollPhase::InSync))
+                if self.has_lost_follower(wait.node) =>
+            {
+                self.fail(wait.node, cause, detail)
+            }
             _ => self.stop(wait.node, cause, detail),
         }
+    }
+
+    /// On an idle partition, a follower that cannot fetch shows only by leaving the ISR.
+    fn has_lost_follower(&self, id: BrokerId) -> bool {
+        let view = self.roll.views.view().unwrap_or(&self.view);
+        self.roll.plan.missing_follower(id, view).is_some()
     }
 
     /// Drains the brokers that have failed a check, and describes the result for a roll that has

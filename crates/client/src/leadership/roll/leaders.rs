@@ -227,7 +227,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     /// The brokers count as drained until they could also join the stranded partitions.
     async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
-        let stranded = self.roll.plan.stranded_partitions(&self.view);
+        // The drain also covers excluded topics, which the run's own view lacks.
+        let unfiltered = self.roll.views.view().unwrap_or(&self.view);
+        let stranded = self.roll.plan.stranded_partitions(unfiltered);
         let is_selected = |topic: &str, index| !stranded.contains(&(topic.into(), index));
         if let Some(plan) = self.roll.plan.plan_restore(brokers, is_selected) {
             let view = self.roll.view_for_return().await?;
