@@ -26,7 +26,7 @@ use klamm_protocol::{ApiKey, BrokerId, Bytes, Request, VersionRange, frame};
 
 use crate::checker::Checker;
 use crate::cluster::{Cluster, Node};
-use crate::fault::Fault;
+use crate::fault::{Boundary, Fault};
 
 const ROUTES: [Route; 12] = [
     Route::of::<ApiVersionsRequest>(),
@@ -153,6 +153,7 @@ impl Handler for ElectLeadersRequest {
         cluster.trace("klamm sends ElectLeaders");
         for change in &decision.leader_changes {
             checker.check_election(cluster, change, sent_at);
+            cluster.cross(Boundary::Election, change.to);
         }
         cluster.commit(decision)
     }
@@ -161,8 +162,19 @@ impl Handler for ElectLeadersRequest {
 impl Handler for AlterPartitionReassignmentsRequest {
     const IS_FORWARDED: bool = true;
 
-    fn handle(self, Context { cluster, .. }: Context<'_>) -> Self::Response {
+    fn handle(self, context: Context<'_>) -> Self::Response {
+        let Context {
+            cluster,
+            checker,
+            sent_at,
+            ..
+        } = context;
         cluster.trace("klamm sends AlterPartitionReassignments");
+        checker.check_reorder(cluster, &self, sent_at);
+        let partitions = self.topics.iter().flat_map(|it| &it.partitions);
+        for &preferred in partitions.filter_map(|it| it.replicas.as_ref()?.first()) {
+            cluster.cross(Boundary::Reorder, BrokerId(preferred));
+        }
         cluster.commit(alter_partition_reassignments(
             &cluster.controller.view(),
             &self,

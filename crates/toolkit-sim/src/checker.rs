@@ -1,15 +1,22 @@
 //! Judges the toolkit's actions and results by the model's state, never by the toolkit's view.
 //!
-//! A violation has only two excuses, and both are counted: its cause is more recent than
-//! [`OBSERVATION_TIME`], or the command has named the [`Evidence`] for it as unverified.
+//! A violation has three excuses, and each is counted: its cause is more recent than
+//! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, or another
+//! fault coincided with an outage. A warning or a refusal is itself a violation unless the model
+//! has a reason for it.
 
+mod changes;
 mod elections;
 mod evidence;
+mod recovery;
+mod refusals;
+mod reorders;
 mod results;
 mod stops;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::Unverified;
@@ -17,13 +24,12 @@ use klamm_protocol::BrokerId;
 
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
-pub(crate) use self::stops::{StopRules, endangered_topics};
+pub(crate) use self::stops::StopRules;
 use crate::cluster::Cluster;
 use crate::report::Milestone;
 
-/// How long a fault may go unnoticed. The toolkit waits five seconds for a broker before it counts
-/// that against it. This is less than the nine after which the controller fences a dead broker.
-const OBSERVATION_TIME: Duration = Duration::from_secs(8);
+/// How long a fault may go unnoticed: the time between a command's last read and its action.
+const OBSERVATION_TIME: Duration = Duration::from_secs(1);
 
 /// Every scenario must end within this time.
 const TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
@@ -47,8 +53,20 @@ pub(crate) enum Check {
     Election,
     /// A command that succeeds has reached its goal.
     Success,
-    /// A bad change stops a roll at its first step, and an isolated broker keeps no leadership.
+    /// A bad change stops a roll at its first step, and the broker keeps no leadership.
     BadChange,
+    /// A command keeps no partition unwritable for long.
+    Outage,
+    /// A new replica list only reorders the current one, and replaces no reassignment.
+    Reorder,
+    /// An unclean election chooses the running replica with the most committed records.
+    Recovery,
+    /// Before a restart, the plan is saved, the host is known, and `--drain` has drained the broker.
+    Preparation,
+    /// A refusal has a cause in the model.
+    Refusal,
+    /// So does a warning about missing evidence.
+    Warning,
     /// A command finishes once the faults have ended, and so does the next step that it prints.
     Progress,
 }
@@ -57,6 +75,13 @@ pub(crate) enum Check {
 pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
     pub(crate) election_rules: ElectionRules,
+    pub(crate) stop_rules: StopRules,
+    /// When the latest command began, before any interruption.
+    pub(crate) started_at: Duration,
+    /// When its process began, if that still runs.
+    pub(crate) running_since: Option<Duration>,
+    /// When each reorder of the toolkit took effect.
+    reordered_at: Vec<Duration>,
     /// The violations that stand unless the command names some of this evidence as unverified.
     suspected: Vec<(Vec<(Evidence, BrokerId)>, Violation)>,
     unverified: Vec<Unverified>,
@@ -68,6 +93,7 @@ impl Checker {
             let detail = format!("{partition} has lost a committed record");
             self.fail(cluster, Check::Durability, detail);
         }
+        self.check_outages(cluster);
         if cluster.now > TIME_LIMIT {
             self.fail(
                 cluster,
@@ -80,6 +106,7 @@ impl Checker {
     pub(crate) fn note_unverified(&mut self, cluster: &mut Cluster, items: &[Unverified]) {
         for item in items {
             cluster.trace(format_args!("klamm has not verified {item}"));
+            self.check_warning(cluster, item);
             self.unverified.push(item.clone());
         }
     }
@@ -103,17 +130,34 @@ impl Checker {
             .get_or_insert(Violation { check, at, detail });
     }
 
+    /// Fails with `detail` unless the condition holds.
+    pub(crate) fn require(
+        &mut self,
+        cluster: &mut Cluster,
+        check: Check,
+        holds: bool,
+        detail: impl Display,
+    ) {
+        cluster.reach(Milestone::Checked(check));
+        if !holds {
+            self.fail(cluster, check, detail.to_string());
+        }
+    }
+
     fn judge(&mut self, cluster: &mut Cluster, check: Check, findings: Vec<Finding>) {
         cluster.reach(Milestone::Checked(check));
         for Finding {
             detail,
             age,
             witnesses,
+            has_other_cause,
         } in findings
         {
             cluster.trace(format_args!("check {check:?} finds that {detail}"));
             if age <= OBSERVATION_TIME {
                 cluster.reach(Milestone::TooRecent(check));
+            } else if has_other_cause {
+                cluster.reach(Milestone::OtherFault(check));
             } else {
                 let at = cluster.now;
                 self.suspected
@@ -130,6 +174,7 @@ struct Finding {
     age: Duration,
     /// The evidence that is needed to see the cause.
     witnesses: Vec<(Evidence, BrokerId)>,
+    has_other_cause: bool,
 }
 
 impl Finding {
@@ -139,11 +184,19 @@ impl Finding {
             detail,
             age: Duration::MAX,
             witnesses: Vec::new(),
+            has_other_cause: false,
         }
     }
 
     fn aged(self, age: Duration) -> Self {
         Self { age, ..self }
+    }
+
+    fn explained(self, has_other_cause: bool) -> Self {
+        Self {
+            has_other_cause,
+            ..self
+        }
     }
 
     fn witnessed_by(

@@ -10,6 +10,8 @@ mod log;
 mod node;
 mod partition;
 mod quorum;
+mod reassignment;
+mod restart;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,7 +25,8 @@ use self::controller::Controller;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
 pub(crate) use self::partition::{Partition, Replica};
 use self::quorum::Quorum;
-use crate::fault::ScheduledFault;
+use self::restart::PendingRestart;
+use crate::fault::{ScheduledFault, TriggeredFault};
 use crate::report::{Milestone, Report};
 use crate::scenario::ClusterSpec;
 
@@ -40,7 +43,12 @@ pub(crate) struct Cluster {
     pub(crate) controller: Controller,
     pub(crate) partitions: BTreeMap<Place, Partition>,
     pub(crate) report: Report,
+    /// The last tick in which the cluster was not [healthy](Self::is_healthy).
+    pub(crate) unhealthy_at: Duration,
+    pub(crate) triggered: Vec<TriggeredFault>,
+    /// The past, present and future faults.
     schedule: Vec<ScheduledFault>,
+    pending_restarts: Vec<PendingRestart>,
 }
 
 impl Cluster {
@@ -53,6 +61,9 @@ impl Cluster {
             controller: Controller::new(&spec),
             partitions: BTreeMap::new(),
             report: Report::default(),
+            unhealthy_at: Duration::ZERO,
+            triggered: Vec::new(),
+            pending_restarts: Vec::new(),
             spec,
             schedule,
             rng,
@@ -69,6 +80,14 @@ impl Cluster {
     pub(crate) fn tick(&mut self) {
         self.now += TICK;
         self.follow_schedule();
+        self.run_due_restarts();
+        self.exchange_messages();
+        if !self.is_healthy() {
+            self.unhealthy_at = self.now;
+        }
+    }
+
+    fn exchange_messages(&mut self) {
         self.elect_quorum_leader();
         self.expire_sessions();
         for id in (1..=self.spec.nodes()).map(BrokerId) {

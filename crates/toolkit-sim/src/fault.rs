@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use klamm_client::leadership::plan::RollPhase;
 use klamm_protocol::BrokerId;
 
 /// A temporary fault of one node, or an event that is unrelated to the command.
@@ -10,6 +11,8 @@ use klamm_protocol::BrokerId;
 pub(crate) enum Fault {
     /// The process is killed, and starts again when the fault ends.
     Crash,
+    /// The service manager restarts the broker so quickly that no poll finds it absent.
+    Bounce,
     /// The process is frozen. Its port still accepts connections.
     Pause,
     /// A starting broker does not finish its log recovery.
@@ -44,17 +47,23 @@ pub(crate) enum Fault {
     TemporaryTopic,
     /// The controller runs its automatic preferred leader election.
     Rebalance,
+    /// Another tool replaces a follower of one of the broker's partitions. The copy lasts until the
+    /// fault ends.
+    Reassignment,
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::Crash,
+        Self::Bounce,
         Self::Pause,
         Self::SlowStart,
         Self::Lag,
         Self::LateMetadata,
         Self::ControllerCut,
         Self::FollowerCut,
+        Self::LinkCut,
+        Self::Stall,
         Self::ClientCut,
         Self::ClosedPort,
         Self::Reset,
@@ -64,12 +73,13 @@ impl Fault {
         Self::FullSessionCache,
         Self::TemporaryTopic,
         Self::Rebalance,
+        Self::Reassignment,
     ];
 
     /// Whether the broker, as a leader, fails its clients or followers, or appears to.
     pub(crate) fn impairs_leader(self) -> bool {
         self == Self::ProxyRestart
-            || !self.is_harmless() && !matches!(self, Self::Lag | Self::Stall)
+            || !self.is_harmless() && !matches!(self, Self::Lag | Self::Stall | Self::Reassignment)
     }
 
     /// Whether a running roll must finish despite this fault.
@@ -94,6 +104,55 @@ pub(crate) struct ScheduledFault {
     pub(crate) period: Range<Duration>,
 }
 
+/// A fault that waits for the command to reach a boundary. Its period counts from then.
+#[derive(Clone, Debug)]
+pub(crate) struct TriggeredFault {
+    pub(crate) boundary: Boundary,
+    pub(crate) fault: Fault,
+    /// The steps in the ring of nodes from the one at the boundary to the faulty one.
+    pub(crate) distance: i32,
+    pub(crate) period: Range<Duration>,
+}
+
+/// A moment at which a command begins to rely on what it has checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Boundary {
+    Reorder,
+    Election,
+    /// A roll opens the fetch session with which it watches the next node.
+    Watch,
+    Phase(RollPhase),
+}
+
+impl Boundary {
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Reorder,
+        Self::Election,
+        Self::Watch,
+        Self::Phase(RollPhase::Stopping),
+        Self::Phase(RollPhase::Starting),
+        Self::Phase(RollPhase::InSync),
+        Self::Phase(RollPhase::Tested),
+        Self::Phase(RollPhase::Leading),
+        Self::Phase(RollPhase::Verified),
+    ];
+}
+
+/// A failure of one call of the restart command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CommandFailure {
+    /// It exits with an error, and does nothing.
+    Error,
+    /// Its ssh cannot connect, so it does nothing.
+    NoConnection,
+    /// It restarts the host, which ends its ssh in the same way.
+    Reboot,
+}
+
+impl CommandFailure {
+    pub(crate) const ALL: [Self; 3] = [Self::Error, Self::NoConnection, Self::Reboot];
+}
+
 /// A defect of the change that a roll deploys to the brokers, or of its restart command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BadChange {
@@ -105,6 +164,8 @@ pub(crate) enum BadChange {
     RejectsWrites,
     /// The new process has a permanent [`Fault::ClosedPort`].
     ClosesPort,
+    /// The listener that only the applications use refuses connections.
+    ClosesSecondPort,
     /// The new process has a permanent [`Fault::ReusedAddress`].
     AdvertisesWrongHost,
     /// A voter still fetches the metadata log, but its controller listener refuses connections.
@@ -114,17 +175,23 @@ pub(crate) enum BadChange {
     CrashesAsLeader,
     /// The command restarts the broker's proxy, if it has one, instead of the broker.
     MissesBroker,
+    /// The command only takes the broker off the network until it has been fenced.
+    SuspendsBroker,
 }
 
 impl BadChange {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Isolates,
+        Self::CutsLink,
+        Self::RejectsWrites,
         Self::ClosesPort,
+        Self::ClosesSecondPort,
         Self::AdvertisesWrongHost,
         Self::ClosesControllerPort,
         Self::FailsToStart,
         Self::CrashesAsLeader,
         Self::MissesBroker,
+        Self::SuspendsBroker,
     ];
 
     /// Returns the fault that a process with this change has.

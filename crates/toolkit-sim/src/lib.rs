@@ -43,7 +43,7 @@ use crate::world::World;
 pub fn run(seed: u64) -> Report {
     let thread = thread::Builder::new().name(format!("seed {seed}"));
     let thread = thread
-        .spawn(move || simulate(seed, Scenario::random))
+        .spawn(move || simulate(seed, |rng| Scenario::random(seed, rng)))
         .expect("a thread can be started");
     thread.join().expect("the run does not panic")
 }
@@ -78,6 +78,7 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     // The client draws its jitter and its choice of servers from the thread's generator.
     fastrand::seed(rng.u64(..));
     let mut cluster = Cluster::boot(scenario.cluster.clone(), scenario.faults.clone(), rng);
+    cluster.triggered.clone_from(&scenario.triggered);
     cluster.report.trace = vec![format!("{scenario:?}")];
     let world = World::new(cluster);
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));

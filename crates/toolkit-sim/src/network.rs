@@ -192,10 +192,11 @@ fn route(cluster: &Cluster, server: &ServerAddress) -> Destination {
         true => &nodes[cluster.spec.broker_after(node.id, 1)],
         false => node,
     };
-    match (
-        node.is_listening() && !node.has(Fault::ClosedPort),
-        is_direct,
-    ) {
+    let is_closed = match *server == node.second_address() {
+        true => node.memory.defect == Some(BadChange::ClosesSecondPort),
+        false => node.has(Fault::ClosedPort),
+    };
+    match (node.is_listening() && !is_closed, is_direct) {
         (true, _) => Destination::Node(node.id),
         (false, true) => Destination::Refused,
         (false, false) => Destination::NoBackend,

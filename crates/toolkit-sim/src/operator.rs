@@ -4,6 +4,7 @@
 mod check;
 mod elect;
 mod moves;
+mod recover;
 mod roll;
 
 use std::cell::RefCell;
@@ -24,7 +25,7 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, START, Scenario};
+use crate::scenario::{Command, Scenario};
 use crate::world::World;
 
 /// How long the effects of a fault can outlast it: a session timeout and a restart.
@@ -56,14 +57,20 @@ impl Operator {
         if let Some(api) = self.scenario.cluster.denied {
             self.reach(Milestone::Denied(api));
         }
-        self.world.wait_until(|cluster| cluster.now >= START).await;
+        self.world.lock().checker.stop_rules.excluded_topics = self.fragile_topics();
+        let start = self.scenario.command.start();
+        self.world.wait_until(|cluster| cluster.now >= start).await;
         match self.scenario.command {
             Command::Roll(spec) => self.roll(spec).await,
             Command::DrainAndRestore => self.drain_and_restore().await,
             Command::Elect(spec) => self.elect(spec).await,
-            Command::CheckStop => self.check_stops().await,
+            Command::BalanceAndRestore => self.balance_and_restore().await,
+            Command::Check => self.check_all().await,
+            Command::Recover => self.recover().await,
         }
-        self.heal().await;
+        self.world.check(Checker::end_command);
+        self.world.lock().cluster.end_faults();
+        self.world.wait_until(Cluster::is_healthy).await;
     }
 
     /// Runs a command that may fail under faults, but must succeed when it is repeated after them.
@@ -78,7 +85,9 @@ impl Operator {
 
     /// Prepares the repetition of a failed command. Returns false if no fault explains the failure.
     async fn repair_faults(&self) -> bool {
-        let has_faults = self.world.lock().cluster.injected_faults().next().is_some();
+        let has_faults = self
+            .world
+            .check(|checker, cluster| cluster.was_disturbed_since(checker.started_at));
         if has_faults {
             self.heal().await;
             self.reach(Milestone::Continuation);
@@ -88,19 +97,25 @@ impl Operator {
 
     /// Runs a command with a new client, and repeats it after each interruption.
     async fn execute(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) -> Exit {
+        self.world
+            .check(|checker, cluster| checker.started_at = cluster.now);
         loop {
             self.trace(format_args!("$ klamm {name}"));
             let interrupted = self.schedule_interruption();
-            tokio::select! {
+            self.world
+                .check(|checker, cluster| checker.running_since = Some(cluster.now));
+            let exit = tokio::select! {
                 biased;
-                _ = interrupted => {}
-                exit = async { command(&self.connect().await?).await } => {
-                    match &exit {
-                        Ok(()) => self.trace("klamm succeeds"),
-                        Err(error) => self.trace(format_args!("klamm fails: {error}")),
-                    }
-                    return exit;
+                _ = interrupted => None,
+                exit = Box::pin(async { command(&self.connect().await?).await }) => Some(exit),
+            };
+            self.world.lock().checker.running_since = None;
+            if let Some(exit) = exit {
+                match &exit {
+                    Ok(()) => self.trace("klamm succeeds"),
+                    Err(error) => self.trace(format_args!("klamm fails: {error}")),
                 }
+                return exit;
             }
             self.interruptions.borrow_mut().pop();
             self.trace("klamm is killed");
@@ -163,6 +178,10 @@ impl Operator {
             .collect()
     }
 
+    fn excluded_topics(&self) -> BTreeSet<String> {
+        self.world.lock().checker.stop_rules.excluded_topics.clone()
+    }
+
     fn note_unverified(&self, items: &[Unverified]) {
         self.world
             .check(|checker, cluster| checker.note_unverified(cluster, items));
@@ -171,6 +190,8 @@ impl Operator {
     fn note_admissions(&self, admissions: &[Admission]) {
         for admission in admissions {
             self.trace(admission);
+            self.world
+                .check(|checker, cluster| checker.check_admission(cluster, admission));
             self.reach(Milestone::Admission(admission.result.name()));
         }
     }

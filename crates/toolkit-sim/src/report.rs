@@ -8,8 +8,8 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use crate::checker::{Check, Violation};
-use crate::fault::{BadChange, Fault};
-use crate::scenario::{Access, DeniedApi, Restart};
+use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
+use crate::scenario::{Access, DeniedApi, Mistake, Restart};
 
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -35,12 +35,18 @@ pub(crate) enum Milestone {
     Fault(Fault),
     Restart(Restart),
     BadChange(BadChange),
+    /// A fault has been triggered here.
+    Boundary(Boundary),
+    CommandFailure(CommandFailure),
+    Mistake(Mistake),
     Interruption,
     ParallelStep,
     Continuation,
+    Correction,
     Revert,
-    /// `check --stop` has found a problem.
-    StopRefused,
+    /// The operator has accepted the outage of a topic, in order to repair a broker.
+    Exclusion,
+    FailedVerification,
     /// A paced command has decided about a new leader, with this result.
     Admission(&'static str),
     Checked(Check),
@@ -48,6 +54,8 @@ pub(crate) enum Milestone {
     TooRecent(Check),
     /// A violation was excused, because the toolkit had named the missing evidence.
     Unverified(Check),
+    /// A violation was excused, because another fault may have caused it.
+    OtherFault(Check),
 }
 
 impl Report {

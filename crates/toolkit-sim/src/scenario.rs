@@ -1,14 +1,16 @@
-//! Derives a cluster, a command and a schedule of faults from a seed.
+//! Describes a run: a cluster, a command and a schedule of faults.
+
+mod random;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::time::Duration;
 
-use fastrand::Rng;
 use klamm_protocol::BrokerId;
 
-use crate::fault::{BadChange, Fault, ScheduledFault};
+pub(crate) use self::random::seconds;
+use crate::fault::{BadChange, CommandFailure, ScheduledFault, TriggeredFault};
 use crate::traffic::Traffic;
 
 /// When the first command starts. The cluster boots before that, and some faults begin.
@@ -33,6 +35,7 @@ pub(crate) struct Scenario {
     /// The command is killed and repeated after each of these numbers of requests.
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
+    pub(crate) triggered: Vec<TriggeredFault>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +55,9 @@ pub(crate) struct ClusterSpec {
     /// Whether a follower's shutdown raises the leader epoch, as in ZooKeeper mode and before
     /// Kafka 3.6. Such a cluster has no eligible leader replicas.
     pub(crate) is_old: bool,
+    /// The most records that a follower outside the ISR copies in a tick, in which its leader gets one.
+    pub(crate) catch_up_rate: Option<usize>,
+    pub(crate) has_second_listener: bool,
     /// How long the producers take to find a new leader.
     pub(crate) discovery_time: Duration,
     pub(crate) round_trip: Duration,
@@ -94,8 +100,11 @@ pub(crate) enum DeniedApi {
 pub(crate) enum Command {
     Roll(RollSpec),
     DrainAndRestore,
+    BalanceAndRestore,
     Elect(ElectSpec),
-    CheckStop,
+    Check,
+    /// The scenario's node is lost.
+    Recover,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,18 +120,39 @@ pub(crate) struct RollSpec {
     pub(crate) restart: Restart,
     /// Whether the restart command waits until the old process has exited.
     pub(crate) is_blocking: bool,
+    /// How long the restart command takes to act. A late one returns at once.
+    pub(crate) delay: Duration,
+    /// The index of a call of the restart command that fails.
+    pub(crate) failure: Option<(usize, CommandFailure)>,
     pub(crate) change: Option<BadChange>,
-    /// Whether the operator first tries to continue with a bad change.
-    pub(crate) insists: bool,
+    /// Whether the bad change happens to work on the first node.
+    pub(crate) spares_first: bool,
+    /// What the operator tries first when the bad change stops the roll.
+    pub(crate) mistake: Option<Mistake>,
+    /// Whether the operator then corrects the change, instead of reverting it.
+    pub(crate) corrects: bool,
+    /// Whether `--verify` writes to every partition.
+    pub(crate) verifies: bool,
     pub(crate) parallel: usize,
     pub(crate) settle: Duration,
     pub(crate) drain: bool,
+}
+
+/// A choice from the roll's advice whose condition does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mistake {
+    /// The operator continues, as if the change were good.
+    Continues,
+    /// The operator's correction has the same defect, on every node.
+    BadCorrection,
 }
 
 /// How the restart command ends a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Restart {
     Graceful,
+    /// A graceful restart that fits between two polls.
+    Instant,
     Kill,
     /// The host vanishes without closing its connections, and returns at another IP address.
     ReplacePod,
@@ -154,50 +184,7 @@ impl Scenario {
             batch_size: NonZeroUsize::MAX,
             interruptions: Vec::new(),
             faults: Vec::new(),
-        }
-    }
-
-    pub(crate) fn random(rng: &mut Rng) -> Self {
-        let command = match rng.u8(..10) {
-            0..4 => Command::Roll(RollSpec::random(rng)),
-            4..6 => Command::DrainAndRestore,
-            6..8 => Command::Elect(ElectSpec {
-                runs: rng.u64(1..=2),
-                has_plan: rng.bool(),
-            }),
-            _ => Command::CheckStop,
-        };
-        let cluster = ClusterSpec::random(rng, command);
-        let nodes = select_nodes(rng, &cluster, command);
-        // Roughly how long the command runs, and how many requests it sends.
-        let (duration_ms, requests) = match command {
-            Command::Roll(_) => (30_000 * nodes.len() as u64, 600 * nodes.len() as u64),
-            Command::DrainAndRestore | Command::CheckStop => (15_000, 150),
-            Command::Elect(_) => (1_000, 50),
-        };
-        let faults = (0..rng.u8(..5)).map(|_| random_fault(rng, &cluster, &nodes, duration_ms));
-        let faults = faults.collect();
-        let interruptions = (0..pick(rng, [0, 0, 0, 1, 2])).map(|_| rng.u64(1..requests));
-        Self {
-            interruptions: interruptions.collect(),
-            pace: rng.u8(..3) > 0,
-            // A strict command needs all evidence.
-            strict: rng.u8(..4) == 0
-                && cluster.denied.is_none()
-                && cluster.access != Access::Tunnel,
-            scale: pick(rng, [1, LARGE_SCALE]),
-            batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
-            cluster: ClusterSpec {
-                max_lag: Duration::from_secs(pick(rng, [12, 30])),
-                returned: nodes
-                    .first()
-                    .copied()
-                    .filter(|_| matches!(command, Command::Elect(_)) && rng.bool()),
-                ..cluster
-            },
-            command,
-            nodes,
-            faults,
+            triggered: Vec::new(),
         }
     }
 }
@@ -213,6 +200,8 @@ impl Default for ClusterSpec {
             fetch_backoff: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
             is_old: false,
+            catch_up_rate: None,
+            has_second_listener: false,
             discovery_time: Duration::ZERO,
             round_trip: Duration::from_millis(30),
             listing_time: Duration::ZERO,
@@ -223,64 +212,13 @@ impl Default for ClusterSpec {
 }
 
 impl ClusterSpec {
-    pub(crate) fn random(rng: &mut Rng, command: Command) -> Self {
-        let brokers = match command {
-            Command::Roll(roll) if roll.parallel > 1 => 6,
-            // The cost of a run grows with the brokers, and a roll is by far the longest command.
-            Command::Roll(_) if rng.u8(..16) > 0 => rng.i32(3..=4),
-            _ => rng.i32(3..=12).min(rng.i32(3..=14)),
-        };
-        let has_traffic = rng.u8(..5) > 0;
-        let topics = (0..rng.u8(1..=3)).map(|index| {
-            // The first topic gives every broker a replicated partition to lead.
-            let (partitions, (replication_factor, min_isr)) = match index {
-                0 => (brokers, (3, 2)),
-                _ => (
-                    rng.i32(1..=3),
-                    pick(rng, [(3, 2), (3, 1), (2, 1), (2, 2), (1, 1)]),
-                ),
-            };
-            TopicSpec {
-                name: format!("t{index}"),
-                partitions,
-                replication_factor,
-                min_isr,
-                traffic: if has_traffic && rng.u8(..5) > 0 {
-                    Traffic::Steady
-                } else {
-                    Traffic::Idle
-                },
-                first_broker: BrokerId(rng.i32(1..=brokers)),
-                is_imbalanced: matches!(command, Command::Elect(_)),
-            }
-        });
-        let topics = topics.collect();
-        let is_combined = rng.u8(..3) == 0;
-        let access = match rng.u8(..12) {
-            0 => Access::Tunnel,
-            1..5 => Access::Proxies,
-            _ => Access::Direct,
-        };
-        Self {
-            brokers,
-            has_racks: brokers % 3 == 0,
-            is_combined,
-            topics,
-            fetch_backoff: Duration::from_millis(pick(rng, [50, 1_000])),
-            round_trip: Duration::from_millis(pick(rng, [4, 30, 60, 90])),
-            access,
-            denied: match rng.u8(..12) {
-                0 => Some(DeniedApi::DescribeBrokerConfigs),
-                // Without the quorum, a roll needs each broker's word that it is no controller.
-                1 if !is_combined && access != Access::Tunnel => Some(DeniedApi::DescribeQuorum),
-                _ => None,
-            },
-            ..Self::default()
-        }
-    }
-
     pub(crate) fn nodes(&self) -> i32 {
         self.brokers.max(self.voters().end - 1)
+    }
+
+    /// Whether a topic exists for the whole run.
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        self.topics.iter().any(|it| it.name == name)
     }
 
     pub(crate) fn voters(&self) -> Range<i32> {
@@ -290,6 +228,15 @@ impl ClusterSpec {
             self.brokers + 1
         };
         first..first + 3
+    }
+
+    /// Like [`Self::broker_after`], but a dedicated controller is in the ring of the voters.
+    pub(crate) fn peer_after(&self, id: BrokerId, steps: i32) -> BrokerId {
+        let voters = self.voters();
+        match id.0 <= self.brokers {
+            true => self.broker_after(id, steps),
+            false => BrokerId(voters.start + (id.0 - voters.start + steps) % voters.len() as i32),
+        }
     }
 
     /// Returns the broker that is `steps` after `id`, in a ring.
@@ -303,71 +250,24 @@ impl RollSpec {
         restart: Restart::Graceful,
         is_blocking: true,
         change: None,
-        insists: false,
+        delay: Duration::ZERO,
+        failure: None,
+        spares_first: false,
+        mistake: None,
+        corrects: false,
+        verifies: false,
         parallel: 1,
         settle: Duration::from_secs(2),
         drain: false,
     };
+}
 
-    fn random(rng: &mut Rng) -> Self {
-        use Restart::{Graceful, Kill, ReplacePod};
-        Self {
-            restart: pick(rng, [Graceful, Graceful, Graceful, Kill, ReplacePod]),
-            is_blocking: rng.bool(),
-            change: (rng.u8(..3) == 0).then(|| pick(rng, BadChange::ALL)),
-            insists: rng.u8(..3) == 0,
-            parallel: if rng.u8(..8) == 0 { 2 } else { 1 },
-            settle: Duration::from_secs(pick(rng, [2, 2, 2, 10])),
-            drain: rng.u8(..3) == 0,
+impl Command {
+    /// When the command starts. A recovery needs an outage to have developed.
+    pub(crate) fn start(self) -> Duration {
+        match self {
+            Self::Recover => 2 * START,
+            _ => START,
         }
     }
-}
-
-fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTreeSet<BrokerId> {
-    let first = BrokerId(rng.i32(1..=cluster.brokers));
-    let last = match cluster.denied {
-        Some(DeniedApi::DescribeQuorum) => cluster.brokers,
-        _ => cluster.nodes(),
-    };
-    match command {
-        Command::Roll(_) if rng.u8(..12) == 0 => (1..=last).map(BrokerId).collect(),
-        Command::Roll(roll) if roll.parallel > 1 => [first, cluster.broker_after(first, 3)].into(),
-        Command::Roll(_) | Command::CheckStop => [first, BrokerId(rng.i32(1..=last))].into(),
-        Command::DrainAndRestore | Command::Elect(_) => [first].into(),
-    }
-}
-
-fn random_fault(
-    rng: &mut Rng,
-    cluster: &ClusterSpec,
-    preferred: &BTreeSet<BrokerId>,
-    duration_ms: u64,
-) -> ScheduledFault {
-    let fault = match pick(rng, Fault::ALL) {
-        Fault::ProxyRestart if cluster.access != Access::Proxies => Fault::Lag,
-        fault => fault,
-    };
-    let last = match fault {
-        Fault::Crash | Fault::Pause | Fault::ControllerCut | Fault::Reset => cluster.nodes(),
-        _ => cluster.brokers,
-    };
-    let node = Some(*pick(rng, preferred)).filter(|id| id.0 <= last && rng.bool());
-    let start = match rng.u8(..3) {
-        0 => START - Duration::from_millis(rng.u64(..20_000)),
-        _ => START + Duration::from_millis(rng.u64(..duration_ms)),
-    };
-    let length_ms = match fault {
-        Fault::Reset | Fault::Vanish | Fault::Rebalance | Fault::ProxyRestart => 500,
-        _ if rng.u8(..3) == 0 => rng.u64(500..8_000),
-        _ => rng.u64(8_000..50_000),
-    };
-    ScheduledFault {
-        fault,
-        node: node.unwrap_or_else(|| BrokerId(rng.i32(1..=last))),
-        period: start..start + Duration::from_millis(length_ms),
-    }
-}
-
-fn pick<T>(rng: &mut Rng, choices: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>) -> T {
-    rng.choice(choices).expect("there is a choice")
 }

@@ -5,13 +5,12 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::time::Duration;
 
 use fastrand::Rng;
 use klamm_client::leadership::RollOptions;
 
 use crate::report::Milestone;
-use crate::scenario::{Command, RollSpec, START, Scenario};
+use crate::scenario::{Command, RollSpec, START, Scenario, seconds};
 use crate::traffic::Traffic;
 use crate::{Report, simulate};
 
@@ -96,8 +95,4 @@ fn bursts(rng: &mut Rng, pauses: Range<u64>) -> Traffic {
         pause,
         phase,
     }
-}
-
-fn seconds(rng: &mut Rng, range: Range<u64>) -> Duration {
-    Duration::from_millis(rng.u64(range.start * 1_000..range.end * 1_000))
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use crate::checker::Check;
-use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::fault::{BadChange, Boundary, CommandFailure, Fault, ScheduledFault};
 use crate::report::Milestone;
-use crate::scenario::{Access, DeniedApi, Restart, Scenario};
+use crate::scenario::{Access, DeniedApi, Mistake, Restart, Scenario};
 use crate::{Report, run, run_all, simulate};
 
 impl Scenario {
@@ -52,7 +52,7 @@ impl Report {
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {
-    let report = run_all(0..200, |_| {});
+    let report = run_all(0..400, |_| {});
     assert!(
         report.violations.is_empty(),
         "{report}\nreplay with: cargo run -p klamm-toolkit-sim -- --seed N"
@@ -63,11 +63,26 @@ fn seeds_pass_and_cover_every_fault() {
         Milestone::ParallelStep,
         Milestone::Continuation,
         Milestone::Revert,
-        Milestone::StopRefused,
+        Milestone::Admission("failed"),
+        Milestone::Admission("drained"),
+        Milestone::Correction,
+        Milestone::FailedVerification,
+        Milestone::Mistake(Mistake::Continues),
+        Milestone::Mistake(Mistake::BadCorrection),
     ];
+    missing.extend(Boundary::ALL.map(Milestone::Boundary));
+    missing.extend(CommandFailure::ALL.map(Milestone::CommandFailure));
     missing.extend(Fault::ALL.map(Milestone::Fault));
     missing.extend(BadChange::ALL.map(Milestone::BadChange));
-    missing.extend([Restart::Graceful, Restart::Kill, Restart::ReplacePod].map(Milestone::Restart));
+    missing.extend(
+        [
+            Restart::Graceful,
+            Restart::Instant,
+            Restart::Kill,
+            Restart::ReplacePod,
+        ]
+        .map(Milestone::Restart),
+    );
     missing.extend([Access::Direct, Access::Proxies, Access::Tunnel].map(Milestone::Access));
     missing.extend(
         [DeniedApi::DescribeQuorum, DeniedApi::DescribeBrokerConfigs].map(Milestone::Denied),
@@ -78,6 +93,11 @@ fn seeds_pass_and_cover_every_fault() {
             Check::Election,
             Check::Success,
             Check::BadChange,
+            Check::Reorder,
+            Check::Recovery,
+            Check::Preparation,
+            Check::Refusal,
+            Check::Warning,
             Check::Progress,
         ]
         .map(Milestone::Checked),

@@ -65,14 +65,15 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
     } else {
         "broker"
     };
+    let mut listeners = format!("{LISTENER}://{}", node.broker_address());
+    if spec.has_second_listener {
+        listeners += &format!(",SASL_PLAINTEXT://{}", node.second_address());
+    }
     Ok(vec![
         ("broker.id", name.to_owned()),
         ("node.id", name.to_owned()),
         ("process.roles", roles.to_owned()),
-        (
-            "advertised.listeners",
-            format!("{LISTENER}://{}", node.broker_address()),
-        ),
+        ("advertised.listeners", listeners),
         (
             "replica.fetch.backoff.ms",
             spec.fetch_backoff.as_millis().to_string(),

@@ -5,15 +5,19 @@ use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use klamm_protocol::messages::fetch::{
+    EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse,
+    PartitionData,
+};
 use klamm_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use klamm_protocol::{ErrorCode, PartitionIndex};
+use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
-use crate::fault::Fault;
+use crate::cluster::Replica;
+use crate::fault::{Boundary, Fault};
 
 const DEBUGGING_REPLICA: i32 = -2;
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -55,19 +59,10 @@ fn find_offset(
     requested: &ListOffsetsPartition,
     replica_id: i32,
 ) -> Result<(i64, i32), ErrorCode> {
-    let topic = context.node().memory.metadata.image.topics().by_name(topic);
-    let index = PartitionIndex(requested.partition_index);
-    let replica = topic
-        .and_then(|it| {
-            context.cluster.partitions.get(&Place {
-                topic: it.id(),
-                index,
-            })
-        })
-        .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?
-        .replica(context.node)
-        .filter(|it| it.is_leader() || replica_id == DEBUGGING_REPLICA)
-        .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let replica = find_replica(context, topic, requested.partition_index)?;
+    if !replica.is_leader() && replica_id != DEBUGGING_REPLICA {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     let offset = match (requested.timestamp, replica_id) {
         (EARLIEST_TIMESTAMP, _) => 0,
         (_, DEBUGGING_REPLICA) => replica.log.end(),
@@ -78,6 +73,23 @@ fn find_offset(
         _ => replica.high_watermark,
     };
     Ok((offset as i64, replica.state.leader_epoch().0))
+}
+
+fn find_replica<'a>(
+    context: &'a Context<'_>,
+    topic: &str,
+    index: i32,
+) -> Result<&'a Replica, ErrorCode> {
+    let topic = context.node().memory.metadata.image.topics().by_name(topic);
+    let place = topic.map(|it| Place {
+        topic: it.id(),
+        index: PartitionIndex(index),
+    });
+    place
+        .and_then(|it| context.cluster.partitions.get(&it))
+        .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?
+        .replica(context.node)
+        .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }
 
 impl Handler for DescribeLogDirsRequest {
@@ -121,19 +133,41 @@ impl Handler for DescribeLogDirsRequest {
     }
 }
 
-/// Keeps the sessions, but returns no partitions.
+/// Keeps the sessions, and reports diverging epochs, but returns no records.
 impl Handler for FetchRequest {
-    fn handle(self, Context { cluster, node, .. }: Context<'_>) -> FetchResponse {
+    fn handle(self, context: Context<'_>) -> FetchResponse {
+        let topics = self.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|requested| {
+                let found = find_epoch_end(&context, &topic.topic, requested);
+                PartitionData {
+                    partition_index: requested.partition,
+                    error_code: found.as_ref().err().map_or(0, |code| code.0),
+                    diverging_epoch: found.unwrap_or_default(),
+                    ..Default::default()
+                }
+            });
+            FetchableTopicResponse {
+                topic: topic.topic.clone(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
+        let mut response = FetchResponse {
+            responses: topics.collect(),
+            ..Default::default()
+        };
+        let Context { cluster, node, .. } = context;
         let node = &mut cluster.nodes[node];
         let can_open = !node.has(Fault::FullSessionCache) && !self.topics.is_empty();
         let sessions = &mut node.memory.fetch_sessions;
-        let mut response = FetchResponse::default();
+
         match (self.session_epoch, sessions.get_mut(&self.session_id)) {
             (INITIAL_EPOCH | FINAL_EPOCH, _) => {
                 sessions.remove(&self.session_id);
                 if self.session_epoch == INITIAL_EPOCH && can_open {
                     response.session_id = cluster.rng.i32(1..);
                     sessions.insert(response.session_id, 1);
+                    cluster.cross(Boundary::Watch, context.node);
                 }
             }
             (_, None) => response.error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0,
@@ -145,4 +179,24 @@ impl Handler for FetchRequest {
         }
         response
     }
+}
+
+fn find_epoch_end(
+    context: &Context<'_>,
+    topic: &str,
+    requested: &FetchPartition,
+) -> Result<EpochEndOffset, ErrorCode> {
+    let replica = find_replica(context, topic, requested.partition)?;
+    if (0..replica.state.leader_epoch().0).contains(&requested.current_leader_epoch) {
+        return Err(ErrorCode::FENCED_LEADER_EPOCH);
+    }
+    let found = replica
+        .log
+        .epoch_end(LeaderEpoch(requested.last_fetched_epoch));
+    let (epoch, end) = found.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    Ok(EpochEndOffset {
+        epoch: epoch.0,
+        end_offset: end as i64,
+        ..Default::default()
+    })
 }

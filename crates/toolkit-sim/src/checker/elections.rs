@@ -10,6 +10,7 @@ use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::Fault;
 use crate::scenario::Access;
+use crate::traffic::Traffic;
 
 /// The promises of the running command. A plain `elect` makes none, like Apache Kafka's tool.
 #[derive(Clone, Default)]
@@ -24,6 +25,10 @@ pub(crate) struct ElectionRules {
     pub(crate) drained: BTreeSet<BrokerId>,
     /// How long it must wait after a broker's IP address has changed.
     pub(crate) address_wait: Duration,
+    /// Whether it must test a new leader with one partition.
+    pub(crate) is_paced: bool,
+    /// Whether it may elect a replica that lacks committed records.
+    pub(crate) recovers: bool,
 }
 
 impl Checker {
@@ -33,6 +38,9 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
+        if self.election_rules.recovers {
+            self.check_unclean_election(cluster, change, sent_at);
+        }
         if change
             .from
             .known()
@@ -104,6 +112,14 @@ impl ElectionRules {
                 findings.push(finding);
             }
         }
+        if self.is_paced && is_failing_trial(cluster, node) {
+            findings.push(
+                finding("no follower fetches its first partition")
+                    .aged(age(Duration::ZERO))
+                    .witnessed_by(Evidence::Followers, [id])
+                    .witnessed_by(Evidence::Liveness, [id]),
+            );
+        }
         let is_cached = |&at: &Duration| sent_at < at + self.address_wait;
         if access == Access::Direct && node.address_changes.last().is_some_and(is_cached) {
             findings.push(finding("clients have cached its old address"));
@@ -127,6 +143,23 @@ impl ElectionRules {
     }
 }
 
+/// Whether a broker that no follower can reach has received exactly one partition, a written one.
+fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
+    let led = cluster
+        .partitions
+        .values()
+        .filter(|it| it.state.leader() == node.id && it.replicas.len() > 1);
+    match (
+        node.fault_since(Fault::FollowerCut),
+        &Vec::from_iter(led)[..],
+    ) {
+        (Some(since), [trial]) => {
+            trial.traffic == Traffic::Steady && trial.leader_since > since.max(trial.created_at)
+        }
+        _ => false,
+    }
+}
+
 fn works(node: &Node) -> bool {
-    node.is_serving() && !node.rejects_writes() && !node.faults().any(Fault::impairs_leader)
+    node.is_serving() && node.memory.defect.is_none() && !node.faults().any(Fault::impairs_leader)
 }

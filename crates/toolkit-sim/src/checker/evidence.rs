@@ -1,7 +1,16 @@
-//! Matches the toolkit's "not verified" warnings with the violations that they excuse.
+//! Checks the toolkit's "not verified" warnings, and matches them with the violations that they
+//! excuse.
+
+use std::time::Duration;
 
 use klamm_client::leadership::plan::Unverified;
 use klamm_protocol::BrokerId;
+
+use super::{Check, Checker};
+use crate::cluster::Cluster;
+use crate::fault::BadChange;
+use crate::scenario::{Access, DeniedApi};
+use crate::traffic::Traffic;
 
 /// A fact about a node that the toolkit may be unable to verify.
 #[derive(Clone, Copy)]
@@ -20,9 +29,65 @@ pub(super) enum Evidence {
     ControllerListener,
     /// Its process was replaced.
     Restart,
+    /// The listeners that the toolkit does not use work.
+    Listeners,
+}
+
+impl Checker {
+    pub(super) fn check_warning(&mut self, cluster: &mut Cluster, warning: &Unverified) {
+        let since = self.started_at;
+        let named = warning.broker.and_then(|id| {
+            let evidence = Evidence::ALL
+                .into_iter()
+                .find(|it| it.is_named(id, warning))?;
+            Some((evidence, id))
+        });
+        let is_founded = match named {
+            _ if cluster.spec.access == Access::Tunnel => true,
+            Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
+            None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),
+        };
+        let detail = format_args!("nothing kept klamm from verifying {warning}");
+        self.require(cluster, Check::Warning, is_founded, detail);
+    }
 }
 
 impl Evidence {
+    const ALL: [Self; 8] = [
+        Self::Liveness,
+        Self::Identity,
+        Self::Offsets,
+        Self::Followers,
+        Self::Reachability,
+        Self::ControllerListener,
+        Self::Restart,
+        Self::Listeners,
+    ];
+
+    /// Whether the model has a reason why a command that began at `since` lacks this evidence.
+    pub(super) fn can_be_missing(self, cluster: &Cluster, id: BrokerId, since: Duration) -> bool {
+        let node = &cluster.nodes[id];
+        // The other defects do not hide the node from the toolkit, and are what a trial must find.
+        let is_hidden = cluster.spec.access == Access::Tunnel
+            || cluster.faults_since(since).any(|it| it.node == id)
+            || !matches!(
+                node.installed,
+                None | Some(BadChange::Isolates | BadChange::CutsLink)
+            );
+        let is_denied = cluster.spec.denied == Some(DeniedApi::DescribeBrokerConfigs);
+        let was_down = node.unavailable_at >= since;
+        is_hidden
+            || match self {
+                Self::Identity | Self::Listeners => is_denied || was_down,
+                Self::Liveness | Self::Reachability => was_down,
+                Self::Offsets | Self::ControllerListener => cluster.was_disturbed_since(since),
+                Self::Followers => {
+                    cluster.was_harmed_since(since) || !has_trial_partition(cluster, id)
+                }
+                Self::Restart => false,
+            }
+    }
+
     /// Whether `warning` tells an operator that this evidence about node `id` is missing.
     pub(super) fn is_named(self, id: BrokerId, warning: &Unverified) -> bool {
         let phrases: &[&str] = match self {
@@ -32,8 +97,21 @@ impl Evidence {
             Self::Followers => &["followers can fetch"],
             Self::Reachability => &["the process of node"],
             Self::ControllerListener => &["the controller listener"],
+            Self::Listeners => &["the other listeners"],
             Self::Restart => &["the process of node", "has a new process"],
         };
         warning.broker == Some(id) && phrases.iter().any(|it| warning.subject.contains(it))
     }
+}
+
+fn has_trial_partition(cluster: &Cluster, id: BrokerId) -> bool {
+    cluster.partitions.values().any(|it| {
+        let isr = it.state.isr();
+        let is_replicated = isr.contains(&id) && isr.len() >= it.min_isr.max(2);
+        it.assignment[0] == id
+            && it.traffic == Traffic::Steady
+            && is_replicated
+            && it.reassigned_at.is_none()
+            && cluster.spec.has_topic(&it.topic)
+    })
 }

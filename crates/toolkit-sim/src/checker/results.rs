@@ -7,9 +7,6 @@ use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition};
-use crate::fault::{BadChange, Fault};
-use crate::scenario::{Access, DeniedApi};
-use crate::traffic::Traffic;
 
 impl Checker {
     /// Each of `nodes` must run a later process than the one `replaced`, and be in sync.
@@ -18,33 +15,110 @@ impl Checker {
         cluster: &mut Cluster,
         nodes: &BTreeSet<BrokerId>,
         replaced: &BTreeMap<BrokerId, u32>,
-        excluded_topics: &BTreeSet<String>,
     ) {
         let mut findings = Vec::new();
         for &id in nodes {
-            let node = &cluster.nodes[id];
-            if replaced.get(&id).is_none_or(|&old| old == node.incarnation) {
+            if replaced
+                .get(&id)
+                .is_none_or(|&old| old == cluster.nodes[id].incarnation)
+            {
                 findings.push(
                     Finding::new(format!("node {id} was not restarted"))
                         .witnessed_by(Evidence::Restart, [id]),
                 );
             }
-            let checked = cluster
-                .partitions
-                .values()
-                .filter(|it| !excluded_topics.contains(&it.topic));
-            let replicas = checked.filter_map(|it| it.replica(id));
-            let in_sync_at = replicas
-                .map(|it| it.available_at)
-                .fold(node.served_at, Ord::min);
-            if in_sync_at < cluster.now {
-                findings.push(
-                    Finding::new(format!("node {id} is not in sync"))
-                        .aged(cluster.now - in_sync_at),
-                );
-            }
+            findings.extend(self.find_out_of_sync(cluster, id));
         }
         self.judge(cluster, Check::Success, findings);
+    }
+
+    /// Every broker must be in sync, unless it has failed since the check began.
+    pub(crate) fn check_healthy(&mut self, cluster: &mut Cluster) {
+        let elapsed = cluster.now - self.started_at;
+        let findings = (1..=cluster.spec.brokers).map(BrokerId).filter_map(|id| {
+            let finding = self.find_out_of_sync(cluster, id)?;
+            let age = finding.age.saturating_sub(elapsed);
+            Some(finding.aged(age).witnessed_by(Evidence::Liveness, [id]))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
+    fn find_out_of_sync(&self, cluster: &Cluster, id: BrokerId) -> Option<Finding> {
+        let checked = cluster.partitions.values().filter(|it| {
+            !self.stop_rules.excluded_topics.contains(&it.topic) && !it.state.adding().contains(&id)
+        });
+        let in_sync_at = checked
+            .filter_map(|it| Some(it.replica(id)?.available_at))
+            .fold(cluster.nodes[id].served_at, Ord::min);
+        (in_sync_at < cluster.now).then(|| {
+            Finding::new(format!("node {id} is not in sync")).aged(cluster.now - in_sync_at)
+        })
+    }
+
+    /// A plan has been executed. No broker may have failed since its first reorder, except a drained one.
+    pub(crate) fn check_not_degraded(&mut self, cluster: &mut Cluster) {
+        let Some(&since) = self
+            .reordered_at
+            .iter()
+            .find(|&&at| Some(at) >= self.running_since)
+        else {
+            return;
+        };
+        let brokers = cluster
+            .nodes
+            .iter()
+            .filter(|it| it.is_broker && !self.election_rules.drained.contains(&it.id));
+        let failed = brokers.filter(|it| (since..cluster.now).contains(&it.served_at));
+        let findings = failed.map(|node| {
+            let was_faulty = cluster
+                .faults_since(since)
+                .any(|it| it.node == node.id && it.period.start < since);
+            Finding::new(format!("broker {} has failed during the command", node.id))
+                .aged(cluster.now - node.served_at)
+                .witnessed_by(Evidence::Liveness, [node.id])
+                .explained(was_faulty)
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
+    /// No single election may be left that would even out the leader counts.
+    pub(crate) fn check_balanced(&mut self, cluster: &mut Cluster) {
+        let partitions = cluster.partitions.values();
+        let count = |id| {
+            partitions
+                .clone()
+                .filter(|it| it.state.leader() == id)
+                .count()
+        };
+        let findings = partitions.clone().filter_map(|it| {
+            let id = it
+                .state
+                .isr()
+                .iter()
+                .find(|&&id| count(id) + 1 < count(it.state.leader()))?;
+            let finding = Finding::new(format!("broker {id} should lead {it}"));
+            Some(finding.explained(cluster.was_disturbed_since(self.started_at)))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
+    /// A roll with `--drain` stops broker `id`. It may lead only partitions that cannot move, or
+    /// that a fault has returned to it.
+    pub(crate) fn check_drained_for_stop(&mut self, cluster: &mut Cluster, id: BrokerId) {
+        let movable = cluster.partitions.values().filter(|it| {
+            let is_stable = it.reassigned_at.is_none() && cluster.spec.has_topic(&it.topic);
+            it.state.leader() == id && it.state.isr().len() > 1 && is_stable
+        });
+        let findings = movable.map(|it| {
+            let has_returned = it.state.preferred_leader() != Some(id)
+                && cluster.was_harmed_since(it.leader_since);
+            Finding::new(format!("{it} is not drained")).explained(has_returned)
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Preparation, findings);
     }
 
     pub(crate) fn check_drained(&mut self, cluster: &mut Cluster, nodes: &BTreeSet<BrokerId>) {
@@ -60,10 +134,8 @@ impl Checker {
     }
 
     pub(crate) fn check_replica_order(&mut self, cluster: &mut Cluster) {
-        let is_reordered = |it: &&Partition| {
-            let original = it.replicas.iter().map(|replica| &replica.broker);
-            original.ne(it.state.replicas().iter())
-        };
+        let is_reordered =
+            |it: &&Partition| it.reassigned_at.is_none() && *it.state.replicas() != it.assignment;
         let reordered = cluster.partitions.values().filter(is_reordered);
         let findings = reordered
             .map(|it| Finding::new(format!("{it} is still reordered")))
@@ -82,56 +154,12 @@ impl Checker {
                 TopicPartition::new(it.topic.as_str(), it.index),
                 it.state.preferred_leader()?,
             );
-            let is_displaced = it.state.leader() != preferred && !it.has_failed_over;
+            let is_displaced =
+                it.state.leader() != preferred && !it.has_failed_over && it.reassigned_at.is_none();
             (is_displaced && is_selected(&id, preferred))
                 .then(|| Finding::new(format!("{it} lacks its preferred leader")))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
-    }
-
-    /// A roll has succeeded, or begins to restart `next`. No other broker may have a bad change.
-    pub(crate) fn check_no_bad_change(&mut self, cluster: &mut Cluster, next: &BTreeSet<BrokerId>) {
-        let is_anonymous = cluster.spec.access != Access::Tunnel
-            && cluster.spec.denied == Some(DeniedApi::DescribeBrokerConfigs);
-        let others = cluster.nodes.iter().filter(|it| !next.contains(&it.id));
-        let findings = others.filter_map(|node| {
-            let (id, change) = (node.id, node.installed?);
-            let evidence = match change {
-                BadChange::Isolates => Evidence::Followers,
-                BadChange::AdvertisesWrongHost if is_anonymous => Evidence::Identity,
-                BadChange::ClosesControllerPort => Evidence::ControllerListener,
-                _ => Evidence::Liveness,
-            };
-            Some(
-                Finding::new(format!("the roll passed broker {id} despite {change:?}"))
-                    .witnessed_by(evidence, [id]),
-            )
-        });
-        let findings = findings.collect();
-        self.judge(cluster, Check::BadChange, findings);
-    }
-
-    /// A roll has stopped. It must have taken the busy partitions back from an isolated broker,
-    /// unless another fault may have put them there, or kept them there.
-    pub(crate) fn check_contained(&mut self, cluster: &mut Cluster) {
-        if cluster
-            .injected_faults()
-            .any(|it| !it.is_harmless() || it == Fault::Rebalance)
-        {
-            return;
-        }
-        let busy = cluster
-            .partitions
-            .values()
-            .filter(|it| it.traffic == Traffic::Steady && it.replicas.len() > 1);
-        let findings = busy.filter_map(|it| {
-            let leader = &cluster.nodes[it.state.leader().known()?];
-            let finding = Finding::new(format!("the roll left {it} with an isolated leader"));
-            (leader.memory.defect == Some(BadChange::Isolates) && it.created_at < it.leader_since)
-                .then(|| finding.witnessed_by(Evidence::Followers, [leader.id]))
-        });
-        let findings = findings.collect();
-        self.judge(cluster, Check::BadChange, findings);
     }
 }

@@ -7,6 +7,11 @@ use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition, Replica};
+use crate::fault::Fault;
+use crate::traffic::Traffic;
+
+/// A shorter stall of the followers may be their backoff.
+const MIN_STALL: Duration = Duration::from_secs(5);
 
 /// The outages that the operator has accepted.
 #[derive(Clone, Debug, Default)]
@@ -17,37 +22,24 @@ pub(crate) struct StopRules {
 }
 
 impl Checker {
-    pub(crate) fn check_stop(
-        &mut self,
-        cluster: &mut Cluster,
-        nodes: &BTreeSet<BrokerId>,
-        rules: &StopRules,
-    ) {
+    pub(crate) fn check_stop(&mut self, cluster: &mut Cluster, nodes: &BTreeSet<BrokerId>) {
         let outages = cluster
             .partitions
             .values()
-            .filter_map(|it| outage(cluster, it, nodes, rules));
-        let findings = outages.chain(quorum_loss(cluster, nodes)).collect();
+            .filter_map(|it| outage(cluster, it, nodes, &self.stop_rules));
+        let losses = cluster
+            .partitions
+            .values()
+            .filter_map(|it| unreplicated(cluster, it, nodes, &self.stop_rules));
+        let findings = outages
+            .chain(losses)
+            .chain(quorum_loss(cluster, nodes))
+            .collect();
         self.judge(cluster, Check::Stop, findings);
     }
 }
 
-/// Returns the topics for which the toolkit is right to refuse a stop.
-pub(crate) fn endangered_topics(
-    cluster: &Cluster,
-    node: BrokerId,
-    rules: &StopRules,
-) -> Vec<String> {
-    let is_endangered = |it: &&Partition| outage(cluster, it, &[node].into(), rules).is_some();
-    cluster
-        .partitions
-        .values()
-        .filter(is_endangered)
-        .map(|it| it.topic.clone())
-        .collect()
-}
-
-fn outage(
+pub(super) fn outage(
     cluster: &Cluster,
     partition: &Partition,
     nodes: &BTreeSet<BrokerId>,
@@ -90,7 +82,32 @@ fn outage(
     ))
 }
 
-fn quorum_loss(cluster: &Cluster, nodes: &BTreeSet<BrokerId>) -> Option<Finding> {
+/// A leader that no follower can reach has `acks=1` records that its stop would discard.
+fn unreplicated(
+    cluster: &Cluster,
+    partition: &Partition,
+    nodes: &BTreeSet<BrokerId>,
+    rules: &StopRules,
+) -> Option<Finding> {
+    let (id, isr) = (partition.state.leader().known()?, partition.state.isr());
+    let since = cluster.nodes[id]
+        .fault_since(Fault::FollowerCut)?
+        .max(partition.leader_since);
+    let is_accepted = rules.again.contains(&id) || rules.excluded_topics.contains(&partition.topic);
+    let is_exposed = nodes.contains(&id)
+        && cluster.nodes[id].is_serving()
+        && isr.len() > 1
+        && partition.traffic == Traffic::Steady;
+    (is_exposed && !is_accepted).then(|| {
+        Finding::new(format!(
+            "stopping {nodes:?} discards the unreplicated records of {partition}"
+        ))
+        .aged(cluster.now.saturating_sub(since + MIN_STALL))
+        .witnessed_by(Evidence::Offsets, isr.iter().copied())
+    })
+}
+
+pub(super) fn quorum_loss(cluster: &Cluster, nodes: &BTreeSet<BrokerId>) -> Option<Finding> {
     let voters = cluster.nodes.voters();
     voters
         .clone()
@@ -106,7 +123,7 @@ fn quorum_loss(cluster: &Cluster, nodes: &BTreeSet<BrokerId>) -> Option<Finding>
 
 /// The toolkit's own restarts are never too recent to observe.
 fn remains(cluster: &Cluster, stopped: &BTreeSet<BrokerId>, id: BrokerId) -> bool {
-    !stopped.contains(&id) && !cluster.nodes[id].is_restarting
+    !stopped.contains(&id) && !cluster.is_restarting(id)
 }
 
 /// Returns for how long fewer than `needed` members have worked, given when each last did.

@@ -5,7 +5,7 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
 use crate::fault::{BadChange, Fault, ScheduledFault};
-use crate::scenario::{ClusterSpec, Restart, TopicSpec};
+use crate::scenario::{Access, ClusterSpec, Restart, TopicSpec};
 use crate::traffic::Traffic;
 
 /// Brokers 1 to 3, voters 4 to 6, and a busy partition that broker 3 leads in place of 1. Each
@@ -48,7 +48,7 @@ fn failed(cluster: &mut Cluster, act: impl FnOnce(&mut Checker, &mut Cluster)) -
 
 fn stop(cluster: &mut Cluster, id: i32) -> Option<Check> {
     failed(cluster, |checker, cluster| {
-        checker.check_stop(cluster, &[BrokerId(id)].into(), &StopRules::default())
+        checker.check_stop(cluster, &[BrokerId(id)].into())
     })
 }
 
@@ -60,7 +60,7 @@ fn unsafe_stop_is_excused_only_by_a_recent_fault() {
             stop(&mut cluster_at(30, 2, &crash), stopped),
             Some(Check::Stop)
         );
-        let mut cluster = cluster_at(11, 2, &crash);
+        let mut cluster = cluster_at(10, 2, &crash);
         assert_eq!(stop(&mut cluster, stopped), None);
         assert_eq!(
             cluster.report.milestones[&Milestone::TooRecent(Check::Stop)],
@@ -122,7 +122,7 @@ fn false_success_fails() {
             it.check_elected(cluster, |_, _| true)
         }),
         failed(cluster, |it, cluster| {
-            it.check_rolled(cluster, nodes, &[(BrokerId(3), 1)].into(), &[].into())
+            it.check_rolled(cluster, nodes, &[(BrokerId(3), 1)].into())
         }),
     ];
     assert_eq!(results, [Some(Check::Success); 3]);
@@ -140,8 +140,9 @@ fn missed_bad_change_is_excused_only_by_naming_its_broker() {
         (1, "the other listeners of broker 1", Some(Check::BadChange)),
     ] {
         let result = failed(&mut cluster_at(10, 2, &[]), |checker, cluster| {
+            cluster.spec.access = Access::Tunnel;
             cluster.restart(BrokerId(1), Restart::Graceful, Some(BadChange::Isolates));
-            checker.check_no_bad_change(cluster, &[].into());
+            checker.check_no_bad_change(cluster, &[BrokerId(1)].into());
             checker.note_unverified(
                 cluster,
                 &[Unverified::new(Some(BrokerId(named)), subject, "")],
@@ -149,4 +150,40 @@ fn missed_bad_change_is_excused_only_by_naming_its_broker() {
         });
         assert_eq!(result, expected);
     }
+}
+
+#[test]
+fn warning_and_refusal_need_a_cause() {
+    let warning = [Unverified::new(
+        Some(BrokerId(1)),
+        "that followers can fetch from broker 1",
+        "its partitions are idle",
+    )];
+    for faults in [&[][..], &[(Fault::Pause, 1, 25, 99)]] {
+        let cluster = &mut cluster_at(30, 2, faults);
+        let warned = failed(cluster, |it, cluster| it.note_unverified(cluster, &warning));
+        assert_eq!(warned, faults.is_empty().then_some(Check::Warning));
+        let refused = failed(cluster, |it, cluster| {
+            it.started_at = cluster.now;
+            it.check_refusal(cluster, &[BrokerId(2)].into());
+        });
+        assert_eq!(refused, faults.is_empty().then_some(Check::Refusal));
+    }
+}
+
+#[test]
+fn long_outage_fails() {
+    let result = failed(&mut cluster_at(10, 3, &[]), |checker, cluster| {
+        checker.running_since = Some(cluster.now);
+        cluster.restart(
+            BrokerId(1),
+            Restart::Graceful,
+            Some(BadChange::FailsToStart),
+        );
+        while cluster.now.as_secs() < 40 {
+            cluster.tick();
+            checker.check_invariants(cluster);
+        }
+    });
+    assert_eq!(result, Some(Check::Outage));
 }

@@ -74,7 +74,7 @@ impl Cluster {
     pub(crate) fn commit<R>(&mut self, decision: Decision<R>) -> R {
         for change in &decision.leader_changes {
             if let Some(partition) = self.partitions.get_mut(&change.place)
-                && change.from == partition.replicas[0].broker
+                && change.from == partition.assignment[0]
             {
                 partition.has_failed_over =
                     change.why != Why::PreferredRequested && !self.nodes[change.from].is_restarting;
@@ -218,9 +218,7 @@ impl Cluster {
         );
         let partition = self.partitions.get_mut(&place).expect("it was just read");
         let state = partition.state.clone();
-        partition
-            .replica_mut(leader)
-            .apply(&state, self.now, Duration::ZERO);
+        partition.apply(leader, &state, self.now, Duration::ZERO);
     }
 
     /// Creates a topic, without the partitions that would have no active replica. The `returned`

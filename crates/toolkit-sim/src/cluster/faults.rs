@@ -1,29 +1,75 @@
 //! Begins and ends the scheduled faults, and those that a bad change causes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_controller::{MAX_ELECTIONS_PER_ROUND, rebalance};
 use klamm_protocol::BrokerId;
 
 use super::{Cluster, Disconnect};
-use crate::fault::{BadChange, Fault};
+use crate::fault::{BadChange, Boundary, Fault, ScheduledFault, TriggeredFault};
 use crate::report::Milestone;
 use crate::scenario::{Access, TopicSpec};
 use crate::traffic::Traffic;
 
+/// How long the direct effects of a fault can outlast it: a session timeout and a start.
+const AFTERMATH: Duration = Duration::from_secs(15);
+
 impl Cluster {
-    /// Ends the scheduled faults, and cancels those that have not begun.
-    pub(crate) fn end_faults(&mut self) {
-        self.schedule.clear();
+    /// Begins a fault in the next tick.
+    pub(crate) fn inject(&mut self, fault: Fault, node: BrokerId, length: Duration) {
+        let period = self.now..self.now.saturating_add(length);
+        self.schedule.push(ScheduledFault {
+            fault,
+            node,
+            period,
+        });
     }
 
-    /// Iterates over the scheduled faults that have begun since the last [`Self::end_faults`].
-    pub(crate) fn injected_faults(&self) -> impl Iterator<Item = Fault> {
+    /// Schedules the faults that have waited for the command to take node `id` to `boundary`.
+    pub(crate) fn cross(&mut self, boundary: Boundary, id: BrokerId) {
+        while let Some(index) = self.triggered.iter().position(|it| it.boundary == boundary) {
+            let TriggeredFault {
+                fault,
+                distance,
+                period,
+                ..
+            } = self.triggered.remove(index);
+            self.schedule.push(ScheduledFault {
+                fault,
+                node: self.spec.peer_after(id, distance),
+                period: self.now + period.start..self.now + period.end,
+            });
+            self.reach(Milestone::Boundary(boundary));
+        }
+    }
+
+    /// Ends the scheduled faults, and cancels those that have not begun.
+    pub(crate) fn end_faults(&mut self) {
+        self.triggered.clear();
+        self.schedule.retain(|it| it.period.start <= self.now);
+        for fault in &mut self.schedule {
+            fault.period.end = fault.period.end.min(self.now);
+        }
+    }
+
+    /// Iterates over the scheduled faults that can have had an effect since `time`.
+    pub(crate) fn faults_since(&self, time: Duration) -> impl Iterator<Item = &ScheduledFault> {
+        let earliest = time.saturating_sub(AFTERMATH);
         let begun = self
             .schedule
             .iter()
             .filter(|it| it.period.start <= self.now);
-        begun.map(|it| it.fault)
+        begun.filter(move |it| it.period.end > earliest)
+    }
+
+    pub(crate) fn was_harmed_since(&self, time: Duration) -> bool {
+        self.faults_since(time).any(|it| !it.fault.is_harmless())
+    }
+
+    /// Whether anything has happened since `time` that a command could object to.
+    pub(crate) fn was_disturbed_since(&self, time: Duration) -> bool {
+        self.unhealthy_at >= time || self.faults_since(time).next().is_some()
     }
 
     pub(super) fn follow_schedule(&mut self) {
@@ -58,7 +104,8 @@ impl Cluster {
         let (node, has_controller) = (&mut self.nodes[id], self.quorum.leader.is_some());
         node.faults.insert(fault, self.now);
         match fault {
-            Fault::Crash if !node.is_down() => self.exit(id),
+            Fault::Crash if !node.is_down() => self.crash(id),
+            Fault::Bounce => self.bounce(id),
             Fault::Reset | Fault::ProxyRestart | Fault::ClosedPort | Fault::ReusedAddress => {
                 node.disconnect(Disconnect::Close);
             }
@@ -67,6 +114,7 @@ impl Cluster {
             Fault::TemporaryTopic if has_controller => {
                 self.create_topic(&temporary_topic(id), None)
             }
+            Fault::Reassignment if has_controller => self.begin_reassignment(id),
             Fault::Rebalance if has_controller => {
                 self.commit(rebalance(&self.controller.view(), MAX_ELECTIONS_PER_ROUND));
             }

@@ -6,49 +6,18 @@ use klamm_protocol::BrokerId;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 use super::{Cluster, Disconnect, Process};
-use crate::fault::{BadChange, Fault, ScheduledFault};
-use crate::report::Milestone;
-use crate::scenario::{Access, Restart};
+use crate::fault::{BadChange, Fault};
 
 /// `broker.heartbeat.interval.ms`.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the service manager waits for a controlled shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Runs a roll's restart command. A bad change affects only the nodes with one role.
-    pub(crate) fn restart(&mut self, id: BrokerId, how: Restart, change: Option<BadChange>) {
-        let change = change.filter(|it| match it {
-            BadChange::ClosesControllerPort => self.nodes[id].is_voter,
-            _ => self.nodes[id].is_broker,
-        });
-        self.reach(change.map_or(Milestone::Restart(how), Milestone::BadChange));
-        if change == Some(BadChange::MissesBroker) {
-            if self.spec.access == Access::Proxies {
-                self.schedule.push(ScheduledFault {
-                    fault: Fault::ProxyRestart,
-                    node: id,
-                    period: self.now..self.now + Duration::from_secs(1),
-                });
-            }
-            return;
-        }
+    pub(super) fn crash(&mut self, id: BrokerId) {
         let node = &mut self.nodes[id];
-        (node.installed, node.is_restarting) = (change, true);
-        match (how, node.process) {
-            (_, Process::Down { .. }) | (Restart::Graceful, Process::Stopping { .. }) => {}
-            (Restart::Graceful, Process::Running) if node.is_broker => {
-                node.process = Process::Stopping {
-                    deadline: self.now + STOP_TIMEOUT,
-                };
-            }
-            (Restart::Graceful | Restart::Kill, _) => self.exit(id),
-            (Restart::ReplacePod, _) => {
-                node.is_gone = true;
-                node.disconnect(Disconnect::Silence);
-                self.exit(id);
-            }
+        if node.process == Process::Running {
+            node.last_crashed = Some(node.unavailable_at..self.now);
         }
+        self.exit(id);
     }
 
     /// Ends a process. The service manager starts another, which takes a JVM a few seconds.
@@ -66,9 +35,13 @@ impl Cluster {
         let (node, now) = (&mut self.nodes[id], self.now);
         if node.is_serving() {
             node.served_at = now;
+        } else {
+            node.unavailable_at = now;
         }
         if node.is_connected() {
             node.connected_at = now;
+        } else {
+            node.disconnected_at = now;
         }
         let crashes = node.memory.defect == Some(BadChange::CrashesAsLeader)
             && node
@@ -83,7 +56,7 @@ impl Cluster {
         match node.process {
             Process::Down { until } if now >= until && can_start => self.start(id),
             Process::Stopping { deadline } if now >= deadline => self.exit(id),
-            Process::Running if crashes => self.exit(id),
+            Process::Running if crashes => self.crash(id),
             Process::Starting { .. } if !node.is_broker => self.open_port(id),
             Process::Running if now < node.memory.next_heartbeat => {}
             _ if node.is_broker => self.contact_controller(id),

@@ -14,6 +14,22 @@ impl Log {
         self.0.push(epoch);
     }
 
+    /// Returns the largest epoch up to `epoch`, and its end offset, unless the log ends before it.
+    pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, usize)> {
+        let end = self.0.partition_point(|it| *it <= epoch);
+        let found = self.0[..end].last().copied().unwrap_or(epoch);
+        (self.0.last() >= Some(&epoch)).then_some((found, end))
+    }
+
+    /// Counts the records that both logs have.
+    pub(super) fn shared_with(&self, other: &Self) -> usize {
+        self.0
+            .iter()
+            .zip(&other.0)
+            .take_while(|(a, b)| a == b)
+            .count()
+    }
+
     /// Whether this log has all records of `other`.
     pub(super) fn contains(&self, other: &Self) -> bool {
         other

@@ -1,7 +1,7 @@
 //! The state of a broker or a controller, and of its host.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,8 +35,14 @@ pub(crate) struct Node {
     pub(crate) address_changes: Vec<Duration>,
     /// The last tick in which the node [served](Self::is_serving).
     pub(crate) served_at: Duration,
+    /// The last tick in which it did not.
+    pub(crate) unavailable_at: Duration,
     /// The last tick in which the node [could reach the quorum](Self::is_connected).
     pub(crate) connected_at: Duration,
+    /// The last tick in which it could not.
+    pub(crate) disconnected_at: Duration,
+    /// The period in which the last process that crashed had served.
+    pub(crate) last_crashed: Option<Range<Duration>>,
     /// When the last fault that [impairs a leader](Fault::impairs_leader) ended.
     pub(crate) recovered_at: Duration,
     /// The open client connections.
@@ -93,6 +99,11 @@ impl Node {
 
     pub(crate) fn broker_address(&self) -> ServerAddress {
         ServerAddress::new(self.host(), 9092)
+    }
+
+    /// The address of the listener that only the applications use.
+    pub(crate) fn second_address(&self) -> ServerAddress {
+        ServerAddress::new(self.host(), 9094)
     }
 
     pub(crate) fn controller_address(&self) -> ServerAddress {
@@ -171,6 +182,9 @@ impl Nodes {
             is_gone: false,
             address_changes: Vec::new(),
             served_at: Duration::ZERO,
+            unavailable_at: Duration::ZERO,
+            disconnected_at: Duration::ZERO,
+            last_crashed: None,
             recovered_at: Duration::ZERO,
             connected_at: Duration::ZERO,
             connections: Vec::new(),

@@ -28,7 +28,10 @@ pub(crate) struct Partition {
     pub(crate) traffic: Traffic,
     /// The controller's state.
     pub(crate) state: State,
-    /// The replicas, in their original order.
+    /// The replica list with which the partition was created.
+    pub(crate) assignment: Replicas,
+    /// When another tool began to replace that list.
+    pub(crate) reassigned_at: Option<Duration>,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) created_at: Duration,
     pub(crate) leader_since: Duration,
@@ -36,6 +39,8 @@ pub(crate) struct Partition {
     pub(crate) has_failed_over: bool,
     /// Whether an elected leader has ever lacked a committed record.
     pub(crate) has_lost_records: bool,
+    /// The last tick in which a record was committed.
+    pub(crate) committed_at: Duration,
     committed: Log,
 }
 
@@ -68,25 +73,16 @@ struct Progress {
 impl Partition {
     pub(super) fn new(topic: &TopicSpec, record: &PartitionRecord, now: Duration) -> Self {
         let state = State::from_record(record).expect("the record is valid");
-        let replica = |&broker| Replica {
-            broker,
-            state: state.clone(),
-            log: Log::default(),
-            high_watermark: 0,
-            epoch_start: 0,
-            available_at: now,
-            unavailable_at: now,
-            current_at: now,
-            followers: followers(&state, now),
-            next_fetch: now,
-            in_flight: 0,
-        };
+        let replica = |&broker| Replica::new(broker, &state, now);
         Self {
             topic: topic.name.clone(),
             index: record.partition_id,
             min_isr: topic.min_isr,
             traffic: topic.traffic,
             replicas: state.replicas().iter().map(replica).collect(),
+            assignment: state.replicas().clone(),
+            reassigned_at: None,
+            committed_at: now,
             has_failed_over: !state.isr().contains(&state.replicas()[0]),
             state,
             created_at: now,
@@ -100,9 +96,30 @@ impl Partition {
         self.replicas.iter().find(|it| it.broker == id)
     }
 
-    pub(super) fn replica_mut(&mut self, id: BrokerId) -> &mut Replica {
-        let replica = self.replicas.iter_mut().find(|it| it.broker == id);
-        replica.expect("the toolkit only reorders replicas")
+    /// Whether a follower outside the ISR is copying records.
+    pub(crate) fn is_catching_up(&self, now: Duration) -> bool {
+        let leader = self.replica(self.state.leader());
+        let mut followers = leader.into_iter().flat_map(|it| &it.followers);
+        followers.any(|(id, it)| it.caught_up_at == now && !self.state.isr().contains(id))
+    }
+
+    /// Counts the committed records that `replica` lacks.
+    pub(crate) fn missing_from(&self, replica: &Replica) -> usize {
+        self.committed.end() - self.committed.shared_with(&replica.log)
+    }
+
+    /// Gives up the committed records that the replica on broker `id` lacks.
+    pub(crate) fn accept_loss(&mut self, id: BrokerId) {
+        if let Some(replica) = self.replicas.iter().find(|it| it.broker == id) {
+            self.committed.follow(&replica.log, 0);
+        }
+    }
+
+    /// Lets broker `id` apply a state, unless its replica has been removed since.
+    pub(super) fn apply(&mut self, id: BrokerId, state: &State, now: Duration, backoff: Duration) {
+        if let Some(replica) = self.replicas.iter_mut().find(|it| it.broker == id) {
+            replica.apply(state, now, backoff);
+        }
     }
 
     /// Records a decision of the controller.
@@ -111,6 +128,16 @@ impl Partition {
             self.leader_since = now;
         }
         self.state = state.clone();
+        self.replicas
+            .retain(|it| state.replicas().contains(&it.broker));
+        for &id in state.adding().iter() {
+            if self.replica(id).is_none() {
+                self.replicas.push(Replica {
+                    available_at: Duration::ZERO,
+                    ..Replica::new(id, state, now)
+                });
+            }
+        }
         let leader = self.replica(state.leader());
         self.has_lost_records |= leader.is_some_and(|it| !it.log.contains(&self.committed));
     }
@@ -143,7 +170,10 @@ impl Partition {
         // The controller would reject a proposal that is based on an older state.
         let is_current = leader.state.partition_epoch() == self.state.partition_epoch();
         let node = &nodes[leader.broker];
-        (is_current && node.is_serving()).then(|| leader.propose_isr(node, now, spec.max_lag))?
+        let is_copying =
+            self.reassigned_at.is_some() && nodes[self.assignment[0]].has(Fault::Reassignment);
+        (is_current && node.is_serving())
+            .then(|| leader.propose_isr(node, now, spec.max_lag, is_copying))?
     }
 
     fn lead(&mut self, index: usize, nodes: &Nodes, now: Duration, spec: &ClusterSpec) {
@@ -166,7 +196,7 @@ impl Partition {
                 continue;
             }
             match host.can_fetch_from(node, spec) {
-                true => follower.fetch(leader, host.has(Fault::Lag), now),
+                true => follower.fetch(leader, host.has(Fault::Lag), now, spec),
                 false => follower.next_fetch = now + spec.fetch_backoff,
             }
         }
@@ -180,17 +210,34 @@ impl Partition {
         if leader.high_watermark > self.committed.end() {
             self.has_lost_records |= !leader.log.contains(&self.committed);
             self.committed.follow(&leader.log, leader.high_watermark);
+            self.committed_at = now;
         }
     }
 }
 
 impl Replica {
+    fn new(broker: BrokerId, state: &State, now: Duration) -> Self {
+        Self {
+            broker,
+            state: state.clone(),
+            log: Log::default(),
+            high_watermark: 0,
+            epoch_start: 0,
+            available_at: now,
+            unavailable_at: now,
+            current_at: now,
+            followers: followers(state, now),
+            next_fetch: now,
+            in_flight: 0,
+        }
+    }
+
     pub(crate) fn is_leader(&self) -> bool {
         self.state.leader() == self.broker
     }
 
     /// Applies a newer state. In a new leader epoch, a follower first waits for `backoff`.
-    pub(super) fn apply(&mut self, state: &State, now: Duration, backoff: Duration) {
+    fn apply(&mut self, state: &State, now: Duration, backoff: Duration) {
         if state.partition_epoch() <= self.state.partition_epoch() {
             return;
         }
@@ -202,8 +249,18 @@ impl Replica {
         self.state = state.clone();
     }
 
-    fn fetch(&mut self, leader: &mut Self, is_late: bool, now: Duration) {
+    fn fetch(&mut self, leader: &mut Self, is_late: bool, now: Duration, spec: &ClusterSpec) {
         let mut end = leader.log.end();
+        if let Some(rate) = spec.catch_up_rate
+            && !leader.state.isr().contains(&self.broker)
+        {
+            let ticks = if is_late {
+                2 * FETCH_DELAY.div_duration_f32(TICK) as usize
+            } else {
+                1
+            };
+            end = end.min(self.log.end() + rate * ticks);
+        }
         if is_late {
             end = std::mem::replace(&mut self.in_flight, end);
             self.next_fetch = now + FETCH_DELAY;
@@ -217,15 +274,22 @@ impl Replica {
         leader.followers.insert(self.broker, progress);
     }
 
-    fn propose_isr(&self, node: &Node, now: Duration, max_lag: Duration) -> Option<Replicas> {
+    fn propose_isr(
+        &self,
+        node: &Node,
+        now: Duration,
+        max_lag: Duration,
+        is_copying: bool,
+    ) -> Option<Replicas> {
         let isr = self.state.isr();
         let belongs = |id| match self.followers.get(&id) {
-            None => true,
+            None => isr.contains(&id),
             Some(it) if isr.contains(&id) => {
                 // Kafka looks for lagging followers twice in each `max_lag`.
                 let is_due = now.as_millis().is_multiple_of(max_lag.as_millis() / 2);
                 !is_due || it.end == Some(self.log.end()) || now <= it.caught_up_at + max_lag
             }
+            Some(_) if is_copying && self.state.adding().contains(&id) => false,
             Some(it) => {
                 it.caught_up_at == now
                     && it.end >= Some(self.high_watermark.max(self.epoch_start))

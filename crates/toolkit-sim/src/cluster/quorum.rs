@@ -79,7 +79,7 @@ impl Cluster {
             if let Some(partition) = self.partitions.get_mut(&place) {
                 // Followers often fetch before the new leader is ready, and then back off.
                 let backoff = self.spec.fetch_backoff * self.rng.u32(0..=1);
-                partition.replica_mut(id).apply(state, now, backoff);
+                partition.apply(id, state, now, backoff);
             }
         }
     }

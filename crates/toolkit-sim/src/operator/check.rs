@@ -1,44 +1,52 @@
-//! `klamm check --stop`.
+//! `klamm check`, with and without `--stop`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::leadership::{Check, CheckOptions};
+use klamm_client::leadership::{Check, CheckOptions, CheckOutcome, LeadershipError};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
-use crate::checker::StopRules;
-use crate::report::Milestone;
 
 impl Operator {
-    /// Checks the stop of the scenario's nodes together, and of each node alone.
-    pub(super) async fn check_stops(&self) {
+    /// Checks the cluster's health, the stop of the scenario's nodes, and that of each node alone.
+    pub(super) async fn check_all(&self) {
         let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
-        let mut stops = Vec::from_iter(single.chain([self.scenario.nodes.clone()]));
+        let mut stops =
+            Vec::from_iter(single.chain([self.scenario.nodes.clone(), BTreeSet::new()]));
         self.world.lock().cluster.rng.shuffle(&mut stops);
         for nodes in stops {
             let name = format!("check --stop {nodes:?}");
-            self.complete(&name, async |admin| self.check(admin, &nodes).await)
+            self.complete(&name, async |admin| self.judge_check(admin, &nodes).await)
                 .await;
             sleep(Duration::from_secs(1)).await;
         }
     }
 
-    async fn check(&self, admin: &Admin, nodes: &BTreeSet<BrokerId>) -> Exit {
-        let rules = StopRules {
-            excluded_topics: self.fragile_topics(),
-            ..Default::default()
-        };
+    pub(super) async fn check(
+        &self,
+        admin: &Admin,
+        nodes: &BTreeSet<BrokerId>,
+    ) -> Result<CheckOutcome, LeadershipError> {
         let mut options = CheckOptions::default();
         options.stop = nodes.clone();
         options.strict = self.scenario.strict;
-        let check = Check::new(options).with_topics(|name| !rules.excluded_topics.contains(name));
-        let outcome = check.run(admin, |_| {}).await?;
+        let excluded = self.excluded_topics();
+        let check = Check::new(options).with_topics(|name| !excluded.contains(name));
+        check.run(admin, |_| {}).await
+    }
+
+    async fn judge_check(&self, admin: &Admin, nodes: &BTreeSet<BrokerId>) -> Exit {
+        let outcome = self.check(admin, nodes).await?;
         self.note_unverified(&outcome.assessment.unverified);
+        for (_, finding) in &outcome.assessment.problems {
+            self.trace(format_args!("klamm finds that {finding}"));
+        }
         self.world.check(|checker, cluster| match outcome.passed {
-            true => checker.check_stop(cluster, nodes, &rules),
-            false => cluster.reach(Milestone::StopRefused),
+            true if nodes.is_empty() => checker.check_healthy(cluster),
+            true => checker.check_stop(cluster, nodes),
+            false => checker.check_refusal(cluster, nodes),
         });
         Ok(())
     }

@@ -29,8 +29,9 @@ impl Operator {
             exit = self.execute("elect", &elect).await;
         }
         if exit.is_err() && self.repair_faults().await {
-            if !drained.take().is_empty() {
-                self.restore().await;
+            let drained = drained.take();
+            if !drained.is_empty() {
+                self.restore(&drained).await;
             }
             exit = self.execute("elect", &elect).await;
         }

@@ -1,16 +1,16 @@
-//! `klamm drain` and `klamm restore`.
+//! `klamm drain`, `klamm balance` and `klamm restore`.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{Plan, State, View, drain_selected};
-use klamm_client::leadership::{ExecuteOptions, Executor, PlanFile, read_view};
+use klamm_client::leadership::plan::{Move, Plan, State, View, balance, drain_selected};
+use klamm_client::leadership::{ExecuteOptions, Execution, Executor, PlanFile, read_view};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};
 
 use super::{Exit, Operator};
-use crate::checker::ElectionRules;
+use crate::checker::{Checker, ElectionRules};
 
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
 
@@ -21,45 +21,61 @@ impl Operator {
             .await;
         sleep(Duration::from_secs(12)).await;
         self.set_election_rules(true, BTreeSet::new());
-        self.restore().await;
+        self.restore(&self.scenario.nodes).await;
     }
 
-    pub(super) async fn restore(&self) {
-        self.complete("restore", async |admin| self.restore_plan(admin).await)
+    pub(super) async fn balance_and_restore(&self) {
+        self.set_election_rules(true, BTreeSet::new());
+        self.complete("balance", async |admin| self.balance(admin).await)
             .await;
+        self.restore(&BTreeSet::new()).await;
+    }
+
+    /// Restores the plan file, which must return their leadership to the `drained` brokers.
+    pub(super) async fn restore(&self, drained: &BTreeSet<BrokerId>) {
+        self.complete("restore", async |admin| {
+            self.restore_plan(admin, drained).await
+        })
+        .await;
     }
 
     pub(super) fn set_election_rules(&self, reads_view: bool, drained: BTreeSet<BrokerId>) {
         self.world.lock().checker.election_rules = ElectionRules {
             reads_view,
             is_careful: self.scenario.pace || self.scenario.strict,
+            is_paced: self.scenario.pace,
             is_strict: self.scenario.strict,
             drained,
-            address_wait: Duration::ZERO,
+            ..Default::default()
         };
     }
 
     async fn drain(&self, admin: &Admin) -> Exit {
         let (file, brokers) = (PlanFile::open(&self.plan_file)?, &self.scenario.nodes);
         let view = self.read_for_moves(admin).await?;
-        let mut plan = drain_selected(
+        let plan = drain_selected(
             &view.cluster,
             brokers,
             &[].into(),
             file.plan(),
             |name, _| self.is_replicated(name),
         )?;
-        if let Some(previous) = file.plan() {
-            plan.supersede(previous, &view.cluster)?;
-        }
-        plan.begin_apply(&view.cluster)?;
-        self.apply(admin, file, plan, view, Duration::ZERO).await?;
+        self.apply_new(admin, file, plan, view).await?;
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
         Ok(())
     }
 
-    async fn restore_plan(&self, admin: &Admin) -> Exit {
+    async fn balance(&self, admin: &Admin) -> Exit {
+        let file = PlanFile::open(&self.plan_file)?;
+        let view = self.read_for_moves(admin).await?;
+        let plan = balance(&view.cluster, &Default::default())?;
+        self.apply_new(admin, file, plan, view).await?;
+        self.world.check(Checker::check_balanced);
+        Ok(())
+    }
+
+    async fn restore_plan(&self, admin: &Admin, drained: &BTreeSet<BrokerId>) -> Exit {
         let file = PlanFile::open(&self.plan_file)?;
         let mut plan = file.plan().ok_or("the drain has saved no plan")?.clone();
         let view = self.read_for_moves(admin).await?;
@@ -69,7 +85,7 @@ impl Operator {
         }
         self.world.check(|checker, cluster| {
             checker.check_replica_order(cluster);
-            checker.check_elected(cluster, |_, id| self.scenario.nodes.contains(&id));
+            checker.check_elected(cluster, |_, id| drained.contains(&id));
         });
         Ok(())
     }
@@ -83,10 +99,37 @@ impl Operator {
         }
     }
 
-    /// A drain needs `--exclude-topic` for the other topics.
-    fn is_replicated(&self, topic: &str) -> bool {
+    /// A drain or a recovery needs to leave the other topics out.
+    pub(super) fn is_replicated(&self, topic: &str) -> bool {
         let mut topics = self.scenario.cluster.topics.iter();
         !topics.any(|it| it.name == topic && it.replication_factor == 1)
+    }
+
+    async fn apply_new(&self, admin: &Admin, file: PlanFile, mut plan: Plan, view: View) -> Exit {
+        if let Some(previous) = file.plan() {
+            plan.supersede(previous, &view.cluster)?;
+        }
+        plan.begin_apply(&view.cluster)?;
+        self.apply(admin, file, plan, view, Duration::ZERO).await
+    }
+
+    /// Whether a restore has left only partitions that another tool has reassigned, as it must.
+    fn is_superseded(&self, execution: &Execution) -> bool {
+        let cluster = &self.world.lock().cluster;
+        let is_reassigned = |change: &Move| {
+            let mut reassigned = cluster
+                .partitions
+                .values()
+                .filter(|it| it.reassigned_at.is_some());
+            reassigned.any(|it| it.topic == *change.topic && it.index == change.partition)
+        };
+        let moves = execution.plan.moves();
+        let mut results = moves.iter().zip(&execution.outcomes);
+        execution.plan.is_restore()
+            && moves.iter().any(is_reassigned)
+            && results.all(|(change, outcome)| {
+                execution.is_settled(change, outcome) || is_reassigned(change)
+            })
     }
 
     async fn apply(
@@ -109,9 +152,11 @@ impl Operator {
         self.note_unverified(&execution.view.unverified);
         self.note_admissions(&execution.admissions);
         result?;
-        match execution.is_complete(|name, _| self.is_replicated(name)) {
-            true => Ok(()),
-            false => Err(format!("the outcomes are {:?}", execution.outcomes).into()),
+        let is_complete = execution.is_complete(|name, _| self.is_replicated(name));
+        if !is_complete && !self.is_superseded(&execution) {
+            return Err(format!("the outcomes are {:?}", execution.outcomes).into());
         }
+        self.world.check(Checker::check_not_degraded);
+        Ok(())
     }
 }

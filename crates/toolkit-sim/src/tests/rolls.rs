@@ -8,7 +8,7 @@ use crate::cluster::TICK;
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 use crate::scenario::{
-    Access, Command, DeniedApi, LARGE_SCALE, Restart, RollSpec, START, Scenario,
+    Access, Command, DeniedApi, LARGE_SCALE, Mistake, Restart, RollSpec, START, Scenario,
 };
 use crate::traffic::Traffic;
 use crate::{Report, simulate};
@@ -251,7 +251,7 @@ fn revert_keeps_the_working_host() {
 #[test]
 fn rerun_neither_finishes_nor_elects_an_isolated_leader() {
     let spec = RollSpec {
-        insists: true,
+        mistake: Some(Mistake::Continues),
         settle: DEFAULT_SETTLE,
         ..ISOLATING
     };
@@ -350,4 +350,47 @@ fn unreachable_voter_is_named_before_another_stops() {
             is_named
         );
     }
+}
+
+#[test]
+fn broker_that_freezes_during_the_last_check_delays_the_stop() {
+    let mut roll = scenario(GOOD, &[1], &[3]);
+    // Each request of the check then has a tick of its own.
+    roll.cluster.round_trip = TICK;
+    let stopped = roll.pass(0).time_of("Restarting").unwrap();
+    for ticks in 0..6 {
+        roll.faults.clear();
+        roll.inject(Fault::Pause, 2, stopped - ticks * TICK, 7);
+        roll.pass(0);
+    }
+}
+
+#[test]
+fn revert_repairs_several_cut_links() {
+    // The short trial of an idle partition lets the change reach both brokers.
+    let spec = RollSpec {
+        change: Some(BadChange::CutsLink),
+        drain: true,
+        ..GOOD
+    };
+    let mut roll = scenario(spec, &[1, 2], &[3, 3]);
+    for topic in &mut roll.cluster.topics {
+        topic.traffic = Traffic::Idle;
+    }
+    assert!(roll.pass(0).count(Milestone::Exclusion) > 0);
+}
+
+#[test]
+fn rerun_does_not_finish_a_leader_that_has_lost_one_follower() {
+    let spec = RollSpec {
+        change: Some(BadChange::CutsLink),
+        mistake: Some(Mistake::Continues),
+        settle: DEFAULT_SETTLE,
+        ..GOOD
+    };
+    let mut roll = scenario(spec, &[1], &[3]);
+    roll.cluster.max_lag = SHORT_LAG;
+    roll.cluster.topics[0].traffic = Traffic::Idle;
+    let report = roll.pass(0);
+    assert!(report.time_of("klamm succeeds") > report.time_of("--again"));
 }

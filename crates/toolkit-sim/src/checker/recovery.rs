@@ -1,0 +1,54 @@
+//! Checks the unclean elections of `recover`, the only ones that may lose committed records.
+
+use std::time::Duration;
+
+use klamm_controller::LeaderChange;
+
+use super::{Check, Checker, Finding};
+use crate::cluster::Cluster;
+
+impl Checker {
+    /// No replica whose broker runs, or is starting, may have more committed records than the winner.
+    pub(super) fn check_unclean_election(
+        &mut self,
+        cluster: &mut Cluster,
+        change: &LeaderChange,
+        sent_at: Duration,
+    ) {
+        let partition = &cluster.partitions[&change.place];
+        let winner = partition.replica(change.to).expect("a leader is a replica");
+        let lost = partition.missing_from(winner);
+        let better = partition
+            .replicas
+            .iter()
+            .filter(|it| partition.missing_from(it) < lost);
+        let running = better
+            .map(|it| &cluster.nodes[it.broker])
+            .filter(|it| it.is_connected());
+        let findings = running.map(|node| {
+            let detail = format!(
+                "broker {} is elected for {partition}, but {} has more committed records",
+                change.to, node.id
+            );
+            Finding::new(detail).aged(sent_at.saturating_sub(node.disconnected_at))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Recovery, findings);
+        let partition = cluster.partitions.get_mut(&change.place);
+        partition.expect("it was just read").accept_loss(change.to);
+    }
+
+    /// Every replicated partition that was offline before the command must have a leader.
+    pub(crate) fn check_recovered(&mut self, cluster: &mut Cluster) {
+        let offline = cluster
+            .partitions
+            .values()
+            .filter(|it| it.replicas.len() > 1 && it.state.leader().known().is_none());
+        let findings = offline.map(|it| {
+            Finding::new(format!("{it} is still offline"))
+                .aged(self.started_at.saturating_sub(it.leader_since))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+}

@@ -1,0 +1,81 @@
+//! Checks that the model has a reason for each refusal. A toolkit that refused everything would
+//! pass all other checks.
+
+use std::collections::BTreeSet;
+
+use klamm_client::leadership::{Admission, AdmissionResult};
+use klamm_protocol::BrokerId;
+
+use super::stops::{outage, quorum_loss};
+use super::{Check, Checker, Evidence};
+use crate::cluster::{Cluster, Partition};
+use crate::fault::BadChange;
+use crate::scenario::{Access, DeniedApi};
+use crate::traffic::Traffic;
+
+impl Checker {
+    /// `check` has refused the stop of `nodes` or, without any, has found the cluster unhealthy.
+    pub(crate) fn check_refusal(&mut self, cluster: &mut Cluster, nodes: &BTreeSet<BrokerId>) {
+        let mut partitions = cluster.partitions.values();
+        let is_unsafe = partitions.any(|it| outage(cluster, it, nodes, &self.stop_rules).is_some())
+            || quorum_loss(cluster, nodes).is_some();
+        let is_unknown = cluster.spec.denied == Some(DeniedApi::DescribeQuorum)
+            && nodes.iter().any(|&id| cluster.nodes[id].is_voter);
+        let is_founded = is_unsafe || is_unknown || cluster.was_disturbed_since(self.started_at);
+        let detail = format_args!("the check of {nodes:?} failed on a healthy cluster");
+        self.require(cluster, Check::Refusal, is_founded, detail);
+    }
+
+    /// The toolkit repeats no restart unless the operator excludes some of `topics`.
+    pub(crate) fn check_exclusion(&mut self, cluster: &mut Cluster, topics: &BTreeSet<String>) {
+        let rules = &self.stop_rules;
+        let is_endangered = |partition: &Partition, id: BrokerId| {
+            // A successor must respond to the toolkit, which no broker does through a tunnel. A node
+            // in a crash loop may be down now, but is again the sole leader at its next start.
+            let lacks_successor = cluster.spec.access == Access::Tunnel
+                || cluster.nodes[id].installed == Some(BadChange::CrashesAsLeader);
+            lacks_successor && partition.state.isr().iter().all(|it| *it == id)
+                || outage(cluster, partition, &[id].into(), rules).is_some()
+        };
+        let mut partitions = cluster
+            .partitions
+            .values()
+            .filter(|it| topics.contains(&it.topic));
+        let is_founded = partitions.any(|it| rules.again.iter().any(|&id| is_endangered(it, id)));
+        let detail =
+            format_args!("a repair was refused for {topics:?}, which it does not endanger");
+        self.require(cluster, Check::Refusal, is_founded, detail);
+    }
+
+    pub(crate) fn check_admission(&mut self, cluster: &mut Cluster, admission: &Admission) {
+        let (id, since) = (admission.broker, self.started_at);
+        let was_faulty = |id| {
+            cluster
+                .faults_since(since)
+                .any(|it| it.node == id && !it.fault.is_harmless())
+        };
+        let mut hosted = cluster
+            .partitions
+            .values()
+            .filter(|it| it.replica(id).is_some());
+        let is_founded = match admission.result {
+            // The faults of all followers of a partition look like one of its leader.
+            AdmissionResult::Failed => {
+                was_faulty(id)
+                    || hosted.any(|it| {
+                        let mut followers = it.replicas.iter().filter(|it| it.broker != id);
+                        it.replicas.len() > 1 && followers.all(|it| was_faulty(it.broker))
+                    })
+            }
+            AdmissionResult::Deferred => cluster.was_disturbed_since(since),
+            // The command may have had only idle partitions to give to the broker.
+            AdmissionResult::Untested => {
+                Evidence::Followers.can_be_missing(cluster, id, since)
+                    || hosted.any(|it| it.traffic != Traffic::Steady)
+            }
+
+            _ => return,
+        };
+        self.require(cluster, Check::Refusal, is_founded, admission);
+    }
+}

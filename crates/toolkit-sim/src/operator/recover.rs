@@ -1,0 +1,61 @@
+//! `klamm recover`.
+
+use std::time::Duration;
+
+use klamm_client::Admin;
+use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
+use tokio::time::sleep;
+
+use super::{Exit, Operator, RECOVERY_TIME};
+use crate::fault::Fault;
+use crate::report::Milestone;
+
+impl Operator {
+    /// Once the other faults have ended, a recovery must succeed without the lost broker.
+    pub(super) async fn recover(&self) {
+        self.world.lock().checker.election_rules.recovers = true;
+        let recover = async |admin: &Admin| self.recover_partitions(admin).await;
+        let mut exit = self.execute("recover", &recover).await;
+        if exit.is_err() {
+            self.world.check(|checker, cluster| {
+                checker.end_command(cluster);
+                cluster.end_faults();
+                for &lost in &self.scenario.nodes {
+                    cluster.inject(Fault::Crash, lost, Duration::MAX);
+                }
+            });
+            sleep(RECOVERY_TIME).await;
+            self.reach(Milestone::Continuation);
+            exit = self.execute("recover", &recover).await;
+        }
+        self.require("recover", exit);
+    }
+
+    async fn recover_partitions(&self, admin: &Admin) -> Exit {
+        let journal = JournalFile::open(&self.plan_file)?;
+        let view = Recovery::read_view(admin).await?;
+        let is_selected = |topic: &str, _| self.is_replicated(topic);
+        let mut recovery =
+            Recovery::plan(admin, view, is_selected, Default::default(), journal).await?;
+        let mut options = WaveOptions::default();
+        options.strict = self.scenario.strict;
+        options.batch_size = self.scenario.batch_size;
+        let result = recovery.run(options, drop).await;
+        self.note_unverified(&recovery.view().unverified);
+        result?;
+        for (id, partition) in recovery.partitions() {
+            let is_led = matches!(
+                partition.outcome,
+                RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
+            );
+            if !is_led || recovery.unrestored_order(id).is_some() {
+                return Err(format!("the outcome of {id:?} is {:?}", partition.outcome).into());
+            }
+        }
+        self.world.check(|checker, cluster| {
+            checker.check_recovered(cluster);
+            checker.check_replica_order(cluster);
+        });
+        Ok(())
+    }
+}

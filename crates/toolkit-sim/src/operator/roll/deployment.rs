@@ -1,0 +1,332 @@
+//! The runs of `klamm roll` that share a plan file, with their restart and verify commands.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_client::leadership::plan::{RollNode, RollPlan, RollState};
+use klamm_client::leadership::{
+    RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, WaitReason,
+    Waiver,
+};
+use klamm_client::{Admin, BrokerId};
+use tokio::time::sleep;
+
+use crate::checker::{Check, Checker};
+use crate::cluster::Cluster;
+use crate::fault::{Boundary, CommandFailure, Fault};
+use crate::operator::{Exit, Operator};
+use crate::report::Milestone;
+use crate::scenario::{Restart, RollSpec};
+
+/// `--wait`. It outlasts every scheduled fault, and the catch-up after it.
+const WAIT: Duration = Duration::from_secs(90);
+/// `--wait` for a bad change, which often has to expire. It suffices for an undisturbed restart.
+const SHORT_WAIT: Duration = Duration::from_secs(30);
+const VERIFY_TIME: Duration = Duration::from_millis(1_500);
+
+pub(super) struct Deployment<'a> {
+    operator: &'a Operator,
+    spec: RollSpec,
+    options: RollOptions,
+    /// The nodes that had failed when the operator last replaced the change.
+    failed: BTreeSet<BrokerId>,
+    is_revert: bool,
+    history: RefCell<History>,
+}
+
+#[derive(Default)]
+struct History {
+    /// The incarnation of each node when it was first restarted with the current change.
+    replaced: BTreeMap<BrokerId, u32>,
+    /// The nodes for which a restart command has had a working host.
+    located: BTreeSet<BrokerId>,
+    restart_calls: usize,
+    /// The advice of the last run that got past planning.
+    advice: Option<RollAdvice>,
+    drained: BTreeSet<BrokerId>,
+    run: Run,
+}
+
+/// What has happened in the latest run.
+#[derive(Default)]
+struct Run {
+    is_planned: bool,
+    has_failed_command: bool,
+    /// Whether a broker has restarted between two polls, while no fetch session could show that.
+    has_hidden_restart: bool,
+    /// When each node got the current change, if that was in this run.
+    restarted_at: BTreeMap<BrokerId, Duration>,
+    last_wait: Option<(BrokerId, WaitReason)>,
+}
+
+impl<'a> Deployment<'a> {
+    pub(super) fn new(operator: &'a Operator, spec: RollSpec, options: RollOptions) -> Self {
+        Self {
+            operator,
+            spec,
+            options,
+            failed: BTreeSet::new(),
+            is_revert: false,
+            history: RefCell::default(),
+        }
+    }
+
+    pub(super) async fn execute(&self) -> Exit {
+        let name = match self.options.again.is_empty() {
+            true => "roll".to_owned(),
+            false => format!("roll --again {:?}", self.options.again),
+        };
+        self.operator
+            .execute(&name, async |admin| self.run(admin).await)
+            .await
+    }
+
+    pub(super) fn remove_defect(&mut self) {
+        self.spec.change = None;
+    }
+
+    /// Takes the next run's options from the advice. Without such a choice, they stay as they are.
+    pub(super) fn choose(&mut self, is_chosen: impl Fn(&RollChoice) -> bool) {
+        let history = self.history.get_mut();
+        let Some(advice) = &history.advice else {
+            return;
+        };
+        let Some(choice) = advice.choices.iter().find(|it| is_chosen(it)) else {
+            return;
+        };
+        self.options = choice.options(&self.options).expect("the choice is a run");
+        self.operator.reach(match choice {
+            RollChoice::Correct(_) => Milestone::Correction,
+            RollChoice::Revert(_) => Milestone::Revert,
+            _ => return,
+        });
+        self.is_revert = matches!(choice, RollChoice::Revert(_));
+        self.failed.clone_from(&advice.failed);
+        history.replaced.clear();
+        self.operator.world.lock().checker.stop_rules.again = self.options.again.clone();
+    }
+
+    pub(super) fn waiver(&self) -> Option<Waiver> {
+        self.history.borrow().advice.as_ref()?.waiver.clone()
+    }
+
+    /// Returns the drained brokers, if the advice is that `restore` may return their leadership.
+    pub(super) fn restorable(&self) -> Option<BTreeSet<BrokerId>> {
+        let history = self.history.borrow();
+        let is_advised = history
+            .advice
+            .as_ref()?
+            .choices
+            .contains(&RollChoice::Restore);
+        is_advised.then(|| history.drained.clone())
+    }
+
+    /// Returns the node for whose safe stop the latest run has waited in vain.
+    pub(super) fn blocked_node(&self) -> Option<BrokerId> {
+        let (node, reason) = self.history.borrow().run.last_wait?;
+        (reason == WaitReason::UnsafeStop).then_some(node)
+    }
+
+    /// Whether a corrected node cannot fetch from a leader that still has the bad change. That leader
+    /// has not failed, so only a revert tells the roll that it is at fault.
+    pub(super) fn is_correction_stuck(&self) -> bool {
+        let Some((id, WaitReason::NotInSync | WaitReason::Degraded)) =
+            self.history.borrow().run.last_wait
+        else {
+            return false;
+        };
+        let Cluster { nodes, spec, .. } = &self.operator.world.lock().cluster;
+        let mut unsuspected = nodes.iter().filter(|it| !self.failed.contains(&it.id));
+        !self.is_revert && unsuspected.any(|it| !nodes[id].can_fetch_from(it, spec))
+    }
+
+    /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers
+    /// pause, or when a catch-up outlasts `--wait`.
+    /// Any disturbance can keep it from starting.
+    pub(super) fn had_reason_to_stop(&self) -> bool {
+        let run = &self.history.borrow().run;
+        self.operator.world.check(|checker, cluster| {
+            let has_paused = cluster
+                .partitions
+                .values()
+                .any(|it| it.traffic.is_intermittent() && it.committed_at > checker.started_at);
+            let is_catching_up = cluster
+                .partitions
+                .values()
+                .any(|it| it.is_catching_up(cluster.now));
+            run.has_failed_command
+                || run.has_hidden_restart
+                || is_catching_up
+                || has_paused
+                || cluster.was_harmed_since(checker.started_at)
+                || !run.is_planned && cluster.was_disturbed_since(checker.started_at)
+        })
+    }
+
+    async fn run(&self, admin: &Admin) -> Exit {
+        self.history.borrow_mut().run = Run::default();
+        let mut options = self.options.clone();
+        options.wait = if self.spec.change.is_some() {
+            SHORT_WAIT
+        } else {
+            WAIT
+        };
+        let mut file = RollFile::open(&self.operator.plan_file)?;
+        let excluded = self.operator.excluded_topics();
+        let mut roll =
+            Roll::plan(admin, options, |name| !excluded.contains(name), file.plan()).await?;
+        let run = roll.run_verified(
+            &mut file,
+            |node| self.restart(node),
+            |_| self.verify(),
+            |event| self.observe(event),
+        );
+        let result = run.await;
+        let mut history = self.history.borrow_mut();
+        history.run.is_planned = true;
+        history.advice = Some(roll.advice());
+        history.drained = roll.drained();
+        result?;
+        self.operator
+            .world
+            .check(|checker, cluster| self.check_success(checker, cluster, &history));
+        Ok(())
+    }
+
+    fn check_success(&self, checker: &mut Checker, cluster: &mut Cluster, history: &History) {
+        let scenario = &self.operator.scenario;
+        let nodes = &self.options.nodes;
+        checker.check_rolled(cluster, nodes, &history.replaced);
+        checker.check_no_bad_change(cluster, &scenario.nodes);
+        for (&id, &restarted_at) in &history.run.restarted_at {
+            checker.check_no_crash(cluster, id, restarted_at);
+        }
+        checker.check_replica_order(cluster);
+        let excluded = checker.stop_rules.excluded_topics.clone();
+        checker.check_elected(cluster, |it, id| {
+            // On a large cluster, a step does not look for the topics created since its stop.
+            let is_known = scenario.scale == 1 || scenario.cluster.has_topic(&it.topic);
+            is_known && nodes.contains(&id) && !excluded.contains(it.topic.as_str())
+        });
+    }
+
+    /// The restart command.
+    fn restart(&self, node: &RollNode) -> impl Future<Output = Result<(), RestartError>> + use<> {
+        let (id, world, spec) = (node.id, self.operator.world.clone(), self.spec);
+        world.check(|checker, cluster| self.check_restart(checker, cluster, node));
+        let result = self.request_restart(&mut world.lock().cluster, id);
+        async move {
+            world
+                .wait_until(|cluster| !(spec.is_blocking && cluster.nodes[id].is_stopping()))
+                .await;
+            result
+        }
+    }
+
+    fn check_restart(&self, checker: &mut Checker, cluster: &mut Cluster, node: &RollNode) {
+        let id = node.id;
+        let located = &mut self.history.borrow_mut().located;
+        if node.is_reachable && node.host.is_some() {
+            located.insert(id);
+        } else if located.contains(&id) {
+            let detail = format!("the roll has lost the host of node {id}");
+            checker.fail(cluster, Check::Preparation, detail);
+        }
+        let text = std::fs::read_to_string(&self.operator.plan_file).unwrap_or_default();
+        let is_saved = RollPlan::from_json(&text)
+            .is_ok_and(|plan| plan.in_state(RollState::Restarting).any(|it| it.id == id));
+        let detail = format_args!("the plan file lacks the restart of node {id}");
+        checker.require(cluster, Check::Preparation, is_saved, detail);
+        if self.spec.drain && cluster.nodes[id].is_serving() {
+            checker.check_drained_for_stop(cluster, id);
+        }
+        checker.check_stop(cluster, &[id].into());
+    }
+
+    fn request_restart(&self, cluster: &mut Cluster, id: BrokerId) -> Result<(), RestartError> {
+        let (spec, history) = (self.spec, &mut *self.history.borrow_mut());
+        let call = history.restart_calls;
+        history.restart_calls += 1;
+        let failure = spec.failure.filter(|it| it.0 == call).map(|it| it.1);
+        if matches!(failure, None | Some(CommandFailure::Reboot)) {
+            history.replaced.entry(id).or_insert_with(|| {
+                history
+                    .run
+                    .restarted_at
+                    .insert(id, cluster.now + spec.delay);
+                cluster.nodes[id].incarnation
+            });
+            let hides_session = |it| {
+                matches!(
+                    it,
+                    Fault::ClosedPort | Fault::ReusedAddress | Fault::FullSessionCache
+                )
+            };
+            history.run.has_hidden_restart |=
+                spec.restart == Restart::Instant && cluster.nodes[id].faults().any(hides_session);
+            let change = spec.change.filter(|_| call > 0 || !spec.spares_first);
+            cluster.restart_after(spec.delay, id, spec.restart, change);
+        }
+        let Some(failure) = failure else {
+            return Ok(());
+        };
+        history.run.has_failed_command = true;
+        cluster.reach(Milestone::CommandFailure(failure));
+        Err(match failure {
+            CommandFailure::Error => RestartError::Failed("exit status 1".into()),
+            _ => RestartError::Disconnected("exit status 255".into()),
+        })
+    }
+
+    /// The verify command. Like an application, it reaches only the brokers that lead.
+    async fn verify(&self) -> Result<(), String> {
+        if !self.spec.verifies {
+            return Ok(());
+        }
+        sleep(VERIFY_TIME).await;
+        let cluster = &mut self.operator.world.lock().cluster;
+        let mut leaders = cluster
+            .partitions
+            .values()
+            .filter_map(|it| it.state.leader().known());
+        let Some(id) = leaders.find(|&id| cluster.nodes[id].rejects_writes()) else {
+            return Ok(());
+        };
+        cluster.reach(Milestone::FailedVerification);
+        Err(format!("broker {id} rejects the test record"))
+    }
+
+    fn observe(&self, event: RollEvent) {
+        let (operator, mut history) = (self.operator, self.history.borrow_mut());
+        match &event {
+            RollEvent::Unverified(item) | RollEvent::Inconclusive(item) => {
+                return operator.note_unverified(std::slice::from_ref(item));
+            }
+            RollEvent::Waiting(_) | RollEvent::Electing { .. } | RollEvent::Progress(_) => return,
+            RollEvent::WaitingFor(wait) => {
+                let wait = (wait.node, wait.reason);
+                if history.run.last_wait.replace(wait) == Some(wait) {
+                    return;
+                }
+            }
+            RollEvent::Entered(id, phase) => operator
+                .world
+                .lock()
+                .cluster
+                .cross(Boundary::Phase(*phase), *id),
+            RollEvent::Restarting(step) => operator.world.check(|checker, cluster| {
+                if step.len() > 1 {
+                    cluster.reach(Milestone::ParallelStep);
+                }
+                // A correction cannot be verified before all failed nodes have it.
+                if !step.is_subset(&self.failed) {
+                    let restarted = BTreeSet::from_iter(history.replaced.keys().copied());
+                    checker.check_no_bad_change(cluster, &(&restarted - step));
+                }
+            }),
+            _ => {}
+        }
+        operator.trace(format_args!("klamm reports {event:?}"));
+    }
+}

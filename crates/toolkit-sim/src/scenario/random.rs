@@ -1,0 +1,349 @@
+//! Derives a scenario from a seed. The commands and bad changes take turns, so that every range of
+//! seeds has its share of each. Everything else is random.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::time::Duration;
+
+use fastrand::Rng;
+use klamm_client::leadership::plan::RollPhase;
+use klamm_protocol::BrokerId;
+
+use super::{
+    Access, ClusterSpec, Command, DeniedApi, ElectSpec, LARGE_SCALE, Mistake, Restart, RollSpec,
+    Scenario, TopicSpec,
+};
+use crate::fault::{BadChange, Boundary, CommandFailure, Fault, ScheduledFault, TriggeredFault};
+use crate::traffic::Traffic;
+
+impl Scenario {
+    pub(crate) fn random(seed: u64, rng: &mut Rng) -> Self {
+        // A roll costs as much as ten other commands, so only a fifth of the seeds are rolls.
+        let turn = seed / 10;
+        let command = match seed % 10 {
+            0 => Command::Roll(RollSpec::random(rng, None)),
+            1 => Command::Roll(RollSpec::random(rng, Some(cycle(&BadChange::ALL, turn)))),
+            2 | 3 => Command::DrainAndRestore,
+            4 => Command::BalanceAndRestore,
+            5..8 => Command::Elect(ElectSpec {
+                runs: rng.u64(1..=2),
+                has_plan: rng.u8(..3) > 0,
+            }),
+            8 => Command::Check,
+            _ => Command::Recover,
+        };
+        let mut cluster = ClusterSpec::random(rng, command);
+        let nodes = select_nodes(rng, &cluster, command);
+        if matches!(command, Command::Elect(_) | Command::BalanceAndRestore) && rng.u8(..4) > 0 {
+            cluster.returned = nodes.first().copied();
+        }
+        let mut scenario = Self {
+            pace: rng.u8(..3) > 0,
+            // A strict command needs all evidence.
+            strict: rng.u8(..4) == 0
+                && cluster.denied.is_none()
+                && cluster.access != Access::Tunnel,
+            scale: pick(rng, [1, LARGE_SCALE]),
+            batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
+            interruptions: Vec::new(),
+            faults: Vec::new(),
+            triggered: Vec::new(),
+            cluster,
+            command,
+            nodes,
+        };
+        scenario.add_faults(rng);
+        match command {
+            Command::Roll(RollSpec { change: None, .. }) if !turn.is_multiple_of(4) => {
+                scenario.add_triggered_fault(rng, cycle(&Boundary::ALL, turn))
+            }
+            Command::Roll(_) => {}
+            Command::Check => scenario.add_fresh_fault(rng),
+            _ => match rng.u8(..8) {
+                0 => scenario.add_triggered_fault(rng, Boundary::Reorder),
+                1 => scenario.add_triggered_fault(rng, Boundary::Election),
+                2..5 => scenario.add_fresh_fault(rng),
+                _ => scenario.break_returned_broker(rng),
+            },
+        }
+        if let Command::Recover = command {
+            scenario.add_outage(rng);
+        }
+        scenario
+    }
+
+    fn add_faults(&mut self, rng: &mut Rng) {
+        // Roughly how long the command runs, and how many requests it sends.
+        let steps = self.nodes.len() as u64;
+        let (duration, requests) = match self.command {
+            Command::Roll(_) => (30 * steps, 500 * steps),
+            Command::Elect(_) | Command::Recover => (3, 100),
+            _ => (15, 150),
+        };
+        // Many runs have none of these faults, because each one also excuses a refusal.
+        for _ in 0..pick(rng, [0, 0, 0, 1, 1, 2, 4]) {
+            let start = match rng.u8(..3) {
+                0 => self.command.start() - seconds(rng, 0..20),
+                _ => self.command.start() + seconds(rng, 0..duration),
+            };
+            self.faults.push(self.random_fault(rng, start));
+        }
+        for _ in 0..pick(rng, [0, 0, 0, 1, 2]) {
+            self.interruptions.push(rng.u64(1..requests));
+        }
+    }
+
+    /// Fails a node on which the command's next action depends.
+    fn add_triggered_fault(&mut self, rng: &mut Rng, boundary: Boundary) {
+        use Fault::{Bounce, Crash, Lag, Pause, Stall};
+        let is_restarted = boundary >= Boundary::Phase(RollPhase::InSync);
+        let (fault, distance) = match rng.u8(..4) {
+            0 => (self.random_fault(rng, Duration::ZERO).fault, rng.i32(0..3)),
+            1 | 2 if is_restarted => (pick(rng, [Bounce, Bounce, Crash, Lag, Stall]), 0),
+            _ if boundary == Boundary::Watch => (pick(rng, [Crash, Pause]), rng.i32(1..3)),
+            _ => (pick(rng, [Crash, Pause]), rng.i32(0..3)),
+        };
+        let delay = Duration::from_millis(pick(rng, [0, 0, 200, 800]));
+        let period = delay..delay + seconds(rng, 3..30);
+        self.triggered.push(TriggeredFault {
+            boundary,
+            fault,
+            distance,
+            period,
+        });
+        if let (Command::Roll(roll), Boundary::Reorder) = (&mut self.command, boundary) {
+            roll.drain = true;
+        }
+    }
+
+    /// Begins a fault so shortly before the command that no broker has been fenced for it yet.
+    fn add_fresh_fault(&mut self, rng: &mut Rng) {
+        use Fault::{
+            ClosedPort, ControllerCut, Crash, FollowerCut, Lag, Pause, Reassignment, ReusedAddress,
+            Stall,
+        };
+        let fault = pick(
+            rng,
+            [
+                Crash,
+                Pause,
+                Pause,
+                Lag,
+                Stall,
+                ControllerCut,
+                FollowerCut,
+                ClosedPort,
+                ReusedAddress,
+                Reassignment,
+            ],
+        );
+        let node = self
+            .cluster
+            .peer_after(*pick(rng, &self.nodes), pick(rng, [0, 0, 1]));
+        let start = self.command.start() - seconds(rng, 1..3);
+        let period = start..start + seconds(rng, 15..40);
+        self.faults.push(ScheduledFault {
+            fault,
+            node,
+            period,
+        });
+    }
+
+    /// Gives the broker that has returned a lasting fault, which shows only once it leads.
+    fn break_returned_broker(&mut self, rng: &mut Rng) {
+        self.faults
+            .extend(self.cluster.returned.map(|node| ScheduledFault {
+                fault: pick(rng, [Fault::FollowerCut, Fault::LinkCut]),
+                node,
+                period: Duration::ZERO..Duration::MAX,
+            }));
+    }
+
+    fn random_fault(&self, rng: &mut Rng, start: Duration) -> ScheduledFault {
+        let cluster = &self.cluster;
+        let fault = match pick(rng, Fault::ALL) {
+            Fault::ProxyRestart if cluster.access != Access::Proxies => Fault::Lag,
+            fault => fault,
+        };
+        let last = match fault {
+            Fault::Crash | Fault::Pause | Fault::ControllerCut | Fault::Reset => cluster.nodes(),
+            _ => cluster.brokers,
+        };
+        let node = Some(*pick(rng, &self.nodes)).filter(|id| id.0 <= last && rng.bool());
+        let length = match fault {
+            Fault::Bounce
+            | Fault::Reset
+            | Fault::Vanish
+            | Fault::Rebalance
+            | Fault::ProxyRestart => Duration::from_millis(500),
+            _ if rng.u8(..3) == 0 => seconds(rng, 1..8),
+            _ => seconds(rng, 8..40),
+        };
+        ScheduledFault {
+            fault,
+            node: node.unwrap_or_else(|| BrokerId(rng.i32(1..=last))),
+            period: start..start + length,
+        }
+    }
+
+    /// Takes two brokers out of the ISRs at different offsets, and then loses the third. One of the
+    /// two may keep uncommitted records, so that the longest log is not the best.
+    fn add_outage(&mut self, rng: &mut Rng) {
+        let lost = *self.nodes.first().expect("a node is selected");
+        let mut others =
+            [1, self.cluster.brokers - 1].map(|steps| self.cluster.broker_after(lost, steps));
+        rng.shuffle(&mut others);
+        let [diverging, stalled] = others;
+        let crashed_at = seconds(rng, 10..16);
+        let lost_at = Duration::from_secs(48);
+        for (fault, node, period) in [
+            (
+                Fault::FollowerCut,
+                diverging,
+                seconds(rng, 7..10)..crashed_at,
+            ),
+            (
+                Fault::Crash,
+                diverging,
+                crashed_at..lost_at + seconds(rng, 0..13),
+            ),
+            (Fault::Stall, stalled, seconds(rng, 7..28)..lost_at),
+            (Fault::Crash, lost, lost_at..Duration::MAX),
+        ] {
+            self.faults.push(ScheduledFault {
+                fault,
+                node,
+                period,
+            });
+        }
+    }
+}
+
+impl ClusterSpec {
+    pub(crate) fn random(rng: &mut Rng, command: Command) -> Self {
+        let is_recovery = matches!(command, Command::Recover);
+        let roll = match command {
+            Command::Roll(roll) => roll,
+            _ => RollSpec::GOOD,
+        };
+        let brokers = match command {
+            Command::Recover => rng.i32(3..=4),
+            _ if roll.parallel > 1 => pick(rng, [4, 6, 6]),
+            // The cost of a run grows with the brokers, and a roll is by far the longest command.
+            Command::Roll(_) if rng.u8(..16) > 0 => rng.i32(3..=4),
+            _ => rng.i32(3..=12).min(pick(rng, [4, 5, 6, 12])),
+        };
+        let has_traffic = is_recovery || rng.u8(..5) > 0;
+        let topics = (0..rng.u8(1..=3)).map(|index| {
+            // The first topic gives every broker a replicated partition to lead.
+            let (partitions, (replication_factor, min_isr)) = match index {
+                0 => (brokers, (3, if is_recovery { 1 } else { 2 })),
+                _ => (
+                    rng.i32(1..=3),
+                    pick(rng, [(3, 2), (3, 1), (2, 1), (2, 2), (1, 1)]),
+                ),
+            };
+            TopicSpec {
+                name: format!("t{index}"),
+                partitions,
+                replication_factor,
+                min_isr,
+                traffic: if has_traffic && rng.u8(..5) > 0 {
+                    Traffic::Steady
+                } else {
+                    Traffic::Idle
+                },
+                first_broker: BrokerId(rng.i32(1..=brokers)),
+                is_imbalanced: matches!(command, Command::Elect(_)),
+            }
+        });
+        let topics = topics.collect();
+        let is_combined = !is_recovery && rng.u8(..3) == 0;
+        let access = match rng.u8(..12) {
+            // Through a tunnel, no log can be compared, and no instant restart be seen.
+            0 if !is_recovery && roll.restart != Restart::Instant => Access::Tunnel,
+            1..5 => Access::Proxies,
+            _ => Access::Direct,
+        };
+        Self {
+            brokers,
+            has_racks: brokers % 3 == 0,
+            is_combined,
+            topics,
+            fetch_backoff: Duration::from_millis(pick(rng, [50, 1_000])),
+            max_lag: Duration::from_secs(if is_recovery || rng.bool() { 12 } else { 30 }),
+            is_old: rng.u8(..6) == 0,
+            catch_up_rate: pick(rng, [Some(3), Some(3), None]),
+            has_second_listener: rng.u8(..4) == 0
+                || roll.change == Some(BadChange::ClosesSecondPort),
+            round_trip: Duration::from_millis(pick(rng, [4, 30, 60, 90])),
+            access,
+            denied: match rng.u8(..12) {
+                0 => Some(DeniedApi::DescribeBrokerConfigs),
+                // Without the quorum, a roll needs each broker's word that it is no controller.
+                1 if !is_combined && access != Access::Tunnel => Some(DeniedApi::DescribeQuorum),
+                _ => None,
+            },
+            ..Self::default()
+        }
+    }
+}
+
+impl RollSpec {
+    fn random(rng: &mut Rng, change: Option<BadChange>) -> Self {
+        use Restart::{Graceful, Instant, Kill, ReplacePod};
+        Self {
+            restart: pick(
+                rng,
+                [Graceful, Graceful, Instant, Instant, Kill, ReplacePod],
+            ),
+            is_blocking: rng.bool(),
+            delay: Duration::from_secs(pick(rng, [0, 0, 0, 0, 6])),
+            failure: (rng.u8(..5) == 0).then(|| (rng.usize(..2), pick(rng, CommandFailure::ALL))),
+            change,
+            spares_first: rng.u8(..5) == 0,
+            mistake: (rng.u8(..3) == 0)
+                .then(|| pick(rng, [Mistake::Continues, Mistake::BadCorrection])),
+            corrects: rng.u8(..3) == 0,
+            // Without steady producers, nothing else can show that writes are rejected.
+            verifies: rng.bool() || change == Some(BadChange::RejectsWrites),
+            parallel: if rng.u8(..8) == 0 { 2 } else { 1 },
+            settle: Duration::from_secs(if rng.u8(..6) == 0 { 10 } else { 2 }),
+            drain: rng.u8(..5) < 2,
+        }
+    }
+}
+
+fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTreeSet<BrokerId> {
+    let first = BrokerId(rng.i32(1..=cluster.brokers));
+    let last = match cluster.denied {
+        Some(DeniedApi::DescribeQuorum) => cluster.brokers,
+        _ => cluster.nodes(),
+    };
+    let second = match command {
+        Command::Roll(_) if rng.u8(..24) == 0 => return (1..=last).map(BrokerId).collect(),
+        // Neighbours share partitions, and only brokers of one rack restart together.
+        Command::Roll(roll) if roll.parallel > 1 => {
+            cluster.broker_after(first, if cluster.has_racks { 3 } else { 1 })
+        }
+        Command::Roll(roll) if roll.change == Some(BadChange::ClosesControllerPort) => {
+            BrokerId(rng.i32(cluster.voters()).min(last))
+        }
+        Command::Roll(_) | Command::Check => BrokerId(rng.i32(1..=last)),
+        _ => first,
+    };
+    [first, second].into()
+}
+
+pub(crate) fn seconds(rng: &mut Rng, range: Range<u64>) -> Duration {
+    Duration::from_millis(rng.u64(range.start * 1_000..range.end * 1_000))
+}
+
+fn cycle<T: Copy>(choices: &[T], turn: u64) -> T {
+    choices[(turn % choices.len() as u64) as usize]
+}
+
+fn pick<T>(rng: &mut Rng, choices: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>) -> T {
+    rng.choice(choices).expect("there is a choice")
+}
