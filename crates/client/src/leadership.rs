@@ -40,6 +40,7 @@ mod file;
 mod moves;
 mod poll;
 mod read;
+mod reassign;
 mod recovery;
 mod roll;
 #[cfg(test)]
@@ -54,6 +55,7 @@ use thiserror::Error;
 pub use admission::{Admission, AdmissionResult};
 pub use check::{Check, CheckEvent, CheckOptions, CheckOutcome};
 pub use event::Event;
+pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use klamm_plan as plan;
 pub use moves::batched::{WaveOptions, Waves};
@@ -73,6 +75,7 @@ pub use read::view::{
 };
 #[doc(hidden)]
 pub use read::voters::unreachable_voters;
+pub use reassign::{ReassignError, ReassignReport, Reassigner};
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,

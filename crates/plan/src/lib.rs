@@ -58,6 +58,10 @@ pub use merge::{Difference, Snapshots};
 pub use placement::{Assignment, DiskSpace, PlacementObstacle, PlacementOptions, place_replicas};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
+pub use reassignment::{
+    ConfigUpdates, ConfigValues, ReassignmentJournal, ReassignmentPlan, ReassignmentState,
+    TemporaryConfig,
+};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,

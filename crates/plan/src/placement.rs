@@ -57,6 +57,32 @@ pub enum PlacementObstacle {
     /// The user may not describe the partition, so its replicas are unknown.
     #[error("this user may not describe the topic")]
     Hidden,
+    /// The metadata lacks a requested partition.
+    #[error("the partition does not exist, or this user may not describe it")]
+    UnknownPartition,
+    /// A requested replica list is empty, or repeats a broker.
+    #[error("the replica list must have at least one broker, and each only once")]
+    InvalidReplicas,
+    /// A requested new replica's broker is not listed as live.
+    #[error("broker {0} is unknown or down")]
+    UnknownBroker(BrokerId),
+    /// A requested new replica's broker does not [accept replicas](View::accepts_replicas), or a
+    /// faulty broker would have to take over from a removed replica.
+    #[error("broker {0} is faulty, unreachable or cordoned")]
+    UnusableBroker(BrokerId),
+    /// A requested replica list lowers the replication factor below the min ISR.
+    #[error("fewer replicas than min.insync.replicas would remain")]
+    TooFewReplicas,
+    /// A requested replica list lowers the replication factor, but keeps a replica outside the ISR.
+    #[error("the replication factor would fall while replica {0} is not in sync")]
+    OutOfSyncReplica(BrokerId),
+    /// The topic needs a lower min ISR during the copy, but this partition is offline or under its
+    /// min ISR. Kafka clears a topic's eligible leader replicas whenever its min ISR changes.
+    #[error(
+        "the copy needs a lower min ISR, which would clear the eligible leader replicas of a \
+         partition that is under its min ISR"
+    )]
+    UnderMinIsr,
 }
 
 /// A replica list in which `None` stands for a replica that has yet to be placed.
@@ -129,6 +155,27 @@ impl View {
     pub fn accepts_replicas(&self, id: BrokerId) -> bool {
         self.status(id) == Some(BrokerStatus::Responding) && !self.is_cordoned(id)
     }
+
+    /// Fails if a new replica list must not keep a replica on this broker.
+    pub(crate) fn require_keeps_replica(&self, id: BrokerId) -> Result<(), PlacementObstacle> {
+        match self.status(id) {
+            None => Err(PlacementObstacle::AbsentReplica(id)),
+            Some(_) if self.is_cordoned(id) => Err(PlacementObstacle::CordonedReplica(id)),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+/// Fails if a new reassignment could not copy from the partition.
+pub(crate) fn require_source(view: &View, partition: &Partition) -> Result<(), PlacementObstacle> {
+    let leader = partition.leader.and_then(|id| view.status(id));
+    if partition.is_offline() || matches!(leader, Some(BrokerStatus::Hung | BrokerStatus::Silent)) {
+        return Err(PlacementObstacle::NoLeader);
+    }
+    if partition.reassigning {
+        return Err(PlacementObstacle::Reassigning);
+    }
+    Ok(())
 }
 
 impl PlacementOptions {
@@ -147,25 +194,12 @@ impl PlacementOptions {
         partition: &Partition,
         candidates: &BTreeSet<BrokerId>,
     ) -> Result<Slots, PlacementObstacle> {
-        let leader = partition.leader.and_then(|id| view.status(id));
-        if partition.is_offline()
-            || matches!(leader, Some(BrokerStatus::Hung | BrokerStatus::Silent))
-        {
-            return Err(PlacementObstacle::NoLeader);
-        }
-        if partition.reassigning {
-            return Err(PlacementObstacle::Reassigning);
-        }
+        require_source(view, partition)?;
         let keep = |&id| (!self.remove.contains(&id)).then_some(id);
         let mut slots: Slots = partition.replicas.iter().map(keep).collect();
         let mut available = candidates.len();
         for &id in slots.iter().flatten().filter(|id| !candidates.contains(id)) {
-            if view.status(id).is_none() {
-                return Err(PlacementObstacle::AbsentReplica(id));
-            }
-            if view.is_cordoned(id) {
-                return Err(PlacementObstacle::CordonedReplica(id));
-            }
+            view.require_keeps_replica(id)?;
             available += 1;
         }
         let factor = slots.len().max(self.replication_factor);

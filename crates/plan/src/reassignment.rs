@@ -1,6 +1,14 @@
 //! Why a running reassignment cannot finish, and whether it is safe to cancel.
 
+mod configs;
+mod execution;
+mod journal;
+
 use klamm_protocol::BrokerId;
+
+pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
+pub use execution::{ReassignmentPlan, ReassignmentState};
+pub use journal::ReassignmentJournal;
 
 use crate::{Partition, PartitionId, Reassignment, View};
 

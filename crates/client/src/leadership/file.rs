@@ -1,5 +1,7 @@
 //! Durable storage of a plan, of the journal of a recovery, and of the plan of a roll.
 
+pub(super) mod reassignment;
+
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};

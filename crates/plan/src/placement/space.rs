@@ -51,17 +51,24 @@ impl View {
         let mut space: BTreeMap<_, _> = brokers
             .filter_map(|(&id, broker)| Some((id, DiskSpace::of(broker)?)))
             .collect();
-        for (partition, running) in &self.reassignments {
-            let size = self.partition_bytes(partition).unwrap_or_default();
-            for id in &running.adding {
-                if let Some(space) = space.get_mut(id) {
-                    let copied = replica_bytes(&self.brokers[id], partition).unwrap_or_default();
-                    let pending = size.saturating_sub(copied);
-                    space.pending_bytes = space.pending_bytes.saturating_add(pending);
-                }
+        let running = self.reassignments.keys();
+        for (id, pending) in running.flat_map(|it| self.pending_bytes(it)) {
+            if let Some(space) = space.get_mut(&id) {
+                space.pending_bytes = space.pending_bytes.saturating_add(pending);
             }
         }
         space
+    }
+
+    /// Iterates over the bytes that each new replica of a running reassignment has yet to copy.
+    pub fn pending_bytes(&self, id: &PartitionId) -> impl Iterator<Item = (BrokerId, u64)> {
+        let size = self.partition_bytes(id).unwrap_or_default();
+        let running = self.reassignments.get(id).into_iter();
+        running.flat_map(|it| &it.adding).map(move |broker| {
+            let state = self.brokers.get(broker);
+            let copied = state.and_then(|it| replica_bytes(it, id));
+            (*broker, size.saturating_sub(copied.unwrap_or_default()))
+        })
     }
 
     /// Returns the size of the leader's log, or else of the largest replica that was reported.

@@ -11,6 +11,7 @@ mod maintenance;
 mod merge;
 mod placement;
 mod reassignment;
+mod reassignment_journal;
 mod recovery;
 mod released;
 mod released_roll;

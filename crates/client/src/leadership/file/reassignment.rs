@@ -1,0 +1,49 @@
+//! Durable storage of the journal of reassignments.
+
+use std::path::Path;
+use std::{fs, io};
+
+use klamm_plan::ReassignmentJournal;
+
+use super::{LockedFile, PlanFileError};
+
+/// The journal of a [`Reassigner`](crate::leadership::Reassigner), locked like a
+/// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored.
+#[derive(Debug)]
+pub struct ReassignmentJournalFile {
+    file: LockedFile,
+    journal: ReassignmentJournal,
+}
+
+impl ReassignmentJournalFile {
+    /// Locks and reads the file, if it exists. A run creates it and its directory as needed.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
+        let (file, journal) = LockedFile::open(path.as_ref(), ReassignmentJournal::from_json)?;
+        let journal = journal.unwrap_or_default();
+        Ok(Self { file, journal })
+    }
+
+    pub(crate) fn journal(&self) -> &ReassignmentJournal {
+        &self.journal
+    }
+
+    pub(crate) fn save(&mut self, journal: ReassignmentJournal) -> Result<(), PlanFileError> {
+        if !journal.is_empty() {
+            fs::create_dir_all(self.file.directory())?;
+            match self.file.replace(&journal.to_json()) {
+                // Another first run has created the file since this one began.
+                Err(PlanFileError::Io(error)) if error.kind() == io::ErrorKind::AlreadyExists => {
+                    return Err(PlanFileError::Locked);
+                }
+                result => result?,
+            }
+        } else if self.file.file.is_some() {
+            fs::remove_file(&self.file.path)?;
+            self.file.file = None;
+        } else {
+            return Ok(());
+        }
+        self.journal = journal;
+        Ok(self.file.sync_directory()?)
+    }
+}

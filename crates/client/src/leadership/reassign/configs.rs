@@ -1,0 +1,173 @@
+//! Reads and writes the temporary configs of a reassignment.
+//!
+//! Every broker is asked. One broker's stale value could be recorded as an original, and a leader
+//! must have applied a lower min ISR before its partition gains replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{ConfigUpdates, ConfigValues, TemporaryConfig, View};
+
+use super::ReassignError;
+use crate::leadership::read::view::Brokers;
+use crate::leadership::{LeadershipError, Poller};
+use crate::{
+    Admin, AlterConfigsOptions, ApiKey, ConfigChange, ConfigOperation, ConfigResource,
+    ConfigSource, DescribeConfigsOptions, ErrorCode,
+};
+
+/// The configs in one request. Apache Kafka's controller allows 10,000 records.
+const BATCH_SIZE: usize = 1_000;
+
+/// The DescribeConfigs version of Kafka 2.6. Earlier brokers hide their rates (KAFKA-9625).
+const MIN_DESCRIBE_VERSION: i16 = 3;
+
+/// Fails if the brokers would not report a rate, so that klamm could not tell its own from another.
+pub(super) async fn require_visible_rates(admin: &Admin) -> Result<(), LeadershipError> {
+    let versions = admin.api_versions(Default::default()).await?;
+    if versions.offered(ApiKey::DESCRIBE_CONFIGS).max < MIN_DESCRIBE_VERSION {
+        let cause = "brokers before Kafka 2.6 hide them; use kafka-reassign-partitions.sh";
+        return Err(LeadershipError::unreadable(
+            "the replication throttles",
+            cause,
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the values of `configs`, once the brokers agree on them.
+pub(super) async fn read(
+    admin: &Admin,
+    view: &View,
+    configs: &[TemporaryConfig],
+) -> Result<ConfigValues, LeadershipError> {
+    read_until(admin, view, configs, |_| true).await
+}
+
+/// Fails if the cluster would reject one of the updates.
+pub(super) async fn validate(admin: &Admin, updates: &ConfigUpdates) -> Result<(), ReassignError> {
+    let options = AlterConfigsOptions {
+        validate_only: true,
+        ..Default::default()
+    };
+    alter(admin, updates, options).await
+}
+
+/// Applies the updates, and waits until the brokers report them.
+pub(super) async fn write(
+    admin: &Admin,
+    view: &View,
+    updates: &ConfigUpdates,
+) -> Result<(), ReassignError> {
+    alter(admin, updates, Default::default()).await?;
+    let configs = Vec::from_iter(updates.keys().cloned());
+    let is_applied = |values: &ConfigValues| {
+        (updates.iter()).all(|(config, value)| values.get(config) == value.as_ref())
+    };
+    read_until(admin, view, &configs, is_applied).await?;
+    Ok(())
+}
+
+async fn read_until(
+    admin: &Admin,
+    view: &View,
+    configs: &[TemporaryConfig],
+    is_expected: impl Fn(&ConfigValues) -> bool,
+) -> Result<ConfigValues, LeadershipError> {
+    let mut brokers = Brokers::responding(admin, view);
+    (brokers.addresses).retain(|&id, _| view.is_configurable(id));
+    let timeout = admin.client.config().default_api_timeout;
+    let mut poller = Poller::new(timeout);
+    while poller.tick().await {
+        let mut responses = brokers.spawn(|id, broker| {
+            let mut configs = configs.to_vec();
+            configs.retain(|config| config.broker().is_none_or(|it| it == id));
+            async move { describe(&broker, &configs).await }
+        });
+        let mut values = ConfigValues::new();
+        let mut topic_values = BTreeSet::new();
+        while let Some(response) = responses.join_next().await {
+            let mut reported = response.expect("the task is never aborted").1?;
+            values.extend(reported.clone());
+            reported.retain(|config, _| config.topic().is_some());
+            topic_values.insert(reported);
+        }
+        if topic_values.len() == 1 && is_expected(&values) {
+            return Ok(values);
+        }
+    }
+    Err(LeadershipError::Unconfirmed(timeout))
+}
+
+/// Returns the values that are set on the resources themselves. A deleted topic has none.
+pub(crate) async fn describe(
+    admin: &Admin,
+    configs: &[TemporaryConfig],
+) -> Result<ConfigValues, LeadershipError> {
+    let mut values = ConfigValues::new();
+    for batch in configs.chunks(BATCH_SIZE) {
+        let resources = Vec::from_iter(BTreeSet::from_iter(batch.iter().map(resource)));
+        let keys = BTreeSet::from_iter(batch.iter().map(TemporaryConfig::key));
+        let options = DescribeConfigsOptions {
+            keys: Some(keys.into_iter().map(Into::into).collect()),
+            ..Default::default()
+        };
+        let described = admin.poll_topic_configs(&resources, &options).await?;
+        for config in batch {
+            let entry = match &described[&resource(config)] {
+                Ok(entries) => entries.get(config.key()),
+                Err(error) if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => None,
+                Err(error) => return Err(LeadershipError::unreadable(config.to_string(), error)),
+            };
+            let own = match config.broker() {
+                Some(_) => ConfigSource::DynamicBroker,
+                None => ConfigSource::DynamicTopic,
+            };
+            if let Some(entry) = entry.filter(|it| it.source == own) {
+                let hidden = || {
+                    LeadershipError::unreadable(config.to_string(), "the broker hides the value")
+                };
+                values.insert(
+                    config.clone(),
+                    entry.value.as_ref().ok_or_else(hidden)?.to_string(),
+                );
+            }
+        }
+    }
+    Ok(values)
+}
+
+/// A rejected resource does not hold up the others.
+async fn alter(
+    admin: &Admin,
+    updates: &ConfigUpdates,
+    options: AlterConfigsOptions,
+) -> Result<(), ReassignError> {
+    let mut outcome = Ok(());
+    for batch in Vec::from_iter(updates).chunks(BATCH_SIZE) {
+        let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (config, value) in batch {
+            let set = value.as_deref().map(|it| ConfigOperation::Set(it.into()));
+            changes
+                .entry(resource(config))
+                .or_default()
+                .push(ConfigChange {
+                    name: config.key().into(),
+                    operation: set.unwrap_or(ConfigOperation::Delete),
+                });
+        }
+        for (resource, result) in admin
+            .incremental_alter_configs(&changes, options.clone())
+            .await?
+        {
+            outcome = outcome.and(result.map_err(|error| ReassignError::Config(resource, error)));
+        }
+    }
+    outcome
+}
+
+fn resource(config: &TemporaryConfig) -> ConfigResource {
+    match config.broker() {
+        Some(id) => ConfigResource::broker(id),
+        None => ConfigResource::topic(config.topic().unwrap_or_default()),
+    }
+}

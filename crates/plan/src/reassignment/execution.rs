@@ -1,0 +1,220 @@
+//! Validates the targets of a reassignment file, and judges how far each partition has come.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use crate::cluster::id_list;
+use crate::placement::require_source;
+use crate::{Assignment, Cluster, Partition, PartitionId, PlacementObstacle, View};
+
+/// The reassignments that give partitions their target replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReassignmentPlan {
+    /// The reassignments to start.
+    pub pending: Vec<Assignment>,
+    /// The reassignments that are already running, or have completed.
+    pub started: Vec<Assignment>,
+    /// The min ISR during the copy, for the topics that would otherwise reject writes.
+    ///
+    /// Kafka caps the min ISR at the number of assigned replicas, including those that are being
+    /// added. A single replica with `min.insync.replicas=2` therefore accepts writes with
+    /// `acks=all`, but rejects them from the start of a reassignment until a new replica is in sync.
+    pub min_isrs: BTreeMap<SmallString, usize>,
+}
+
+/// How far a partition has come towards its [`Assignment`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReassignmentState {
+    /// The reassignment is running.
+    Running,
+    /// The reassignment is running, but cannot finish for this reason.
+    Stuck(String),
+    /// The partition has the target replicas, all in sync, and a working leader.
+    Completed,
+    /// The reassignment is neither running nor complete, for this reason.
+    Failed(String),
+}
+
+impl ReassignmentPlan {
+    /// Plans the reassignments to `targets`, or else returns all partitions that cannot be
+    /// reassigned, by obstacle. `view` must have the min ISRs of the topics.
+    pub fn new(
+        view: &View,
+        targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
+    ) -> Result<Self, BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>> {
+        let mut plan = Self::default();
+        let mut obstacles: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (id, target) in targets {
+            if let Err(obstacle) = plan.add(view, id, target) {
+                obstacles.entry(obstacle).or_default().insert(id.clone());
+            }
+        }
+        for (name, _, partition) in view.cluster.partitions() {
+            if plan.min_isrs.contains_key(name) && !is_writable(&view.cluster, name, partition) {
+                let unwritable = obstacles.entry(PlacementObstacle::UnderMinIsr).or_default();
+                unwritable.insert((name.clone(), partition.index));
+            }
+        }
+        match obstacles.is_empty() {
+            true => Ok(plan),
+            false => Err(obstacles),
+        }
+    }
+
+    /// Iterates over the pending and the started reassignments.
+    pub fn assignments(&self) -> impl Iterator<Item = &Assignment> {
+        self.pending.iter().chain(&self.started)
+    }
+
+    fn add(
+        &mut self,
+        view: &View,
+        id: &PartitionId,
+        target: &[BrokerId],
+    ) -> Result<(), PlacementObstacle> {
+        let (name, index) = id;
+        let cluster = &view.cluster;
+        let now = cluster.partition(name, *index);
+        let now = now.ok_or(PlacementObstacle::UnknownPartition)?;
+        let assignment = |adding| Assignment {
+            partition: id.clone(),
+            replicas: target.to_vec(),
+            adding,
+        };
+        if view.target_replicas(id).is_some_and(|it| it == target) {
+            let adding = view.reassignments.get(id).map(|it| it.adding.clone());
+            self.started.push(assignment(adding.unwrap_or_default()));
+            return Ok(());
+        }
+        validate(view, now, target)?;
+        require_successors(view, now, target)?;
+        if target.len() < now.replicas.len().min(cluster.topics[name].min_isr) {
+            return Err(PlacementObstacle::TooFewReplicas);
+        }
+        let mut adding = target.to_vec();
+        adding.retain(|id| !now.replicas.contains(id));
+        let mut copying = now.clone();
+        copying.replicas.extend(&adding);
+        if is_writable(cluster, name, now) && !is_writable(cluster, name, &copying) {
+            let lowest = self.min_isrs.entry(name.clone()).or_insert(usize::MAX);
+            *lowest = now.replicas.len().min(*lowest);
+        }
+        self.pending.push(assignment(adding));
+        Ok(())
+    }
+}
+
+impl Assignment {
+    /// Judges a reassignment that was started before `view` was read.
+    ///
+    /// The brokers' metadata can trail the controller's list of reassignments, so a
+    /// [failure](ReassignmentState::Failed) is certain only if it lasts.
+    pub fn state(&self, view: &View) -> ReassignmentState {
+        let id = &self.partition;
+        let Some((now, target)) =
+            (view.cluster.partition(&id.0, id.1)).zip(view.target_replicas(id))
+        else {
+            return ReassignmentState::Failed("the partition no longer exists".to_owned());
+        };
+        if target != self.replicas {
+            return ReassignmentState::Failed(format!(
+                "the reassignment was cancelled or replaced, and the replicas are {}",
+                id_list(&now.replicas)
+            ));
+        }
+        if let Some(running) = view.reassignments.get(id) {
+            let obstacle = running.obstacle(view, id);
+            return obstacle.map_or(ReassignmentState::Running, ReassignmentState::Stuck);
+        }
+        if !now.leader.is_some_and(|id| view.is_usable(id)) {
+            return ReassignmentState::Failed("the partition has no working leader".into());
+        }
+        // The controller awaits only the new replicas, and a repeated run does not know them.
+        match target.iter().find(|id| !now.reported_isr.contains(id)) {
+            Some(id) => ReassignmentState::Failed(format!("replica {id} is not in sync")),
+            None => ReassignmentState::Completed,
+        }
+    }
+
+    /// Says how this reassignment endangers its partition while it runs, and what to do, if so.
+    pub fn hazard(&self, view: &View) -> Option<String> {
+        let (name, index) = &self.partition;
+        let now = view.cluster.partition(name, *index)?;
+        let removes_leader = now.leader.is_some_and(|id| !self.replicas.contains(&id));
+        self.replicas.iter().find_map(|id| {
+            let is_in_sync = now.reported_isr.contains(id);
+            if removes_leader && is_in_sync && !view.is_usable(*id) {
+                Some(format!(
+                    "broker {id} is faulty and may become the leader, so repair it or cancel"
+                ))
+            } else if !is_in_sync && !self.adding.contains(id) {
+                Some(format!(
+                    "existing replica {id} is not in sync, which can block writes; once its \
+                     broker runs, raise the throttle so that it can catch up"
+                ))
+            } else {
+                None
+            }
+        })
+    }
+}
+
+impl View {
+    /// Returns the replicas that a partition will have once any running reassignment completes.
+    pub(super) fn target_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
+        let mut replicas = self.cluster.partition(&id.0, id.1)?.replicas.clone();
+        if let Some(running) = self.reassignments.get(id) {
+            replicas.retain(|id| !running.removing.contains(id));
+        }
+        Some(replicas)
+    }
+}
+
+fn validate(view: &View, now: &Partition, target: &[BrokerId]) -> Result<(), PlacementObstacle> {
+    if target.is_empty() || BTreeSet::from_iter(target).len() < target.len() {
+        return Err(PlacementObstacle::InvalidReplicas);
+    }
+    require_source(view, now)?;
+    for &id in target {
+        if now.replicas.contains(&id) {
+            view.require_keeps_replica(id)?;
+        } else if view.status(id).is_none() {
+            return Err(PlacementObstacle::UnknownBroker(id));
+        } else if !view.accepts_replicas(id) {
+            return Err(PlacementObstacle::UnusableBroker(id));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the replicas that remain could not take over from those that are removed.
+///
+/// The controller may elect any ISR member, even a hung one, and then deletes the old replicas. Not
+/// every release waits for the remaining replicas before it lowers a replication factor.
+fn require_successors(
+    view: &View,
+    now: &Partition,
+    target: &[BrokerId],
+) -> Result<(), PlacementObstacle> {
+    let shrinks = target.len() < now.replicas.len();
+    let removes_leader = now.leader.is_some_and(|id| !target.contains(&id));
+    for &id in target.iter().filter(|id| now.replicas.contains(id)) {
+        let is_in_sync = now.reported_isr.contains(&id);
+        if shrinks && !is_in_sync {
+            return Err(PlacementObstacle::OutOfSyncReplica(id));
+        }
+        if (shrinks || removes_leader) && is_in_sync && !view.is_usable(id) {
+            return Err(PlacementObstacle::UnusableBroker(id));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a partition accepts writes with `acks=all`.
+fn is_writable(cluster: &Cluster, topic: &str, partition: &Partition) -> bool {
+    let min_isr = cluster.min_isr(&cluster.topics[topic], partition, partition.leader);
+    !partition.is_offline() && partition.reported_isr.len() >= min_isr
+}

@@ -1,0 +1,270 @@
+//! The configs that reassignments have changed and not yet restored.
+//!
+//! The journal records no progress. The cluster alone shows whether a config is still needed, so any
+//! later run can restore it, whichever step was interrupted and whichever file that run executes.
+//!
+//! klamm takes back only what it wrote: its own items of a list, and a value that is still its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
+use crate::{Cluster, FormatError, PartitionId, PlanError, View};
+
+const VERSION: u32 = 1;
+const IN_USE: &str = "a running reassignment uses it";
+
+/// The original values of the configs that reassignments have changed. It must be stored before a
+/// change is requested.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReassignmentJournal {
+    /// The rate of the latest run, in bytes per second.
+    pub throttle: Option<u64>,
+    cluster_id: String,
+    entries: BTreeMap<TemporaryConfig, Entry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a config object")]
+struct Entry {
+    topic_id: Option<String>,
+    /// The topic's or broker's own value. A missing key must not pass for `null`.
+    #[serde(deserialize_with = "Option::deserialize")]
+    original: Option<String>,
+    /// The topic's own or inherited min ISR, if that is the config.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    min_isr: Option<usize>,
+    /// The items that klamm added to a list, or else each value that it has set.
+    written: BTreeSet<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a reassignment journal")]
+struct Document {
+    klamm_reassignment_version: u32,
+    cluster_id: String,
+    throttle: Option<u64>,
+    configs: Vec<(TemporaryConfig, Entry)>,
+}
+
+impl ReassignmentJournal {
+    /// Whether every config has been restored.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Iterates over the configs that have not been restored.
+    pub fn configs(&self) -> impl Iterator<Item = &TemporaryConfig> {
+        self.entries.keys()
+    }
+
+    /// Fails if the journal has the configs of another cluster.
+    pub fn require_cluster(&self, cluster: &Cluster) -> Result<(), PlanError> {
+        if self.is_empty() || self.cluster_id == cluster.id {
+            return Ok(());
+        }
+        Err(PlanError::ForeignCluster {
+            planned: self.cluster_id.clone(),
+            actual: cluster.id.clone(),
+        })
+    }
+
+    /// Returns the targets of the running reassignments in the journal's topics.
+    pub fn running_targets(&self, view: &View) -> BTreeMap<PartitionId, Vec<BrokerId>> {
+        let topics = BTreeSet::from_iter(self.configs().filter_map(TemporaryConfig::topic));
+        (view.reassignments.keys())
+            .filter(|(name, _)| topics.contains(name.as_str()))
+            .filter_map(|id| Some((id.clone(), view.target_replicas(id)?)))
+            .collect()
+    }
+
+    /// Records the `current` values, and returns the updates that put the `needed` ones into
+    /// effect. A list keeps its other items, and a broker keeps a rate that klamm did not set.
+    pub fn record(
+        &mut self,
+        cluster: &Cluster,
+        needed: &ConfigValues,
+        current: &ConfigValues,
+    ) -> ConfigUpdates {
+        self.cluster_id.clone_from(&cluster.id);
+        let mut updates = ConfigUpdates::new();
+        for (config, value) in needed {
+            let now = current.get(config);
+            let present = items(now);
+            let missing = &items(Some(value)) - &present;
+            let entry = self.entry_in_effect(cluster, config, now);
+            let is_foreign_rate = config.broker().is_some() && now.is_some() && entry.is_none();
+            if missing.is_empty() || present.contains("*") || is_foreign_rate {
+                continue;
+            }
+            let mut entry = entry.map_or_else(|| Entry::new(cluster, config, now), Entry::clone);
+            let value = match config.is_list() {
+                true => join(&present | &missing),
+                false => value.clone(),
+            };
+            entry.written.extend(missing);
+            self.entries.insert(config.clone(), entry);
+            updates.insert(config.clone(), Some(value));
+        }
+        updates
+    }
+
+    /// Says why a config of the journal must not be restored yet, if so.
+    pub fn obstacle(&self, view: &View, config: &TemporaryConfig) -> Option<String> {
+        let entry = self.entries.get(config)?;
+        if let Some(broker) = config.broker() {
+            return rate_obstacle(view, broker).map(str::to_owned);
+        }
+        let topic = config.topic()?;
+        if let Some(min_isr) = entry.min_isr {
+            return min_isr_obstacle(view, topic, min_isr);
+        }
+        (entry.items_in_use(view, config) == entry.written).then(|| IN_USE.to_owned())
+    }
+
+    /// Removes `configs` from the journal, and returns the updates that restore them. The journal
+    /// must be stored only once those have taken effect.
+    ///
+    /// A list keeps the items of running reassignments. The others go at once, because in-sync
+    /// followers of a listed partition count against the rate too.
+    pub fn restore(
+        &mut self,
+        view: &View,
+        configs: &[TemporaryConfig],
+        current: &ConfigValues,
+    ) -> ConfigUpdates {
+        let mut updates = ConfigUpdates::new();
+        for config in configs {
+            let now = current.get(config);
+            let entry = self.entry_in_effect(&view.cluster, config, now).cloned();
+            self.entries.remove(config);
+            let Some(mut entry) = entry else {
+                continue;
+            };
+            let in_use = entry.items_in_use(view, config);
+            let remaining = &items(now) - &(&entry.written - &in_use);
+            let value = if config.is_list() && remaining != items(entry.original.as_ref()) {
+                (!remaining.is_empty()).then(|| join(remaining))
+            } else {
+                entry.original.clone()
+            };
+            updates.insert(config.clone(), value);
+            if !in_use.is_empty() {
+                entry.written = in_use;
+                self.entries.insert(config.clone(), entry);
+            }
+        }
+        updates
+    }
+
+    /// Serializes the journal.
+    pub fn to_json(&self) -> String {
+        let document = Document {
+            klamm_reassignment_version: VERSION,
+            cluster_id: self.cluster_id.clone(),
+            throttle: self.throttle,
+            configs: self.entries.clone().into_iter().collect(),
+        };
+        serde_json::to_string(&document).expect("strings and numbers serialize") + "\n"
+    }
+
+    /// Parses the output of [`Self::to_json`].
+    pub fn from_json(text: &str) -> Result<Self, FormatError> {
+        let document: Document =
+            serde_json::from_str(text).map_err(|error| FormatError::Invalid(error.to_string()))?;
+        if document.klamm_reassignment_version != VERSION {
+            return Err(FormatError::Version(document.klamm_reassignment_version));
+        }
+        Ok(Self {
+            throttle: document.throttle,
+            cluster_id: document.cluster_id,
+            entries: document.configs.into_iter().collect(),
+        })
+    }
+
+    /// Returns a config's entry, unless its topic has been recreated, or its value has nothing
+    /// that klamm wrote.
+    fn entry_in_effect(
+        &self,
+        cluster: &Cluster,
+        config: &TemporaryConfig,
+        value: Option<&String>,
+    ) -> Option<&Entry> {
+        self.entries.get(config).filter(|entry| {
+            let ids = entry.topic_id.clone().zip(topic_id(cluster, config));
+            ids.is_none_or(|(old, new)| old == new) && !entry.written.is_disjoint(&items(value))
+        })
+    }
+}
+
+impl Entry {
+    fn new(cluster: &Cluster, config: &TemporaryConfig, original: Option<&String>) -> Self {
+        let topic = config.topic().and_then(|name| cluster.topics.get(name));
+        Self {
+            topic_id: topic_id(cluster, config),
+            original: original.cloned(),
+            min_isr: topic.filter(|_| config.is_min_isr()).map(|it| it.min_isr),
+            written: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the written items of a list whose partitions are still being reassigned.
+    fn items_in_use(&self, view: &View, config: &TemporaryConfig) -> BTreeSet<String> {
+        let partition = |item: &str| -> Option<PartitionId> {
+            Some((
+                config.topic()?.into(),
+                item.split_once(':')?.0.parse().ok()?,
+            ))
+        };
+        let mut items = self.written.clone();
+        items.retain(|item| partition(item).is_some_and(|id| view.reassignments.contains_key(&id)));
+        items
+    }
+}
+
+/// Any reassignment holds a rate, because another tool may have set the same value since.
+fn rate_obstacle(view: &View, broker: BrokerId) -> Option<&'static str> {
+    if !view.is_configurable(broker) {
+        return Some("the broker is down or faulty");
+    }
+    view.is_copying(broker).then_some(IN_USE)
+}
+
+fn min_isr_obstacle(view: &View, topic: &str, min_isr: usize) -> Option<String> {
+    let partitions = &view.cluster.topics.get(topic)?.partitions;
+    partitions.iter().find_map(|partition| {
+        let index = partition.index;
+        // The metadata may not show the new replicas yet.
+        let running = view.reassignments.get(&(topic.into(), index));
+        let adding = running.iter().flat_map(|it| &it.adding);
+        let replicas = BTreeSet::from_iter(adding.chain(&partition.replicas));
+        if partition.is_offline() {
+            Some(format!(
+                "{topic}-{index} is offline, and would lose its eligible leader replicas"
+            ))
+        } else if partition.reported_isr.len() < min_isr.min(replicas.len()) {
+            Some(format!(
+                "{topic}-{index} would reject writes at the original {min_isr}, and now \
+                 acknowledges them with fewer copies"
+            ))
+        } else {
+            None
+        }
+    })
+}
+
+fn topic_id(cluster: &Cluster, config: &TemporaryConfig) -> Option<String> {
+    Some(cluster.topics.get(config.topic()?)?.id?.to_string())
+}
+
+/// Splits a list. A number is a list of one item.
+fn items(value: Option<&String>) -> BTreeSet<String> {
+    let items = value.iter().flat_map(|it| it.split(',')).map(str::trim);
+    items.filter(|it| !it.is_empty()).map(Into::into).collect()
+}
+
+fn join(items: BTreeSet<String>) -> String {
+    Vec::from_iter(items).join(",")
+}
