@@ -19,5 +19,6 @@ pub(crate) mod partitions;
 pub(crate) mod patterns;
 pub(crate) mod progress;
 pub(crate) mod properties;
+pub(crate) mod state;
 pub(crate) mod table;
 pub(crate) mod unverified;

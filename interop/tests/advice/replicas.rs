@@ -7,7 +7,6 @@ use klamm_harness::{Cluster, Process};
 use crate::{check, klamm, start_producer, stop_producer};
 
 const CONFIGS: &str = "ConfigCommand";
-const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
 
 pub(crate) fn single_replica(cluster: &mut Cluster) {
     // The first topic inherits a min ISR of 2.
@@ -63,34 +62,41 @@ fn follow_advice(cluster: &Cluster) {
 
 /// Runs the commands in `output`, and those that they print in turn.
 fn follow(cluster: &Cluster, output: &[u8]) {
-    let tool = |class, args: &[&str]| {
-        let (status, output) = cluster.offline_tool(class, args);
-        assert_eq!(status, 0, "{args:?}: {output}");
-    };
     for line in str::from_utf8(output).unwrap().lines() {
         let words = Vec::from_iter(line.split(' ').map(|word| word.trim_matches('\'')));
         match words.strip_prefix(&[""; 4]).unwrap_or_default() {
-            ["kafka-configs.sh", ..] => panic!("a step starts a JVM for one config: {line}"),
-            ["kafka-reassign-partitions.sh", args @ ..] => tool(REASSIGN, args),
+            [tool, ..] if tool.starts_with("kafka-") => panic!("a step needs Java: {line}"),
             ["klamm", args @ .., ">", file] => {
                 let file = File::create(cluster.dir().join(file)).unwrap();
                 let output = klamm(cluster, args).stdout(file).output().unwrap();
                 assert!(output.status.success(), "{line}: {output:?}");
                 follow(cluster, &output.stderr);
             }
+            ["klamm", args @ ..] if args.contains(&"--execute") => execute(cluster, args),
             ["klamm", args @ ..] => assert!(klamm(cluster, args).status().unwrap().success()),
             _ => continue,
         }
         println!("{line}");
-        if words.contains(&"--execute") {
-            cluster.wait("the throttle", || {
-                let configs = dynamic_configs(cluster).concat();
-                let is_set =
-                    |key| configs.contains(&format!("follower.replication.throttled.{key}"));
-                is_set("rate=50000000") && is_set("replicas=0:")
-            });
-        }
     }
+}
+
+/// klamm restores only a config that it has read back, so the report shows that the throttle was set.
+fn execute(cluster: &Cluster, args: &[&str]) {
+    let flags = [
+        "--yes",
+        "--journal=journal.json",
+        "--output=json",
+        "--wait=5m",
+    ];
+    let output = klamm(cluster, args).args(flags).output().unwrap();
+    assert!(output.status.success(), "{args:?}: {output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let restored = report["restored"].to_string();
+    for key in ["rate", "replicas"] {
+        let key = format!("follower.replication.throttled.{key}");
+        assert!(restored.contains(&key), "{report}");
+    }
+    assert!(klamm(cluster, &["check"]).status().unwrap().success());
 }
 
 fn dynamic_configs(cluster: &Cluster) -> Vec<String> {

@@ -1,17 +1,23 @@
-//! `klamm reassignments`: lists, awaits and cancels running reassignments, and generates new ones.
+//! `klamm reassignments`: lists, awaits and cancels running reassignments, and generates and
+//! executes new ones.
 
 mod cancel;
 mod configs;
+mod execute;
 mod file;
 mod generate;
+mod journal;
 mod progress;
 mod report;
+mod volume;
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Poller, read_view};
+use klamm_client::leadership::{Poller, Reassigner, read_view};
 use klamm_plan::View;
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
@@ -20,11 +26,12 @@ use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
+use crate::ui::number::between;
 use crate::ui::output::{Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
 use crate::ui::progress::reading;
-use crate::ui::table::plural;
+use crate::ui::table::{abridged, plural};
 use crate::ui::unverified::StrictArgs;
 
 use cancel::Outcome;
@@ -34,12 +41,15 @@ use progress::Progress;
 use report::Report;
 
 const UNCHANGED: &str = "nothing was cancelled";
+/// The number of partitions, topics or brokers that a message names for each cause.
+const MAX_NAMED: usize = 50;
 
-/// List, cancel or generate partition reassignments.
+/// List, generate, execute or cancel partition reassignments.
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
 /// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
-/// --generate plans a higher replication factor, or the replacement of a broker's replicas.
+/// --generate plans a higher replication factor, or the replacement of a broker's replicas, and
+/// --execute carries it out.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
@@ -49,13 +59,15 @@ Examples:
   klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
   klamm reassignments --generate --replication-factor 3 --topic audit > a.json
   klamm reassignments --generate --remove-broker 3 > remove-3.json
+  klamm reassignments --execute remove-3.json
 
 Exit status:
-  0         listed, generated, configured, or no selected reassignment remains
+  0         listed, generated, executed, configured, or no selected
+            reassignment remains
   1         a reassignment was not cancelled or did not finish within --wait,
             the placement is impossible, or the command failed
   2         invalid arguments
-  128+N     interrupted by signal N
+  128+N     interrupted by signal N; repeat --execute to finish
 
 Reference: docs/reference/klamm-reassignments.md")]
 pub(crate) struct ReassignmentsArgs {
@@ -76,20 +88,45 @@ pub(crate) struct ReassignmentsArgs {
     all: bool,
 
     /// Cancel the selected reassignments; requires --topic, --stuck or --all.
-    #[arg(long, requires = "selection")]
+    ///
+    /// Also restores the configs that --execute changed for them.
+    #[arg(long, requires = "selection", group = "change")]
     cancel: bool,
 
-    /// Show what would be cancelled, without changing the cluster.
-    #[arg(long, requires = "cancel")]
+    /// Execute a reassignment file, wait for the copy, and clean up.
+    ///
+    /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
+    /// Both are restored afterwards. Repeat the command to continue an interrupted run.
+    #[arg(long, value_name = "FILE", groups = ["change", "throttled"])]
+    #[arg(conflicts_with_all = ["selection", "partition"])]
+    execute: Option<PathBuf>,
+
+    /// The replication throttle, in bytes per second for each broker.
+    ///
+    /// The default is 50000000, but --execute keeps the rate of a run that it continues.
+    #[arg(long, value_name = "BYTES", value_parser = between(1, i64::MAX))]
+    #[arg(requires = "throttled", conflicts_with_all = ["cancel", "stuck"])]
+    throttle: Option<i64>,
+
+    /// The file in which --execute keeps the original configs.
+    ///
+    /// The default is one file for each cluster in $XDG_STATE_HOME/klamm or ~/.local/state/klamm.
+    #[arg(long, value_name = "FILE", requires = "change")]
+    journal: Option<PathBuf>,
+
+    /// Show what would be executed or cancelled, without changing the cluster.
+    #[arg(long, requires = "change")]
     dry_run: bool,
 
-    /// Cancel without a prompt; required without a terminal.
-    #[arg(long, requires = "cancel")]
+    /// Execute or cancel without a prompt; required without a terminal.
+    #[arg(long, requires = "change")]
     yes: bool,
 
     /// Wait up to this long for the selected reassignments to finish: 10m, 24h.
+    ///
+    /// With --execute, the default is 24h.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    #[arg(conflicts_with_all = ["cancel", "stuck", "dry_run", "yes"])]
+    #[arg(conflicts_with_all = ["cancel", "stuck"])]
     wait: Option<Duration>,
 
     /// Output format.
@@ -110,6 +147,11 @@ pub(crate) struct ReassignmentsArgs {
 }
 
 impl ReassignmentsArgs {
+    fn throttle_or_default(&self) -> i64 {
+        self.throttle
+            .unwrap_or(Reassigner::DEFAULT_THROTTLE.cast_signed())
+    }
+
     fn selects(&self, topic: &str, index: i32) -> bool {
         any_matches(&self.topic, topic)
             && self.partition.as_ref().is_none_or(|it| it.contains(index))
@@ -123,12 +165,16 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
     if let Some((action, path)) = args.configs.action() {
         return configs::run(action, path, args, out);
     }
-    let is_changing = args.cancel && !args.dry_run;
+    let is_changing = (args.cancel || args.execute.is_some()) && !args.dry_run;
     if is_changing && !args.yes && !out.can_ask() {
+        let flag = if args.cancel { "--cancel" } else { "--execute" };
         return Err(
-            Problem::misuse("--cancel requires --yes without a terminal")
+            Problem::misuse(format!("{flag} requires --yes without a terminal"))
                 .next("review the reassignments with --dry-run, then add --yes"),
         );
+    }
+    if let Some(path) = &args.execute {
+        return execute::run(path, args, out);
     }
     let target = broker_target(&args.connection, out)?;
     block_on(async {
@@ -145,6 +191,7 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let (admin, mut report) = prepared.await.map_err(interrupted)??;
         if !is_changing {
             report.show(args.output, out)?;
+            journal::mention(args, &report.cluster_id, out);
             return match args.wait.filter(|_| !report.rows.is_empty()) {
                 Some(wait) => Err(Problem::failure(format!(
                     "reassignments are still running after {}",
@@ -162,6 +209,10 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let shown = report.show(args.output, out);
         result.map_err(|by| {
             Problem::interrupted(by, "the cancellation is incomplete").next(cancel::LIST_AGAIN)
+        })??;
+        let restored = interrupt.race(journal::restore(&admin, args, &report.cluster_id, out));
+        restored.await.map_err(|by| {
+            Problem::interrupted(by, "not all configs were restored").next("repeat this command")
         })??;
         shown?;
         let is_cancelled = |row: &Progress| row.outcome == Some(Outcome::Cancelled);
@@ -235,11 +286,22 @@ async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Resul
     }
     args.strict.enforce(&view.unverified, out)?;
     Ok(Report {
+        cluster_id: view.cluster.id.clone(),
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,
         unverified: view.unverified.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// Returns a line for each cause, with the subjects that have it.
+fn by_cause<'a>(subjects: impl Iterator<Item = (String, &'a String)>) -> Vec<String> {
+    let mut causes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (subject, cause) in subjects {
+        causes.entry(cause).or_default().push(subject);
+    }
+    let line = |(cause, subjects)| format!("{cause}: {}", abridged(subjects, MAX_NAMED));
+    causes.into_iter().map(line).collect()
 }
 
 fn select(view: &View, args: &ReassignmentsArgs) -> Result<Vec<Progress>, Problem> {

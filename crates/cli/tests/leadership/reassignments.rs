@@ -1,6 +1,8 @@
 //! `klamm reassignments`.
 
-use klamm_client::{ConfigResource, ConfigSource};
+mod execute;
+
+use klamm_client::{ConfigChange, ConfigOperation, ConfigResource, ConfigSource};
 
 use super::*;
 
@@ -23,6 +25,19 @@ impl Fixture {
             })
             .await;
         }
+    }
+
+    pub(super) async fn set_config(&self, resource: ConfigResource, key: &str, value: &str) {
+        let change = ConfigChange {
+            name: key.into(),
+            operation: ConfigOperation::Set(value.into()),
+        };
+        let changes = [(resource.clone(), vec![change])].into();
+        self.admin
+            .incremental_alter_configs(&changes, Default::default())
+            .await
+            .unwrap();
+        self.wait_for_config(resource, key, Some(value)).await;
     }
 
     /// Generates the file `@file`.
@@ -109,30 +124,17 @@ async fn generated_file_unblocks_a_stop() {
         .await;
     let generated = klamm(&f.line(command)).await;
     expect![[r#"
-        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}]}
+        {"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}],"min_isr_overrides":[{"topic":"t","temporary":1,"original":null}],"cluster_id":"ID"}
     "#]]
-    .assert_eq(&generated.stdout);
+    .assert_eq(&generated.stdout.replace(&usable_cluster(&f.admin).await.id, "ID"));
     let (_, steps) = generated.stderr.split_once("\n\n").unwrap();
     expect![[r#"
-        1 partition to reassign; the cluster is unchanged. Next steps:
-        1. Save the JSON as reassignment.json.
-        2. Lower min.insync.replicas of t to the current number of replicas, or writes with acks=all fail
-        during the copy. Do not overwrite the file: it has the old values, which you must restore even if
-        you abandon the reassignment:
-            klamm reassignments --lower-min-isr reassignment.json --bootstrap-server SERVERS
-        3. Start copying. The throttle, in bytes per second, must exceed these partitions' write rate:
-            kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --execute --throttle 50000000
-        4. Wait for the copy. Continue only once this command succeeds:
-            klamm reassignments --wait 24h --bootstrap-server SERVERS
-        5. Remove the throttle. This must report every partition as completed:
-            kafka-reassign-partitions.sh --bootstrap-server SERVERS --reassignment-json-file reassignment.json --verify
-        6. Restore min.insync.replicas:
-            klamm reassignments --restore-min-isr reassignment.json --bootstrap-server SERVERS
-        7. Check the result:
-            klamm check --bootstrap-server SERVERS
+        1 partition to reassign; the cluster is unchanged. Save the JSON as reassignment.json, and run:
+            klamm reassignments --execute reassignment.json --throttle 50000000 --bootstrap-server SERVERS
     "#]].assert_eq(&steps.replace(&f.cluster.bootstrap_servers(), "SERVERS"));
-    f.reassign(0, &[1, 2, 3]).await;
-    f.run("reassignments --wait 2m").await;
+    fs::write(f.expand("@file"), generated.stdout).unwrap();
+    f.run("reassignments --execute @file --journal @journal --yes")
+        .await;
     f.run("check --stop 1").await;
     f.expect(command, 0, "nothing to execute").await;
 }
@@ -177,9 +179,7 @@ async fn impossible_or_invalid_request_prints_no_file() {
     let command = "reassignments --cancel --all --yes --exclude-topic t";
     f.expect(command, 2, "cannot be used").await;
     let command = "reassignments --generate --remove-broker 3 --exclude-topic lost";
-    let file = f
-        .expect(command, 0, "--set-throttle reassignment.json")
-        .await;
+    let file = f.expect(command, 0, "--execute reassignment.json").await;
     assert!(
         file.contains(r#"[{"topic":"t","partition":0,"replicas":[1,2]}]"#),
         "{file}"

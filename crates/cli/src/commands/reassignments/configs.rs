@@ -30,10 +30,10 @@ const MAX_NAMED: usize = 20;
 const INCOMPLETE: &str = "not all configs were changed";
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Running a generated file")]
+#[command(next_help_heading = "Single steps, for use with kafka-reassign-partitions.sh")]
 #[group(multiple = false)]
 #[group(conflicts_with_all = ["selection", "partition", "cancel", "dry_run", "yes", "wait"])]
-#[group(conflicts_with_all = ["output", "generate", "goal", "exclude_topic"])]
+#[group(conflicts_with_all = ["output", "generate", "goal", "exclude_topic", "execute", "journal"])]
 pub(super) struct ConfigArgs {
     /// Limit the file's new replicas to --throttle, even while an old replica's broker is down.
     #[arg(long, value_name = "FILE", group = "throttled")]
@@ -92,9 +92,10 @@ pub(super) fn run(
         let admin = target.connect().await?;
         let view = reading(&admin, out, read_view(&admin, Default::default())).await;
         let view = view.map_err(read_problem)?;
+        file.require_cluster(path, &view.cluster.id)?;
         args.strict.enforce(&view.unverified, out)?;
         let changes = match action {
-            Action::SetThrottle => plan_throttle(&view, &file, args.placement.throttle)?,
+            Action::SetThrottle => plan_throttle(&view, &file, args.throttle_or_default())?,
             _ => plan_min_isr(&admin, &view, &file.min_isr_overrides, action).await?,
         };
         changes.apply(&admin, out).await

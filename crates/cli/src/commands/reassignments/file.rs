@@ -1,8 +1,9 @@
 //! Apache Kafka's reassignment file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use klamm_plan::Assignment;
+use klamm_plan::{Assignment, BrokerId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use crate::ui::errors::Problem;
@@ -12,13 +13,18 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const VERSION: u8 = 1;
 const MAX_BYTES: u64 = 256 << 20;
 
+/// The requested replicas of each partition.
+pub(super) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
+
+/// Apache Kafka's tool ignores the fields after `partitions`.
 #[derive(Deserialize, Serialize)]
 pub(super) struct File {
-    version: u8,
+    version: Option<u8>,
     pub(super) partitions: Vec<Entry>,
-    /// klamm's addition, which Apache Kafka's tool ignores.
+    /// For `--lower-min-isr` and `--restore-min-isr`. `--execute` reads the cluster instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) min_isr_overrides: Vec<Override>,
+    cluster_id: Option<String>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -26,6 +32,8 @@ pub(super) struct Entry {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) replicas: Vec<i32>,
+    #[serde(skip_serializing)]
+    log_dirs: Option<Vec<String>>,
 }
 
 /// A topic whose `min.insync.replicas` must be lower during the reassignment.
@@ -40,14 +48,20 @@ pub(super) struct Override {
 }
 
 impl File {
-    pub(super) fn new(assignments: &[Assignment], min_isr_overrides: Vec<Override>) -> Self {
+    pub(super) fn new(
+        cluster_id: &str,
+        assignments: &[Assignment],
+        min_isr_overrides: Vec<Override>,
+    ) -> Self {
         let entries = assignments.iter().map(|it| Entry {
             topic: it.partition.0.to_string(),
             partition: it.partition.1,
             replicas: it.replicas.iter().map(|id| id.0).collect(),
+            log_dirs: None,
         });
         Self {
-            version: VERSION,
+            version: Some(VERSION),
+            cluster_id: Some(cluster_id.to_owned()),
             partitions: entries.collect(),
             min_isr_overrides,
         }
@@ -56,8 +70,10 @@ impl File {
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
         let text = input::file(path, MAX_BYTES).and_then(input::text);
         let cause = match text.and_then(|text| Ok(serde_json::from_str::<Self>(&text)?)) {
-            Ok(file) if file.version == VERSION => return Ok(file),
-            Ok(file) => format!("unsupported version {}", file.version),
+            Ok(file) => match file.version {
+                None | Some(VERSION) => return Ok(file),
+                Some(version) => format!("unsupported version {version}"),
+            },
             Err(error) => error.to_string(),
         };
         Err(
@@ -66,4 +82,47 @@ impl File {
                 .next("pass the file that klamm reassignments --generate printed"),
         )
     }
+
+    /// Fails if the file was generated for another cluster.
+    pub(super) fn require_cluster(&self, path: &Path, actual: &str) -> Result<(), Problem> {
+        match &self.cluster_id {
+            Some(planned) if planned != actual => Err(foreign_cluster(path, planned, actual)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn targets(&self, path: &Path) -> Result<Targets, Problem> {
+        let mut targets = Targets::new();
+        for entry in &self.partitions {
+            let invalid = |cause: &str, next: &str| {
+                Problem::misuse(format!("cannot execute {}", path.display()))
+                    .because(format!(
+                        "partition {}-{} {cause}",
+                        entry.topic, entry.partition
+                    ))
+                    .next(next)
+            };
+            if entry.log_dirs.iter().flatten().any(|dir| dir != "any") {
+                let next = "remove log_dirs, or use kafka-reassign-partitions.sh";
+                return Err(invalid(
+                    "names a log directory, which klamm does not support",
+                    next,
+                ));
+            }
+            let id = (entry.topic.as_str().into(), entry.partition);
+            let replicas = entry.replicas.iter().copied().map(BrokerId).collect();
+            if targets.insert(id, replicas).is_some() {
+                return Err(invalid("is listed twice", "remove one of its entries"));
+            }
+        }
+        Ok(targets)
+    }
+}
+
+pub(super) fn foreign_cluster(path: &Path, planned: &str, actual: &str) -> Problem {
+    Problem::failure(format!("{} belongs to another cluster", path.display()))
+        .because(format!(
+            "it is for cluster {planned}, but this is cluster {actual}"
+        ))
+        .next("check the bootstrap servers and the path")
 }

@@ -1,8 +1,6 @@
-//! `klamm reassignments --generate`: prints a file for `kafka-reassign-partitions.sh`.
+//! `klamm reassignments --generate`: prints a reassignment file.
 
 mod min_isr;
-mod steps;
-mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +10,14 @@ use klamm_plan::{
     Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
 };
 
-use self::steps::Procedure;
-use self::volume::Volume;
-use super::ReassignmentsArgs;
 use super::file::File;
+use super::volume::Volume;
+use super::{MAX_NAMED, ReassignmentsArgs, journal};
 use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{no_topic_matches, warn_if_unmatched};
+use crate::ui::command;
 use crate::ui::errors::{Problem, plan_problem};
-use crate::ui::escape::json_line;
+use crate::ui::escape::{json_line, quoted};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::{between, node_id};
@@ -27,23 +25,26 @@ use crate::ui::output::{Output, show};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
-use crate::ui::table::{abridged, plural};
+use crate::ui::table::{abridged, command_lines, plural};
 
 const NO_FILE: &str = "no reassignment was generated";
-/// The number of partitions that an error names for each obstacle.
-const MAX_NAMED: usize = 50;
+/// The name in the printed command if standard output is not a file.
+const DEFAULT_FILE: &str = "reassignment.json";
 /// The number of metadata records that Apache Kafka's controller allows for one request.
 const MAX_CHANGES: usize = 10_000;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Generating")]
 #[command(group = ArgGroup::new("goal").multiple(true))]
-#[group(conflicts_with_all = ["cancel", "stuck", "dry_run", "yes", "wait", "output"])]
+#[command(group = ArgGroup::new("generating")
+    .args(["generate", "replication_factor", "remove_broker", "exclude_topic"])
+    .multiple(true)
+    .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute", "journal"]))]
 pub(super) struct GenerateArgs {
-    /// Print a file for kafka-reassign-partitions.sh, without changing the cluster.
+    /// Print a reassignment file, without changing the cluster.
     ///
-    /// Standard error shows the bytes that each broker will receive, and the commands that execute
-    /// the file under a throttle.
+    /// Standard error shows the bytes that each broker will receive, and the command that executes
+    /// the file.
     #[arg(long, requires = "goal", group = "throttled")]
     pub(super) generate: bool,
 
@@ -60,11 +61,6 @@ pub(super) struct GenerateArgs {
     /// Leave out topics that match this name or pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", requires = "generate")]
     exclude_topic: Vec<TopicArg>,
-
-    /// The replication throttle, in bytes per second for each broker.
-    #[arg(long, value_name = "BYTES", value_parser = between(1, i64::MAX))]
-    #[arg(default_value = "50000000", requires = "throttled")]
-    pub(super) throttle: i64,
 }
 
 pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
@@ -96,13 +92,15 @@ async fn generate(
     let assignments = place(args, &view, out)?;
     let overrides = min_isr::overrides(&admin, &mut view, &assignments).await?;
     args.strict.enforce(&view.unverified, out)?;
+    journal::mention(args, &view.cluster.id, out);
+    let file = File::new(&view.cluster.id, &assignments, overrides);
     if assignments.is_empty() {
         let text = "nothing to execute: the selected partitions already have the requested \
                     replicas, or are being reassigned to them";
-        return Ok((File::new(&assignments, overrides), text.to_owned()));
+        return Ok((file, text.to_owned()));
     }
     let volume = Volume::new(&view, &assignments);
-    volume.require_space()?;
+    volume.require_space(NO_FILE)?;
     for warning in volume.warnings() {
         out.warn(&warning);
     }
@@ -111,23 +109,36 @@ async fn generate(
     }
     if assignments.len() > MAX_CHANGES {
         out.warn(&format!(
-            "Apache Kafka's controller accepts at most {MAX_CHANGES} partitions in one request; \
-             generate and execute smaller files in turn, with --topic"
+            "kafka-reassign-partitions.sh cannot execute more than {MAX_CHANGES} partitions at \
+             once; use klamm, or generate smaller files with --topic"
         ));
     }
-    let procedure = Procedure {
-        view: &view,
-        assignments: &assignments,
-        overrides: &overrides,
-        throttle: args.placement.throttle,
-    };
-    let (look, partitions) = (out.talk_look(), plural(assignments.len(), "partition"));
     let text = format!(
-        "{}\n{partitions} to reassign; the cluster is unchanged. Next steps:\n{}",
-        volume.table(look),
-        procedure.render(look)
+        "{}\n{} to reassign; the cluster is unchanged. {}",
+        volume.table(out.talk_look()),
+        plural(assignments.len(), "partition"),
+        next_step(args.throttle_or_default())
     );
-    Ok((File::new(&assignments, overrides), text))
+    Ok((file, text))
+}
+
+fn next_step(throttle: i64) -> String {
+    let file = output_file();
+    let advice = match file {
+        Some(_) => "Next step:".to_owned(),
+        None => format!("Save the JSON as {DEFAULT_FILE}, and run:"),
+    };
+    let file = quoted(file.as_deref().unwrap_or(DEFAULT_FILE));
+    let execute = command::klamm(&format!(
+        "reassignments --execute {file} --throttle {throttle}"
+    ));
+    format!("{advice}\n{}", command_lines(&[execute]))
+}
+
+/// Returns the file to which standard output is redirected. Only Linux reveals it.
+fn output_file() -> Option<String> {
+    let path = std::fs::read_link("/proc/self/fd/1").ok()?;
+    path.to_str().filter(|_| path.is_file()).map(str::to_owned)
 }
 
 fn warn_if_too_low(view: &View, assignments: &[Assignment], factor: usize, out: &Output) {
@@ -170,7 +181,13 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
     let is_selected = |name: &str, index| {
         args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))
     };
-    place_replicas(view, &options, is_selected).map_err(refusal)
+    place_replicas(view, &options, is_selected).map_err(|obstacles| {
+        refusal(
+            NO_FILE,
+            &obstacles,
+            "--exclude-topic leaves a topic out instead",
+        )
+    })
 }
 
 /// Fails if a selected topic or partition does not exist, or if a topic that is selected by name
@@ -208,7 +225,12 @@ fn validate_selection(args: &ReassignmentsArgs, view: &View) -> Result<(), Probl
     Ok(())
 }
 
-fn refusal(obstacles: BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> Problem {
+/// Explains why partitions cannot be reassigned. `alternative` is the last of the next steps.
+pub(super) fn refusal(
+    what: &str,
+    obstacles: &BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>,
+    alternative: &str,
+) -> Problem {
     let causes = obstacles.iter().map(|(obstacle, partitions)| {
         let names = partitions
             .iter()
@@ -221,18 +243,26 @@ fn refusal(obstacles: BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>) -> Pro
             "run 'klamm reassignments', and wait for those reassignments or cancel them".to_owned()
         }
         PlacementObstacle::AbsentReplica(id) => {
-            format!("start broker {id}, or add --remove-broker {id} if it is lost for good")
+            format!(
+                "start broker {id}, or generate with --remove-broker {id} if it is lost for good"
+            )
         }
         PlacementObstacle::CordonedReplica(id) => {
-            format!("uncordon broker {id}, or add --remove-broker {id}")
+            format!("uncordon broker {id}, or generate with --remove-broker {id}")
         }
         PlacementObstacle::TooFewBrokers(_) => "add or repair brokers".to_owned(),
-        _ => "grant DESCRIBE on the topics".to_owned(),
+        PlacementObstacle::Hidden => "grant DESCRIBE on the topics".to_owned(),
+        PlacementObstacle::UnusableBroker(_)
+        | PlacementObstacle::OutOfSyncReplica(_)
+        | PlacementObstacle::UnderMinIsr => {
+            "repair the cluster as 'klamm check' advises".to_owned()
+        }
+        _ => "correct the file".to_owned(),
     });
     let mut steps = Vec::from_iter(steps);
     steps.dedup();
-    steps.push("--exclude-topic leaves a topic out instead".to_owned());
-    Problem::failure(NO_FILE)
+    steps.push(alternative.to_owned());
+    Problem::failure(what)
         .because(Vec::from_iter(causes).join("\n"))
         .next(steps.join("; "))
 }

@@ -13,6 +13,8 @@ use crate::ui::table::{
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
+    #[serde(skip)]
+    pub(super) cluster_id: String,
     pub(super) cancel: bool,
     pub(super) dry_run: bool,
     #[serde(rename = "reassignments")]
@@ -157,7 +159,7 @@ fn plain(row: &Progress) -> String {
     )
 }
 
-fn list(values: Option<&[impl ToString]>) -> String {
+pub(super) fn list(values: Option<&[impl ToString]>) -> String {
     match values {
         None => "-".to_owned(),
         Some([]) => "none".to_owned(),

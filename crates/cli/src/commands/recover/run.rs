@@ -1,10 +1,9 @@
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use klamm_client::leadership::{
-    Aftermath, ExecuteOptions, JournalFile, LeadershipError, PlanFileError, Poller, Recovery,
-    WaveOptions,
+    Aftermath, ExecuteOptions, JournalFile, LeadershipError, Poller, Recovery, WaveOptions,
 };
 use klamm_client::{Admin, ConfigResource, DescribeConfigsOptions};
 use klamm_plan::{BrokerStatus, PlanError, RecoveryOptions, View};
@@ -20,6 +19,7 @@ use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{self, Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::progress::{Progress, reading};
+use crate::ui::state::{default_journal, journal_problem};
 use crate::ui::table::plural;
 use crate::ui::unverified;
 
@@ -105,9 +105,10 @@ async fn plan<'a>(
     }
     let path = match &args.journal {
         Some(path) => path.clone(),
-        None => default_journal(&view.cluster.id)?,
+        None => default_journal("recover", &view.cluster.id)?,
     };
-    let journal = open_journal(&path)?;
+    let journal =
+        JournalFile::open(&path).map_err(|error| journal_problem("recover", &path, &error))?;
     let stored = journal.journal();
     let unselected = stored
         .entries
@@ -190,32 +191,6 @@ fn check_arguments(args: &RecoverArgs, view: &View) -> Result<(), Problem> {
             .next("pass only stopped brokers to --remove-replica")),
         None => Ok(()),
     }
-}
-
-/// The journal must outlive the process and its working directory, so that a second run finds it.
-fn default_journal(cluster_id: &str) -> Result<PathBuf, Problem> {
-    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let state = state.filter(|path| path.is_absolute());
-    let Some(state) = state.or_else(|| Some(std::env::home_dir()?.join(".local/state"))) else {
-        return Err(Problem::misuse("there is no directory for the journal")
-            .because("the user has no home directory, and XDG_STATE_HOME is not set")
-            .next("pass --journal FILE"));
-    };
-    let name = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
-    Ok(state.join("klamm").join(format!("recover-{name}.json")))
-}
-
-fn open_journal(path: &Path) -> Result<JournalFile, Problem> {
-    JournalFile::open(path).map_err(|error| {
-        let what = format!("failed to open journal {}", path.display());
-        let problem = match error {
-            PlanFileError::Locked => {
-                Problem::failure(what).next("wait for the other klamm recover to finish")
-            }
-            _ => Problem::misuse(what).next("check the file, or pass another one to --journal"),
-        };
-        problem.because(error.to_string())
-    })
 }
 
 /// Warns of the topics for which the controller does not wait for a recovery. Without

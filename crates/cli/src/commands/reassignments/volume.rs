@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use klamm_plan::{Assignment, BrokerId, DiskSpace, View};
 
-use super::{MAX_NAMED, NO_FILE};
-use crate::commands::reassignments::report::size;
+use super::MAX_NAMED;
+use super::report::size;
 use crate::ui::errors::Problem;
 use crate::ui::table::{Align, Look, Table, abridged};
 
@@ -42,7 +42,7 @@ impl Volume {
     }
 
     /// Fails if the new replicas would fill a broker's disks, which would take it offline.
-    pub(super) fn require_space(&self) -> Result<(), Problem> {
+    pub(super) fn require_space(&self, what: &str) -> Result<(), Problem> {
         for (id, bytes, space) in self.disks() {
             if bytes.saturating_add(space.pending_bytes) > space.free_bytes {
                 let (needed, free) = (size(bytes), size(space.free_bytes));
@@ -53,7 +53,7 @@ impl Volume {
                     cause +=
                         &format!(", and running reassignments have yet to copy {pending} to it");
                 }
-                return Err(Problem::failure(NO_FILE)
+                return Err(Problem::failure(what)
                     .because(cause)
                     .next("free disk space, add a broker to its rack, or select fewer topics"));
             }
@@ -73,10 +73,7 @@ impl Volume {
             }
         }
         let risks = [
-            (
-                full,
-                "no broker in a suitable rack has more room, so the new replicas nearly fill",
-            ),
+            (full, "the new replicas nearly fill"),
             (
                 tight,
                 "the new replicas can take over half of the free space in a log directory of",
@@ -152,7 +149,7 @@ mod tests {
                 &view,
                 &place_replicas(&view, &options, |_, _| true).unwrap(),
             );
-            assert_eq!(volume.require_space().is_ok(), fits);
+            assert_eq!(volume.require_space("refused").is_ok(), fits);
             assert_eq!(volume.warnings().is_empty(), free.is_none());
             assert!(volume.table(Look::default()).contains(" 1     100 B"));
         }

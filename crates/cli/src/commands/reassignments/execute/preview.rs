@@ -1,0 +1,108 @@
+//! Says what `--execute` is about to do.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use klamm_client::leadership::Reassigner;
+use klamm_plan::{Assignment, View};
+
+use crate::commands::reassignments::MAX_NAMED;
+use crate::commands::reassignments::report::{list, size};
+use crate::commands::reassignments::volume::Volume;
+use crate::ui::output::Output;
+use crate::ui::table::{Align, Look, Table, abridged, first_rows, plural, printable, wrapped};
+
+pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) -> String {
+    let view = reassigner.view();
+    let plan = reassigner.plan();
+    let mut text = String::new();
+    if !plan.pending.is_empty() {
+        text = table(view, &plan.pending, look) + "\n";
+    }
+    let mut line = |line: String| text += &wrapped(&printable(&line), "", look.width);
+    let pending = plural(plan.pending.len(), "reassignment");
+    line(match plan.started.len() {
+        0 => format!("{pending} to start"),
+        started => format!("{pending} to start, {started} already running or complete"),
+    });
+    if plan.assignments().any(|it| !it.adding.is_empty()) {
+        line(format!(
+            "throttle: {} bytes per second for each broker, including what in-sync followers fetch",
+            reassigner.throttle()
+        ));
+        line(format!("journal: {}", journal.display()));
+    }
+    text
+}
+
+/// Warns of whatever weakens durability, or overrides the throttle.
+pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
+    let view = reassigner.view();
+    let plan = reassigner.plan();
+    let warn = |text: &str, subjects: Vec<String>| {
+        if !subjects.is_empty() {
+            out.warn(&format!("{text}: {}", abridged(subjects, MAX_NAMED)));
+        }
+    };
+    let lowered = (plan.min_isrs.iter()).map(|(name, min_isr)| {
+        format!(
+            "{name} from {} to {min_isr}",
+            view.cluster.topics[name].min_isr
+        )
+    });
+    warn(
+        "min.insync.replicas is lowered during the copy, because writes with acks=all would fail",
+        lowered.collect(),
+    );
+    let shrinking = plan.pending.iter().filter_map(|it| {
+        let (name, index) = &it.partition;
+        let now = view.cluster.partition(name, *index)?;
+        (it.replicas.len() < now.replicas.len()).then(|| format!("{name}-{index}"))
+    });
+    warn(
+        "the file lowers the replication factor",
+        shrinking.collect(),
+    );
+    let rates = reassigner.foreign_rates().iter();
+    warn(
+        "these rates are already set, and apply instead of --throttle",
+        rates
+            .map(|(config, rate)| format!("{config} ({rate})"))
+            .collect(),
+    );
+    let copying = plan.assignments().filter(|it| !it.adding.is_empty());
+    let leader = |it: &Assignment| {
+        view.cluster
+            .partition(&it.partition.0, it.partition.1)?
+            .leader
+    };
+    let mut unthrottled = BTreeSet::from_iter(copying.filter_map(leader));
+    unthrottled.retain(|&id| !view.is_configurable(id));
+    warn(
+        "these leaders are faulty or unreachable, so they get no rate and confirm no config",
+        unthrottled.iter().map(ToString::to_string).collect(),
+    );
+    for warning in Volume::new(view, &plan.pending).warnings() {
+        out.warn(&warning);
+    }
+}
+
+fn table(view: &View, assignments: &[Assignment], look: Look) -> String {
+    let mut table = Table::new(&[
+        ("PARTITION", Align::Text),
+        ("REPLICAS", Align::Left),
+        ("SIZE", Align::Right),
+    ]);
+    for assignment in assignments {
+        let (name, index) = &assignment.partition;
+        let now = view.cluster.partition(name, *index);
+        let now = list(now.map(|it| it.replicas.as_slice()));
+        let bytes = view.partition_bytes(&assignment.partition);
+        table.row(vec![
+            format!("{name}-{index}").into(),
+            format!("{now} -> {}", list(Some(&assignment.replicas))).into(),
+            bytes.map_or("-".to_owned(), size).into(),
+        ]);
+    }
+    first_rows(table.render(look), look)
+}

@@ -1,0 +1,133 @@
+//! The result of `--execute`. `docs/reference/klamm-reassignments.md` specifies the formats.
+
+use std::collections::BTreeMap;
+
+use klamm_client::leadership::{ReassignReport, Reassigner};
+use klamm_plan::{Assignment, ReassignmentState, TemporaryConfig};
+use serde::Serialize;
+
+use crate::commands::reassignments::journal::restored;
+use crate::commands::reassignments::report::list;
+use crate::ui::errors::Problem;
+use crate::ui::escape::json_line;
+use crate::ui::output::{Format, Output, show};
+use crate::ui::table::{Style, closing, plural, word};
+
+#[derive(Default, Serialize)]
+pub(super) struct Summary {
+    cluster_id: String,
+    dry_run: bool,
+    complete: bool,
+    partitions: Vec<Row>,
+    lowered_min_isr: BTreeMap<String, usize>,
+    restored: Vec<Config>,
+    unrestored: Vec<Config>,
+    unverified: Vec<String>,
+    #[serde(skip)]
+    last_line: String,
+}
+
+#[derive(Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    result: &'static str,
+    detail: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Config {
+    topic: Option<String>,
+    broker: Option<i32>,
+    key: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+}
+
+impl Summary {
+    /// Creates the summary of a dry run.
+    pub(super) fn new(reassigner: &Reassigner<'_>) -> Self {
+        let view = reassigner.view();
+        let plan = reassigner.plan();
+        let pending = plan.pending.iter().map(|it| Row::new(it, "pending"));
+        let started = plan.started.iter().map(|it| Row::new(it, "started"));
+        let min_isrs = plan.min_isrs.iter();
+        Self {
+            cluster_id: view.cluster.id.clone(),
+            dry_run: true,
+            partitions: pending.chain(started).collect(),
+            lowered_min_isr: min_isrs.map(|(name, &it)| (name.to_string(), it)).collect(),
+            unverified: view.unverified.iter().map(ToString::to_string).collect(),
+            last_line: "dry run: nothing was changed".to_owned(),
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn add_results(&mut self, report: &ReassignReport, complete: bool) {
+        for row in &mut self.partitions {
+            let id = (row.topic.as_str().into(), row.partition);
+            (row.result, row.detail) = match report.partitions[&id].clone() {
+                ReassignmentState::Completed => ("completed", None),
+                ReassignmentState::Stuck(cause) => ("stuck", Some(cause)),
+                ReassignmentState::Failed(cause) => ("failed", Some(cause)),
+                _ => ("running", None),
+            };
+        }
+        self.dry_run = false;
+        self.complete = complete;
+        self.restored = Vec::from_iter(report.restored.keys().map(|it| Config::new(it, None)));
+        let unrestored = report.unrestored.iter();
+        self.unrestored =
+            Vec::from_iter(unrestored.map(|(it, cause)| Config::new(it, Some(cause))));
+        let total = plural(self.partitions.len(), "partition");
+        self.last_line = format!(
+            "{} of {total} reassigned; {}",
+            report.completed(),
+            restored(report)
+        );
+    }
+
+    pub(super) fn show(&self, format: Format, out: &Output) -> Result<(), Problem> {
+        let text = match format {
+            Format::Table => return show(&closing(&self.last_line, Style::Bold, out.look()), out),
+            Format::Json => json_line(self),
+            Format::Plain => self.partitions.iter().map(Row::plain).collect(),
+        };
+        out.talk(&self.last_line);
+        show(&text, out)
+    }
+}
+
+impl Row {
+    fn new(assignment: &Assignment, result: &'static str) -> Self {
+        Self {
+            topic: assignment.partition.0.to_string(),
+            partition: assignment.partition.1,
+            replicas: assignment.replicas.iter().map(|id| id.0).collect(),
+            result,
+            detail: None,
+        }
+    }
+
+    fn plain(&self) -> String {
+        format!(
+            "topic={} partition={} replicas={} result={}\n",
+            word(&self.topic),
+            self.partition,
+            list(Some(&self.replicas)),
+            self.result
+        )
+    }
+}
+
+impl Config {
+    fn new(config: &TemporaryConfig, detail: Option<&String>) -> Self {
+        Self {
+            topic: config.topic().map(str::to_owned),
+            broker: config.broker().map(|id| id.0),
+            key: config.key(),
+            detail: detail.cloned(),
+        }
+    }
+}

@@ -1,0 +1,362 @@
+//! `klamm reassignments --execute`. klamm's brokers do not enforce throttles, so a network partition
+//! between the leader and the new replicas makes a copy last.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use klamm_protocol::ApiKey;
+use klamm_protocol::records::{BatchBuilder, NewRecord};
+use klamm_server::ClientFault;
+use klamm_testkit::Client;
+
+use super::*;
+use crate::leadership::recover::produce_request;
+use crate::support::start_with_env;
+
+const EXECUTE: &str = "reassignments --execute @file --journal @journal --yes";
+const CANCEL: &str = "reassignments --cancel --all --journal @journal --yes";
+const RAISE: &str = "--replication-factor 3 --topic t";
+const COPYING: &str = "left to copy";
+const MIN_ISR: &str = "min.insync.replicas";
+const RATE: &str = "follower.replication.throttled.rate";
+const REPLICAS: &str = "follower.replication.throttled.replicas";
+
+impl Fixture {
+    /// A topic with one replica, and a file that adds two, which cannot copy until `heal_all`.
+    async fn with_slow_copy() -> Self {
+        let mut f = Self::new(&[&[1]]).await;
+        f.generate(RAISE).await;
+        for id in ids(&[2, 3]) {
+            f.cluster.part(BrokerId(1), id).unwrap();
+        }
+        f
+    }
+
+    /// The configs that the topic and the running brokers have set for themselves.
+    async fn own_configs(&self) -> String {
+        let running = self
+            .cluster
+            .brokers()
+            .filter(|(_, address)| address.is_some());
+        let mut resources = Vec::from_iter(running.map(|(id, _)| ConfigResource::broker(id)));
+        resources.push(ConfigResource::topic("t"));
+        let described = self
+            .admin
+            .describe_configs(&resources, &Default::default())
+            .await;
+        let mut lines = BTreeSet::new();
+        for (resource, configs) in described.unwrap() {
+            for (key, entry) in configs.unwrap() {
+                if [ConfigSource::DynamicTopic, ConfigSource::DynamicBroker].contains(&entry.source)
+                {
+                    lines.insert(format!("{resource}: {key}={}\n", entry.value.unwrap()));
+                }
+            }
+        }
+        lines.into_iter().collect()
+    }
+
+    fn has_journal(&self) -> bool {
+        Path::new(&self.expand("@journal")).exists()
+    }
+
+    async fn assert_finished(&self, replicas: &[i32], configs: &str) {
+        assert_eq!(self.own_configs().await, configs);
+        assert!(!self.has_journal());
+        assert_eq!(self.partitions().await[0].replicas, ids(replicas));
+    }
+
+    /// Lets the requests of an API take effect, while klamm waits for the response.
+    fn drop_responses(&mut self, api: ApiKey) {
+        for id in ids(&[1, 2, 3]) {
+            let count = ClientFault::UNTIL_HEALED;
+            self.cluster
+                .inject_client_fault(id, ClientFault::DropResponses { api, count })
+                .unwrap();
+        }
+    }
+
+    async fn kill_command(&mut self, mut child: Child) {
+        child.kill().await.unwrap();
+        for id in ids(&[1, 2, 3]) {
+            self.cluster.heal_clients(id).unwrap();
+        }
+    }
+}
+
+/// Runs `work` during writes with `acks=all`. They are not retried, so one rejection fails the test.
+async fn while_writing(leader: Client, work: impl Future<Output = ()>) {
+    let mut batch = BatchBuilder::new(Default::default());
+    batch.append(&NewRecord::default()).unwrap();
+    let request = produce_request(batch);
+    let write = async || {
+        leader.call_version(9, &request).await.responses[0].partition_responses[0].error_code
+    };
+    eventually("the first write", async || write().await == 0).await;
+    let is_done = Cell::new(false);
+    let writes = async {
+        while !is_done.get() {
+            assert_eq!(write().await, 0);
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::join!(writes, async {
+        work.await;
+        is_done.set(true);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn factor_rises_without_a_failed_write() {
+    let mut f = Fixture::with_slow_copy().await;
+    f.expect(&format!("{EXECUTE} --dry-run"), 0, "t from 2 to 1")
+        .await;
+    f.assert_finished(&[1], "").await;
+    while_writing(f.raw_client(1).await, async {
+        let child = f
+            .start_until(&format!("{EXECUTE} --throttle 77 --output json"), COPYING)
+            .await;
+        expect![[r#"
+            broker 1: leader.replication.throttled.rate=77
+            broker 2: follower.replication.throttled.rate=77
+            broker 3: follower.replication.throttled.rate=77
+            topic t: follower.replication.throttled.replicas=0:2,0:3
+            topic t: leader.replication.throttled.replicas=0:1
+            topic t: min.insync.replicas=1
+        "#]]
+        .assert_eq(&f.own_configs().await);
+        f.expect(EXECUTE, 1, "in use by another process").await;
+        f.cluster.heal_all();
+        let finished = finish(child).await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        let report: Value = serde_json::from_str(&finished.stdout).unwrap();
+        assert_eq!(report["partitions"][0]["result"], "completed");
+        assert_eq!(report["restored"].as_array().unwrap().len(), 6);
+    })
+    .await;
+    f.assert_finished(&[1, 2, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_broker_is_replaced_at_the_same_min_isr() {
+    let builder = EmbeddedCluster::builder().brokers(4).property(MIN_ISR, "2");
+    let mut f = Fixture::on(builder.start().await.unwrap(), &[&[1, 2, 3]]).await;
+    f.kill(3).await;
+    f.generate("--remove-broker 3").await;
+    while_writing(f.raw_client(1).await, async {
+        let summary = "1 of 1 partition reassigned; restored 5 throttle configs\n";
+        assert_eq!(f.run(EXECUTE).await, summary);
+    })
+    .await;
+    f.assert_finished(&[1, 2, 4], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
+    let mut f = Fixture::with_slow_copy().await;
+    let topic = || ConfigResource::topic("t");
+    f.set_config(topic(), MIN_ISR, "3").await;
+    let before = f.own_configs().await;
+
+    // The journal is stored, and the configs are being set. The copy cannot end, so both stay true.
+    let child = start(&f.line(EXECUTE));
+    eventually("the journal", async || f.has_journal()).await;
+    f.kill_command(child).await;
+    let child = start(&f.line(EXECUTE));
+    f.wait_for_config(topic(), MIN_ISR, Some("1")).await;
+    f.kill_command(child).await;
+
+    // The reassignment has started, but klamm does not know it.
+    f.drop_responses(ApiKey::ALTER_PARTITION_REASSIGNMENTS);
+    let child = start(&f.line(EXECUTE));
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas.len() == 3)
+        .await;
+    f.kill_command(child).await;
+
+    // The copy is running, at a new rate. Generating again then empties the file.
+    let child = f
+        .start_until(&format!("{EXECUTE} --throttle 5"), COPYING)
+        .await;
+    f.wait_for_config(ConfigResource::broker(BrokerId(2)), RATE, Some("5"))
+        .await;
+    f.kill_command(child).await;
+    assert!(f.generate(RAISE).await.contains(r#""partitions":[]"#));
+
+    // The topic is restored, but the brokers are not.
+    let child = f.start_until(EXECUTE, COPYING).await;
+    assert!(f.own_configs().await.contains(&format!("{RATE}=5\n")));
+    f.drop_responses(ApiKey::INCREMENTAL_ALTER_CONFIGS);
+    for id in ids(&[2, 3]) {
+        f.cluster.heal(BrokerId(1), id).unwrap();
+    }
+    f.wait_for_config(topic(), MIN_ISR, Some("3")).await;
+    f.kill_command(child).await;
+    assert_ne!(f.own_configs().await, before);
+
+    f.run(EXECUTE).await;
+    f.assert_finished(&[1, 2, 3], &before).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancel_restores_the_configs_and_a_rerun_starts_again() {
+    let mut f = Fixture::with_slow_copy().await;
+    let child = f.start_until(EXECUTE, COPYING).await;
+    f.run(CANCEL).await;
+    let finished = finish(child).await;
+    assert!(
+        finished.code == Some(1) && finished.stderr.contains("was cancelled"),
+        "{finished}"
+    );
+    f.assert_finished(&[1], "").await;
+
+    let child = f.start_until(EXECUTE, COPYING).await;
+    signal(&child, Signal::INT);
+    assert_eq!(finish(child).await.code, Some(130));
+    f.expect(CANCEL, 0, "and the min ISR of 1 topic").await;
+    f.assert_finished(&[1], "").await;
+
+    f.cluster.heal_all();
+    for (reply, replicas) in [("n", &[1][..]), ("y", &[1, 2, 3])] {
+        let mut terminal = Terminal::start(&f.line(&EXECUTE.replace(" --yes", "")), (80, 24));
+        terminal.expect("[y/N]").await;
+        terminal.press(&format!("{reply}{ENTER}")).await;
+        let (status, screen) = terminal.end().await;
+        assert_eq!(status.success(), reply == "y", "{screen}");
+        f.assert_finished(replicas, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_tools_throttle_remains() {
+    let mut f = Fixture::with_slow_copy().await;
+    f.set_config(ConfigResource::topic("t"), REPLICAS, "7:1")
+        .await;
+    f.set_config(ConfigResource::broker(BrokerId(2)), RATE, "123")
+        .await;
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "of broker 2 (123)")
+        .await;
+    f.wait_for_config(ConfigResource::topic("t"), REPLICAS, Some("0:2,0:3,7:1"))
+        .await;
+    f.set_config(ConfigResource::topic("t"), REPLICAS, "0:2,0:3,7:1,8:1")
+        .await;
+    f.set_config(ConfigResource::broker(BrokerId(3)), RATE, "456")
+        .await;
+    f.cluster.heal_all();
+    f.run(EXECUTE).await;
+    let expected =
+        format!("broker 2: {RATE}=123\nbroker 3: {RATE}=456\ntopic t: {REPLICAS}=7:1,8:1\n");
+    f.assert_finished(&[1, 2, 3], &expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_and_journal_are_bound_to_their_cluster() {
+    let (f, other) = tokio::join!(Fixture::with_slow_copy(), Fixture::with_slow_copy());
+    let home = [f.expand("XDG_STATE_HOME=@state")];
+    for (flags, text) in [
+        ("--execute @file --yes --wait 1ms", "still running"),
+        ("", "has yet to restore"),
+    ] {
+        let line = f.line(&format!("reassignments {flags}"));
+        let finished = finish(start_with_env(&line, f.cluster.dir(), &home)).await;
+        assert!(finished.stderr.contains(text), "{finished}");
+    }
+    let id = usable_cluster(&f.admin).await.id;
+    let journal = f.expand(&format!("@state/klamm/reassignments-{id}.json"));
+    for command in [
+        EXECUTE.replace("@file", &f.expand("@file")),
+        EXECUTE.replace("@journal", &journal),
+        f.expand("reassignments --lower-min-isr @file"),
+    ] {
+        other
+            .expect(&command, 1, "belongs to another cluster")
+            .await;
+    }
+    other.assert_finished(&[1], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_file_changes_nothing() {
+    let f = Fixture::new(&[&[1, 2], &[1, 2]]).await;
+    let write = |entry: &str| {
+        let valid = r#"{"topic":"t","partition":0,"replicas":[1,3],"log_dirs":["any","any"]}"#;
+        let text = format!(r#"{{"partitions":[{valid},{{"topic":"t","partition":{entry}}}]}}"#);
+        fs::write(f.expand("@file"), text).unwrap();
+    };
+    for (entry, status, text) in [
+        (
+            r#"1,"replicas":[1,9]"#,
+            1,
+            "broker 9 is unknown or down: t-1",
+        ),
+        (r#"1,"replicas":[3,3]"#, 1, "each only once"),
+        (r#"1,"replicas":[]"#, 1, "at least one broker"),
+        (r#"1,"replicas":[1]"#, 1, "fewer replicas than"),
+        (r#"2,"replicas":[1]"#, 1, "does not exist"),
+        (r#"0,"replicas":[1]"#, 2, "listed twice"),
+        (
+            r#"1,"replicas":[1,2],"log_dirs":["any","/a"]"#,
+            2,
+            "log directory",
+        ),
+    ] {
+        write(entry);
+        f.expect(EXECUTE, status, text).await;
+    }
+    write(r#"1,"replicas":[2,1]"#);
+    for flags in [
+        "--topic t",
+        "--cancel --all",
+        "--remove-broker 1",
+        "--lower-min-isr @file",
+    ] {
+        f.expect(&format!("{EXECUTE} {flags}"), 2, "cannot be used")
+            .await;
+    }
+    f.expect("reassignments --execute @file", 2, "requires --yes")
+        .await;
+    f.expect(
+        &EXECUTE.replace("@journal", "@file"),
+        2,
+        "failed to open journal",
+    )
+    .await;
+    f.assert_finished(&[1, 2], "").await;
+    f.expect(EXECUTE, 0, "2 of 2 partitions").await;
+    f.assert_finished(&[1, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_journal_or_file_hides_no_leftover() {
+    let mut f = Fixture::with_slow_copy().await;
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        .await;
+    let elsewhere = EXECUTE.replace("@journal", "@lost");
+    fs::write(f.expand("@empty"), r#"{"partitions":[]}"#).unwrap();
+    f.expect(
+        &elsewhere.replace("@file", "@empty"),
+        1,
+        "has no partitions",
+    )
+    .await;
+    f.cluster.heal_all();
+    f.expect(&elsewhere, 1, "--restore-min-isr").await;
+
+    let invalid = r#"{"partitions":[{"topic":"x","partition":0,"replicas":[1]}]}"#;
+    fs::write(f.expand("@file"), invalid).unwrap();
+    f.expect(EXECUTE, 1, "does not exist").await;
+    f.assert_finished(&[1, 2, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancel_fails_if_the_min_isr_stays_lowered() {
+    let mut f = Fixture::new(&[&[1], &[3]]).await;
+    let file = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,2]}]}"#;
+    fs::write(f.expand("@file"), file).unwrap();
+    f.cluster.part(BrokerId(1), BrokerId(2)).unwrap();
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        .await;
+    f.kill(3).await;
+    f.expect(CANCEL, 1, "t-1 is offline").await;
+    assert_eq!(f.own_configs().await, format!("topic t: {MIN_ISR}=1\n"));
+}
