@@ -23,6 +23,23 @@ use crate::support::{ENTER, Terminal, finish, klamm};
 const ORDERS: &[&[i32]] = &[&[1, 2, 3], &[2, 1, 3], &[1, 3, 2], &[1, 2, 3]];
 const RECOVER: &str = "recover --topic t --journal @journal";
 
+/// A request that writes `batch` to `t-0` with `acks=all`.
+pub(super) fn produce_request(batch: BatchBuilder) -> ProduceRequest {
+    ProduceRequest {
+        acks: -1,
+        timeout_ms: 60_000,
+        topic_data: vec![TopicProduceData {
+            name: "t".into(),
+            partition_data: vec![PartitionProduceData {
+                records: Some(batch.finish().unwrap().into_bytes()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
 impl Fixture {
     /// Every partition of `t` is offline, and its last leader, broker 1, is stopped. Broker 3 has
     /// all 30 records and broker 2 the first 10. In t-1, broker 2 also has 50 unreplicated records
@@ -95,7 +112,7 @@ impl Fixture {
         }
     }
 
-    async fn raw_client(&self, broker: i32) -> Client {
+    pub(super) async fn raw_client(&self, broker: i32) -> Client {
         Client::connect(&ServerAddress::parse_list(&self.address(broker)).unwrap()[0]).await
     }
 
@@ -136,17 +153,7 @@ impl Fixture {
         batch.append(&NewRecord::default()).unwrap();
         let request = ProduceRequest {
             transactional_id: Some("payments".into()),
-            acks: -1,
-            timeout_ms: 60_000,
-            topic_data: vec![TopicProduceData {
-                name: "t".into(),
-                partition_data: vec![PartitionProduceData {
-                    records: Some(batch.finish().unwrap().into_bytes()),
-                    ..Default::default()
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
+            ..produce_request(batch)
         };
         let response = self
             .raw_client(leader)
@@ -485,6 +492,12 @@ async fn commands_after_recovery(min_isr: &str) -> String {
     assert_eq!(partition["usable"], false);
     let flags = format!(" --bootstrap-server {}", f.cluster.bootstrap_servers());
     let commands = partition["commands"].as_array().unwrap().iter();
+    let commands = commands.chain(
+        partition["restore_commands"]
+            .as_array()
+            .into_iter()
+            .flatten(),
+    );
     let commands = commands.map(|it| it.as_str().unwrap().replace(&flags, "") + "\n");
     commands.collect()
 }
@@ -503,8 +516,24 @@ async fn unclean_recovery_prints_commands_to_abort_transactions_and_reset_group_
         kafka-transactions.sh find-hanging --topic t --partition 0 --max-transaction-timeout 0
         kafka-transactions.sh abort --topic t --partition 0 --start-offset 10
         kafka-consumer-groups.sh --describe --all-groups
+        kafka-configs.sh --alter --topic t --delete-config min.insync.replicas
     "#]]
     .assert_eq(&two);
+}
+
+#[tokio::test]
+async fn advice_restores_the_topics_own_min_isr() {
+    let mut f = Fixture::with(&[&[1, 2, 3]], &[("min.insync.replicas", "1")]).await;
+    f.set_config(
+        klamm_client::ConfigResource::topic("t"),
+        "min.insync.replicas",
+        "2",
+    )
+    .await;
+    f.stop_all_and_restart_broker_2().await;
+    let restore = "--topic t --add-config min.insync.replicas=2";
+    f.expect("recover --journal @journal --yes", 0, restore)
+        .await;
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ pub(super) enum Section {
     Logs,
     MinIsr,
     Consumers,
+    Restore,
     Failures,
 }
 
@@ -58,7 +59,10 @@ pub(super) fn notes_on(
         notes.push(Note::new(row, text, advice));
     }
     if let Some(aftermath) = aftermath {
-        notes.extend(below_min_isr(row, aftermath));
+        if let Some(note) = below_min_isr(row, aftermath) {
+            notes.extend((!note.commands.is_empty()).then(|| restore_min_isr(row, aftermath)));
+            notes.push(note);
+        }
         for mut note in obstacles_to_consumers(row, aftermath) {
             note.heading.section = Section::Consumers;
             notes.push(note);
@@ -124,11 +128,26 @@ fn below_min_isr(row: &Row, aftermath: &PartitionAftermath) -> Option<Note> {
         let args = format!("--alter --topic {topic} --add-config min.insync.replicas=1");
         commands.push(command::kafka("kafka-configs.sh", &args));
         "start another replica's broker, and wait until it is in sync. Or accept fewer copies \
-         until then, and set the old value again afterwards; this takes effect with the next write:"
+         until then; this takes effect with the next write:"
     };
     let mut note = Note::new(row, text, advice);
     (note.heading.section, note.commands) = (Section::MinIsr, commands);
     Some(note)
+}
+
+fn restore_min_isr(row: &Row, aftermath: &PartitionAftermath) -> Note {
+    let text = "a lowered min ISR stays until you restore it";
+    let advice = "keep this command, and run it once all replicas of the topic are in sync:";
+    let change = match aftermath.own_min_isr {
+        Some(value) => format!("--add-config min.insync.replicas={value}"),
+        None => "--delete-config min.insync.replicas".to_owned(),
+    };
+    let args = format!("--alter --topic {} {change}", quoted(&row.topic));
+    let mut note = Note::new(row, text, advice);
+    note.heading.section = Section::Restore;
+    note.commands
+        .push(command::kafka("kafka-configs.sh", &args));
+    note
 }
 
 fn obstacles_to_consumers(row: &Row, aftermath: &PartitionAftermath) -> Vec<Note> {

@@ -8,7 +8,7 @@ use klamm_client::{BrokerId, ErrorCode, PartitionError};
 use klamm_plan::{PartitionId, RecoveryObstacle, RecoveryReplica, ReplicaState};
 use serde::Serialize;
 
-use super::notes::{Note, notes_on};
+use super::notes::{Note, Section, notes_on};
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -43,6 +43,9 @@ pub(super) struct Row {
     open_transactions: Vec<i64>,
     /// The commands that make the partition usable.
     commands: Vec<String>,
+    /// The commands for later. A script that runs `commands` must not undo them at once.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    restore_commands: Vec<String>,
     #[serde(skip)]
     pub(super) notes: Vec<Note>,
 }
@@ -101,7 +104,12 @@ impl Report {
                 row.add_aftermath(state);
             }
             row.notes = notes_on(&row, state, dry_run);
-            row.commands = Vec::from_iter(row.notes.iter().flat_map(|it| it.commands.clone()));
+            for note in &row.notes {
+                match note.heading.section {
+                    Section::Restore => row.restore_commands.extend_from_slice(&note.commands),
+                    _ => row.commands.extend_from_slice(&note.commands),
+                }
+            }
             row
         });
         Self {
@@ -157,6 +165,7 @@ impl Row {
             min_isr: None,
             open_transactions: Vec::new(),
             commands: Vec::new(),
+            restore_commands: Vec::new(),
             notes: Vec::new(),
         };
         (row.result, row.leader) = match &partition.outcome {

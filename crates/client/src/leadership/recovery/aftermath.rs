@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{Cluster, PartitionId, Unverified};
+use klamm_plan::{Cluster, PartitionId, TemporaryConfig, Unverified};
 use klamm_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use klamm_protocol::{BrokerId, Offset, SmallString};
 
@@ -12,6 +12,7 @@ use super::{GroupsBeyondEnd, Recovery, RecoveryOutcome, topic_partition};
 use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::reassign::configs;
 use crate::leadership::{Poller, observe, read_min_isr};
 use crate::types::by_topic;
 use crate::{ClientError, TopicSelection};
@@ -42,6 +43,9 @@ pub struct PartitionAftermath {
     pub online: usize,
     /// The min ISR, if it could be read.
     pub min_isr: Option<usize>,
+    /// The topic's own `min.insync.replicas`. It is `None` if the topic inherits its value, or if
+    /// [`Self::min_isr`] could not be read.
+    pub own_min_isr: Option<usize>,
     /// Whether a partition of the same topic is offline; in a forecast, this one is. Changing the
     /// topic's min ISR would erase that partition's eligible leader replicas.
     pub is_topic_offline: bool,
@@ -123,8 +127,14 @@ impl Recovery<'_> {
         let mut cluster = self.view.cluster.clone();
         cluster.topics.retain(|name, _| topics.contains(name));
         (cluster.addresses).retain(|&id, _| self.view.is_usable(id));
-        let min_isr = read_min_isr(self.admin, &mut cluster).await;
-        if let Err(error) = &min_isr {
+        let config = |name: &SmallString| TemporaryConfig::MinIsr(name.to_string());
+        let own_values = match read_min_isr(self.admin, &mut cluster).await {
+            Ok(()) => {
+                configs::describe(self.admin, &Vec::from_iter(topics.into_iter().map(config))).await
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = &own_values {
             let subject = "that the partitions reach their min ISR";
             (aftermath.unverified).push(Unverified::new(None, subject, error));
         }
@@ -143,7 +153,10 @@ impl Recovery<'_> {
                 in_sync: online_replicas(&cluster, id),
                 online: online_replicas(&cluster, id),
                 is_topic_offline: offline.contains(&id.0),
-                min_isr: (min_isr.is_ok()).then(|| cluster.min_isr(topic, partition, Some(leader))),
+                own_min_isr: (own_values.as_ref().ok())
+                    .and_then(|values| values.get(&config(&id.0))?.parse().ok()),
+                min_isr: (own_values.is_ok())
+                    .then(|| cluster.min_isr(topic, partition, Some(leader))),
                 ..Default::default()
             };
             if state.end_offset.is_some() {
