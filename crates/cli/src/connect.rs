@@ -93,8 +93,16 @@ impl Target {
             servers,
             is_controllers: target.is_controllers(),
             config,
+            is_librdkafka: target.uses_librdkafka_keys(&properties),
         });
         Ok(target)
+    }
+
+    fn uses_librdkafka_keys(&self, properties: &Properties) -> bool {
+        properties.effective().any(|entry| {
+            klamm_client::ClientSecurity::is_librdkafka_key(&entry.key)
+                && !self.client.warnings.iter().any(|it| it.key == entry.key)
+        })
     }
 
     /// Whether the properties file names other servers than those in use, and no flag is the reason.

@@ -70,12 +70,38 @@ fn supported_settings_cause_no_warning() {
         "ssl.ca.location=@hashed",
         "ssl.ca.location=probe",
         "ssl.key.location=@key.pem\nssl.certificate.location=@key.pem",
-        "ssl.endpoint.identification.algorithm=none\nenable.ssl.certificate.verification=true",
+        "enable.ssl.certificate.verification=true",
         "sasl.mechanisms=SCRAM-SHA-512",
-        "bootstrap.servers=localhost:9092\nsasl.mechanism=PLAIN\nssl.truststore.location=@ca.pem",
-        &format!("{JAAS}hunter2;"),
+        "metadata.broker.list=localhost, 127.0.0.1",
     ] {
         assert_eq!(load(lines).unwrap().warnings, [], "{lines}");
+    }
+}
+
+#[test]
+fn java_settings_win_with_a_warning() {
+    let java = format!(
+        "bootstrap.servers=localhost:1, localhost:9092\nssl.truststore.location=@ca.pem\n\
+         ssl.keystore.location=@key.pem\nsasl.mechanism=PLAIN\n{JAAS}hunter2;"
+    );
+    for (line, expected) in [
+        ("metadata.broker.list=localhost", "uses bootstrap.servers"),
+        ("ssl.ca.location=@missing", "uses ssl.truststore.location"),
+        ("ssl.key.location=@missing", "uses ssl.keystore.location"),
+        ("sasl.kerberos.keytab=k", "uses sasl.jaas.config"),
+        ("ssl.crl.location=c", "does not support"),
+        ("ssl.endpoint.identification.algorithm=none", "not verified"),
+        (
+            "bootstrap.servers=SSL://localhost:9092\nsecurity.protocol=PLAINTEXT",
+            "does not enable TLS",
+        ),
+    ] {
+        let warnings = load(&format!("{java}\n{line}")).unwrap().warnings;
+        let mut own = warnings.iter().filter(|it| line.starts_with(&it.key));
+        assert!(
+            own.any(|it| it.what.contains(expected)),
+            "{line}: {warnings:?}"
+        );
     }
 }
 
@@ -87,20 +113,12 @@ fn conflicting_or_unsupported_setting_is_named() {
             "f:1: metadata.broker.list: conflicts with bootstrap.servers",
         ),
         (
-            "ssl.truststore.location=x",
-            "f:3: ssl.ca.location=ca.pem: conflicts with ssl.truststore.location",
-        ),
-        (
             "sasl.mechanism=GSSAPI",
             "f:4: sasl.mechanisms=PLAIN: conflicts with sasl.mechanism;",
         ),
         (
             &format!("{JAAS}other;"),
             "f:6: sasl.password: conflicts with sasl.jaas.config",
-        ),
-        (
-            "ssl.key.location=k\nssl.keystore.location=x",
-            "f:7: ssl.key.location=k: conflicts with ssl.keystore.location",
         ),
         (
             "ssl.key.location=@key.pem",
@@ -125,7 +143,7 @@ fn conflicting_or_unsupported_setting_is_named() {
         "ssl.cipher.suites=HIGH:!aNULL",
         "ssl.crl.location=c",
         "ssl.key.location=@ca.pem\nssl.certificate.location=@ca.pem",
-        "ssl.key.pem=-----BEGIN PRIVATE KEY-----hunter2",
+        "ssl.key.pem=hunter2",
     ] {
         let expected = format!("f:7: {}", lines.split_once('=').unwrap().0);
         let error = load(lines).unwrap_err();

@@ -8,6 +8,7 @@ use klamm_net::{Connector, SecureConnector, ServerAddress, TcpConnector};
 use klamm_security::ClientSecurity;
 
 use crate::canonical_names;
+use crate::properties::librdkafka;
 use crate::properties::{self, LoadError};
 use crate::{
     Admin, Bootstrap, ClientConfig, ClientError, ConsumeError, Consumer, ConsumerOptions,
@@ -80,6 +81,8 @@ impl ClientBuilder {
         let bootstrap = match bootstrap {
             Some(bootstrap) => bootstrap,
             None if !settings.bootstrap_servers.is_empty() => {
+                librdkafka::require_same_servers(properties)
+                    .map_err(BuildError::InvalidBootstrap)?;
                 Bootstrap::Brokers(addresses("bootstrap.servers")?)
             }
             None if !settings.bootstrap_controllers.is_empty() => {
@@ -101,10 +104,12 @@ impl ClientBuilder {
             ..ClientConfig::new(bootstrap)
         };
         let (security, security_warnings) = ClientSecurity::from_properties(properties)?;
+        let mut warnings = [values.warnings(), &security_warnings].concat();
+        librdkafka::warn_of_servers(properties, &security, &mut warnings);
         Ok(Self {
             config,
             security,
-            warnings: [values.warnings(), &security_warnings].concat(),
+            warnings,
         })
     }
 

@@ -1,13 +1,13 @@
 //! Loads Kafka properties files from disk and resolves their config providers.
 
-mod librdkafka;
+pub(crate) mod librdkafka;
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use klamm_config::Properties;
-use klamm_config::{ConfigError, Lookup, PropertiesError, decode_text};
+use klamm_config::{Lookup, PropertiesError, decode_text};
 
 /// Size limit of a properties file, and of each file that a config provider reads.
 const MAX_FILE_BYTES: usize = 4 << 20;
@@ -27,9 +27,6 @@ pub enum LoadError {
     /// The file has a syntax error.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
-    /// A client file names different servers for librdkafka and for Kafka's Java client.
-    #[error(transparent)]
-    Conflict(ConfigError),
 }
 
 /// Reads a properties file and [resolves](Properties::resolve) its config provider references

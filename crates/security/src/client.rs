@@ -87,6 +87,7 @@ impl ClientSecurity {
             .collect();
         let mut translation = Translation::default();
         let built = Self::build(&mut options, &mut translation, env);
+        let built = built.and_then(|built| translation.require_support().map(|()| built));
         let built = built.map_err(|invalid| translation.attribute(invalid));
         check_resolved(properties, &options)?;
         let (security, unused_jaas_options) =
@@ -99,8 +100,10 @@ impl ClientSecurity {
             what,
         };
         let mut warnings: Vec<_> = entries()
-            .filter(|entry| !options.is_used(&entry.key))
-            .map(|entry| warning(entry, security.ignored(&entry.key)))
+            .filter_map(|entry| {
+                let unused = (!options.is_used(&entry.key)).then(|| security.ignored(&entry.key));
+                Some(warning(entry, translation.warning(&entry.key).or(unused)?))
+            })
             .collect();
         let used = entries().filter(|entry| options.is_used(&entry.key));
         warnings.extend(used.filter_map(|entry| {
@@ -136,7 +139,7 @@ impl ClientSecurity {
         if !protocol.starts_with("SASL") {
             return Ok((Self { tls, sasl: None }, Vec::new()));
         }
-        translation.add_sasl(options)?;
+        translation.add_sasl(options, env)?;
         let modules = jaas::load(options, env, "KafkaClient")?;
         let sasl = Some(SaslClient::new(options, &modules, env)?);
         let unused = modules.iter().flat_map(|module| module.options.unused());
@@ -203,7 +206,10 @@ pub(crate) fn config_error(properties: &Properties, key: &str, what: String) -> 
     // Inline PEM is too long to show, and may contain a private key. A value with '=' may have
     // absorbed a secret property through a stray backslash or a missing line break.
     let is_shown = |entry: &&Property| {
-        !is_secret(key) && !entry.value.contains("-----") && !entry.value.contains('=')
+        !is_secret(key)
+            && !librdkafka::SECRET_KEYS.contains(&key)
+            && !entry.value.contains("-----")
+            && !entry.value.contains('=')
     };
     let as_written = |entry: &Property| properties.template(key).unwrap_or(&entry.value).to_owned();
     ConfigError::Problems(vec![Problem {

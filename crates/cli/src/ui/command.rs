@@ -39,6 +39,8 @@ pub(crate) struct Connection {
     pub(crate) is_controllers: bool,
     /// The client properties file.
     pub(crate) config: Option<PathBuf>,
+    /// Whether the file relies on librdkafka's keys, which Apache Kafka's tools do not read.
+    pub(crate) is_librdkafka: bool,
 }
 
 /// Records the connection for all later commands and prompts.
@@ -93,7 +95,9 @@ impl Connection {
             // No broker is known. The command fails until the operator names one.
             true => " --bootstrap-server HOST:PORT".to_owned(),
         };
-        if let Some(file) = &self.config {
+        if self.is_librdkafka && command.starts_with("kafka-") {
+            flags += " --command-config JAVA_CLIENT_FILE";
+        } else if let Some(file) = &self.config {
             flags += &format!(" --command-config {}", quoted(&file.to_string_lossy()));
         }
         flags
@@ -146,6 +150,7 @@ mod tests {
             servers: "[::1]:9092".into(),
             is_controllers: false,
             config: Some("it's $HOME".into()),
+            is_librdkafka: true,
         };
         let flags = r"--bootstrap-server '[::1]:9092' --command-config 'it'\''s $HOME'";
         let prose = "if 'klamm check' finds the broker's fault, 'klamm drain 1'; see 'klamm help'";
@@ -155,6 +160,11 @@ mod tests {
         assert_eq!(found, expected);
         assert_eq!(text.replace(&format!(" {flags}"), ""), prose);
         assert_eq!(connection.complete(&text), (text, commands));
+        assert!(
+            connection
+                .flags("kafka-configs.sh")
+                .ends_with(" JAVA_CLIENT_FILE")
+        );
     }
 
     #[test]
@@ -163,6 +173,7 @@ mod tests {
             servers: "c:9093".into(),
             is_controllers: true,
             config: None,
+            is_librdkafka: false,
         };
         assert_eq!(connection.flags("quorum"), " --bootstrap-controller c:9093");
         assert_eq!(connection.flags("check"), " --bootstrap-server HOST:PORT");

@@ -28,9 +28,6 @@ pub(crate) fn read_client(path: &Path, flag: &str) -> Result<Properties, Problem
 fn problem(path: &Path, flag: &str, error: LoadError) -> Problem {
     let name = path.display();
     match error {
-        LoadError::Conflict(error) => {
-            Problem::misuse("invalid client configuration").because(error.to_string())
-        }
         LoadError::Read { cause, .. } => Problem::misuse(format!("{name} cannot be read"))
             .because(cause.to_string())
             .next(format!("check the path given with {flag}")),

@@ -6,10 +6,13 @@
 //!
 //! The lines of librdkafka's keys are rewritten in Java's syntax, so line numbers stay the same.
 
-use klamm_config::{ConfigError, Problem, Properties};
+use std::collections::BTreeSet;
+
+use klamm_config::{Properties, Warning};
 use klamm_security::ClientSecurity;
 
 use super::LoadError;
+use crate::ServerAddress;
 
 const BROKER_LIST: &str = "metadata.broker.list";
 const SERVERS: &str = "bootstrap.servers";
@@ -32,39 +35,75 @@ pub(super) fn parse(file: &str, text: &str) -> Result<Properties, LoadError> {
     let lines = text.lines().flat_map(|line| line.split('\r'));
     let mut keys = lines.clone().filter_map(split).map(|(key, _)| key);
     let has_prefix = |prefix: &str| lines.clone().any(|it| it.trim_start().starts_with(prefix));
-    let is_for_librdkafka =
-        keys.any(ClientSecurity::is_librdkafka_key) && !JAVA_PREFIXES.into_iter().any(has_prefix);
+    let is_for_librdkafka = keys
+        .any(|key| ClientSecurity::is_librdkafka_key(key) && key != "sasl.mechanisms")
+        && !JAVA_PREFIXES.into_iter().any(has_prefix);
     let is_literal = |key| {
         ClientSecurity::is_librdkafka_key(key) || (is_for_librdkafka && SHARED_KEYS.contains(&key))
     };
     let has_servers = has_prefix(SERVERS) || has_prefix("bootstrap.controllers");
 
     let java = lines.clone().map(|line| match split(line) {
-        Some((BROKER_LIST, value)) if !has_servers => format!("{SERVERS}={value}\n"),
+        Some((BROKER_LIST, value)) if !has_servers => format!("{SERVERS}={}\n", with_ports(value)),
+        Some((SERVERS, value)) if is_for_librdkafka => format!("{SERVERS}={}\n", with_ports(value)),
         Some((key, value)) if is_literal(key) => format!("{key}={}\n", to_java(value)),
         _ => format!("{line}\n"),
     });
-    without_broker_list(&Properties::parse(file, &String::from_iter(java))?)
+    Ok(Properties::parse(file, &String::from_iter(java))?)
 }
 
-/// Fails if the file names other servers for librdkafka than for the Java client.
-fn without_broker_list(properties: &Properties) -> Result<Properties, LoadError> {
-    let java = properties
-        .get(SERVERS)
-        .or(properties.get("bootstrap.controllers"));
-    let Some((list, java)) = properties.get(BROKER_LIST).zip(java) else {
-        return Ok(properties.clone());
+/// Fails if the file's two server lists have no address in common.
+pub(crate) fn require_same_servers(properties: &Properties) -> Result<(), String> {
+    let Some((list, java)) = properties.get(BROKER_LIST).zip(properties.get(SERVERS)) else {
+        return Ok(());
     };
-    if list.value.trim() == java.value.trim() {
-        return Ok(properties.filtered(|entry| entry.key != BROKER_LIST));
+    let addresses = |value: &str| {
+        let servers = ServerAddress::parse_list(&with_ports(value)).unwrap_or_default();
+        BTreeSet::from_iter(servers.iter().map(|it| it.to_string().to_lowercase()))
+    };
+    let own = addresses(&list.value);
+    if own.is_empty() || !own.is_disjoint(&addresses(&java.value)) {
+        return Ok(());
     }
-    Err(LoadError::Conflict(ConfigError::Problems(vec![Problem {
-        file: properties.file().to_owned(),
-        line: Some(list.line),
-        key: list.key.clone(),
-        value: None,
-        what: format!("conflicts with {}; remove one of them", java.key),
-    }])))
+    let place = format!("{}:{}", properties.file(), list.line);
+    Err(format!(
+        "{place}: {BROKER_LIST}: conflicts with {SERVERS}; remove one of them"
+    ))
+}
+
+/// Warns where librdkafka would read the file's servers differently.
+pub(crate) fn warn_of_servers(
+    properties: &Properties,
+    security: &ClientSecurity,
+    warnings: &mut Vec<Warning>,
+) {
+    let Some(servers) = properties.get(SERVERS) else {
+        return;
+    };
+    for unknown in warnings.iter_mut().filter(|it| it.key == BROKER_LIST) {
+        unknown.what = format!("is ignored: klamm uses {SERVERS} instead");
+    }
+    if security.tls().is_none() && servers.value.to_ascii_lowercase().contains("ssl://") {
+        warnings.push(Warning {
+            file: properties.file().to_owned(),
+            line: servers.line,
+            key: servers.key.clone(),
+            what: "has a prefix for TLS, but security.protocol does not enable TLS".to_owned(),
+        });
+    }
+}
+
+/// Adds librdkafka's default port to each bare host name of a list.
+fn with_ports(list: &str) -> String {
+    let is_host = |it: &str| {
+        it.chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+    };
+    let servers = list.split(',').map(str::trim).map(|server| match server {
+        host if !host.is_empty() && is_host(host) => format!("{host}:9092"),
+        other => other.to_owned(),
+    });
+    Vec::from_iter(servers).join(",")
 }
 
 fn split(line: &str) -> Option<(&str, &str)> {
