@@ -111,3 +111,27 @@ tests:
           - exp_labels: { severity: warning, name: klamm-elect.service, state: failed }
             exp_annotations:
               summary: "The scheduled election keeps failing, and may have drained a broker. Run journalctl -u klamm-elect."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_ok{bootstrap="k1:9092"}
+        values: 1x4 0x30
+    alert_rule_test:
+      - { alertname: KafkaUnstable, eval_time: 24m }
+      - alertname: KafkaUnstable
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092" }
+            exp_annotations:
+              summary: "Most checks of k1:9092 fail. Run klamm check for the next step."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_risks{bootstrap="k1:9092",kind="reassignment"}
+        values: 0x4 1x1450
+    alert_rule_test:
+      - { alertname: KafkaReassignmentSlow, eval_time: 1444m }
+      - alertname: KafkaReassignmentSlow
+        eval_time: 1445m
+        exp_alerts:
+          - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: reassignment }
+            exp_annotations:
+              summary: "Reassignments on k1:9092 have run for a day. Run klamm reassignments to see their progress."

@@ -41,6 +41,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Maintenance on {{ $labels.bootstrap }} may be unfinished ({{ $labels.kind }}). Run klamm check for the next step."
+      - alert: KafkaUnstable
+        # The rules above start again whenever the kind of problem changes.
+        expr: avg_over_time(klamm_check_ok[30m]) < 0.5
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Most checks of {{ $labels.bootstrap }} fail. Run klamm check for the next step."
+      - alert: KafkaReassignmentSlow
+        expr: max_over_time(klamm_check_risks{kind="reassignment"}[30m]) > 0
+        for: 24h
+        labels: { severity: warning }
+        annotations:
+          summary: "Reassignments on {{ $labels.bootstrap }} have run for a day. Run klamm reassignments to see their progress."
       - alert: CheckStale
         # The collector keeps serving the last file after the timer has stopped.
         expr: time() - klamm_check_timestamp_seconds > 600

@@ -107,10 +107,13 @@ pub enum FindingKind {
     IdleBroker,
     /// A broker leads far more partitions than one of its in-sync followers.
     LeaderImbalance,
-    /// A broker has a replication throttle rate, but no reassignment is running.
+    /// A broker has a replication throttle rate, but takes part in no reassignment.
     IdleThrottle,
     /// A replicated topic's min ISR is below the brokers' default.
     MinIsrBelowDefault,
+    /// Like [`Self::MinIsrBelowDefault`], but the default would leave no spare replica, so the lower
+    /// value is probably intended.
+    LowRedundancy,
     /// A partition is being reassigned, at no cost in redundancy.
     Reassignment,
 }
@@ -260,6 +263,7 @@ impl FindingKind {
         Self::LeaderImbalance,
         Self::IdleThrottle,
         Self::MinIsrBelowDefault,
+        Self::LowRedundancy,
         Self::Reassignment,
     ];
 
@@ -293,6 +297,7 @@ impl FindingKind {
             Self::LeaderImbalance => "leader_imbalance",
             Self::IdleThrottle => "idle_throttle",
             Self::MinIsrBelowDefault => "min_isr_below_default",
+            Self::LowRedundancy => "low_redundancy",
             Self::Reassignment => "reassignment",
         }
     }

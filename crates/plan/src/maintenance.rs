@@ -60,6 +60,7 @@ impl View {
                 }
             }
         }
+        risks.sort_by_key(|risk| risk.finding.kind == FindingKind::LowRedundancy);
         // A throttle may protect a recovery, and a change of the min ISR clears the ELR.
         if !risks.is_empty() && !self.is_settled() {
             risks.iter_mut().for_each(|risk| risk.correction = None);
@@ -134,14 +135,17 @@ impl View {
 
     fn idle_throttles(&self) -> Vec<MaintenanceRisk> {
         // Only an active controller can list the reassignments.
-        if matches!(self.controllers, Controllers::Unavailable(_)) || !self.reassignments.is_empty()
-        {
+        if matches!(self.controllers, Controllers::Unavailable(_)) {
             return Vec::new();
         }
-        let throttled = self.brokers.iter().filter(|(_, it)| it.has_throttle_rate);
+        let throttled = self
+            .brokers
+            .iter()
+            .filter(|&(&id, it)| it.has_throttle_rate && !self.is_copying(id));
         Vec::from_iter(throttled.map(|(&id, _)| {
-            let detail =
-                format!("broker {id} has a replication throttle, but no reassignment is running");
+            let detail = format!(
+                "broker {id} has a replication throttle, but takes part in no reassignment"
+            );
             risk(
                 FindingKind::IdleThrottle,
                 detail,
@@ -160,15 +164,21 @@ fn min_isr_below_default(
     if replicas < 2 || topic.min_isr >= default {
         return None;
     }
-    let correction = match replicas > default {
-        true => Correction::RaiseMinIsr(name.clone(), default),
-        false => Correction::AddReplicas(name.clone(), default.saturating_add(1)),
+    let (kind, correction) = match replicas > default {
+        true => (
+            FindingKind::MinIsrBelowDefault,
+            Correction::RaiseMinIsr(name.clone(), default),
+        ),
+        false => (
+            FindingKind::LowRedundancy,
+            Correction::AddReplicas(name.clone(), default.saturating_add(1)),
+        ),
     };
     let detail = format!(
         "topic {name} has min.insync.replicas={}, below the brokers' default of {default}",
         topic.min_isr
     );
-    Some(risk(FindingKind::MinIsrBelowDefault, detail, correction))
+    Some(risk(kind, detail, correction))
 }
 
 fn risk(kind: FindingKind, detail: String, correction: Correction) -> MaintenanceRisk {

@@ -94,11 +94,17 @@ fn balance_clears_every_leadership_risk() {
 fn min_isr_is_raised_only_with_a_spare_replica() {
     for (replicas, correction) in [
         (&[1][..], None),
-        (&[1, 2], Some(AddReplicas("t".into(), 3))),
-        (&[1, 2, 3], Some(RaiseMinIsr("t".into(), 2))),
+        (
+            &[1, 2],
+            Some(("low_redundancy", AddReplicas("t".into(), 3))),
+        ),
+        (
+            &[1, 2, 3],
+            Some(("min_isr_below_default", RaiseMinIsr("t".into(), 2))),
+        ),
     ] {
         let mut expected = vec![("idle_throttle", Some(RemoveThrottle(BrokerId(1))))];
-        expected.extend(correction.map(|it| ("min_isr_below_default", Some(it))));
+        expected.extend(correction.map(|(kind, it)| (kind, Some(it))));
         assert_eq!(risks(&after_reassignment(replicas)), expected);
     }
 }
@@ -136,4 +142,12 @@ fn running_reassignment_keeps_its_settings() {
     ];
     assert_eq!(risks(&view), expected);
     assert_eq!(view.maintenance_risks(|_| false), []);
+}
+
+#[test]
+fn reassignment_elsewhere_hides_no_throttle() {
+    let mut view = after_reassignment(&[2, 3]);
+    view.reassignments
+        .insert(("t".into(), 0), Reassignment::default());
+    assert_eq!(risks(&view)[0], ("idle_throttle", None));
 }

@@ -42,12 +42,16 @@ fn describe(correction: &Correction) -> Option<(&'static str, String)> {
             command::klamm("balance --dry-run"),
         ),
         Correction::RemoveThrottle(id) => (
-            "a throttle can keep a restarted broker from catching up. Unless it is intended, or a \
-             reassignment is about to start, remove it (a cluster-wide one with --broker-defaults):",
+            "a throttle can keep a restarted broker from catching up. If a reassignment was \
+             interrupted, finish it with its tool, which also clears the topics' lists of \
+             throttled replicas. Otherwise, unless the rate is intended, remove it (a cluster-wide \
+             one with --broker-defaults):",
             alter(format!("--broker {id} --delete-config {THROTTLE_RATES}")),
         ),
         Correction::RaiseMinIsr(topic, value) => (
-            "unless the lower min ISR is intended, raise it while all replicas are in sync:",
+            "if reassignments --execute was interrupted, repeat it, because it knows the original \
+             min ISR. Otherwise, unless the lower one is intended, raise it while all replicas are \
+             in sync:",
             alter(format!(
                 "{} --add-config min.insync.replicas={value}",
                 topic_flag(topic)

@@ -9,6 +9,10 @@ use klamm_server::prometheus::{Descriptor, Kind, Samples};
 use super::report::{Report, severity};
 use crate::ui::escape::printable;
 
+/// The risks that only a topic's own configuration can show.
+const RISKS_OF_TOPIC_CONFIGS: [FindingKind; 2] =
+    [FindingKind::MinIsrBelowDefault, FindingKind::LowRedundancy];
+
 /// Renders the metrics. Without a `report`, the counts are omitted, because zero would mean healthy.
 pub(super) fn render(report: Option<&Report>, bootstrap: &str) -> String {
     let mut metrics = Metrics {
@@ -63,6 +67,11 @@ impl Metrics<'_> {
             "Items of missing evidence.",
             report.unverified.len(),
         );
+        self.gauge(
+            "klamm_check_topic_configs",
+            "1 if the topics' min ISRs were read, 0 if the brokers' default is assumed.",
+            u8::from(!report.assumes_default_min_isr),
+        );
 
         let mut problems = self.begin(
             "klamm_check_problems",
@@ -79,6 +88,9 @@ impl Metrics<'_> {
             "Risks, which do not fail the check.",
         );
         for &kind in FindingKind::RISKS {
+            if report.assumes_default_min_isr && RISKS_OF_TOPIC_CONFIGS.contains(&kind) {
+                continue;
+            }
             risks.with_labels(&[&bootstrap, &kind.name()], report.risks.count(kind));
         }
     }

@@ -39,6 +39,8 @@ pub(super) struct Report {
     listener_addresses: Vec<String>,
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
+    #[serde(skip)]
+    pub(super) assumes_default_min_isr: bool,
 }
 
 #[derive(Serialize)]
@@ -102,6 +104,7 @@ impl Report {
             causes: causes.collect(),
             brokers: broker_rows(view),
             counts,
+            assumes_default_min_isr: outcome.unfiltered().assumes_default_min_isr,
             risks: match stop {
                 [] => Risks::new(view, outcome.unfiltered(), verdict),
                 _ => Risks::default(),
