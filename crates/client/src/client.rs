@@ -136,6 +136,19 @@ impl Client {
         client
     }
 
+    /// Returns a clone that shares neither connections nor metadata.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn with_own_pool(&self) -> Self {
+        let shared = Arc::new(Shared {
+            pool: self.pool().empty_copy(&self.config),
+            known: Mutex::default(),
+        });
+        Self {
+            shared,
+            ..self.clone()
+        }
+    }
+
     /// Makes this clone wait for a response for as long as it is arriving.
     #[cfg(feature = "leadership")]
     pub(crate) fn extending_timeouts(mut self) -> Self {

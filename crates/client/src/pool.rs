@@ -110,6 +110,12 @@ impl Pool {
         }
     }
 
+    /// Returns an empty pool with the same connector.
+    #[cfg(feature = "leadership")]
+    pub(crate) fn empty_copy(&self, config: &ClientConfig) -> Self {
+        Self::new(config, self.connector.clone())
+    }
+
     /// The bytes received so far, apart from those on retired connections that are still in use.
     #[cfg(feature = "leadership")]
     pub(crate) fn received_bytes(&self) -> u64 {

@@ -116,6 +116,16 @@ pub enum FindingKind {
     LowRedundancy,
     /// A partition is being reassigned, at no cost in redundancy.
     Reassignment,
+    /// The nodes run different Kafka releases.
+    MixedReleases,
+    /// The cluster's `metadata.version` is that of an earlier release.
+    UnfinalizedUpgrade,
+    /// Finalizing an upgrade would, or may, lower the brokers' default min ISR.
+    FinalizingLowersMinIsr,
+    /// The brokers disagree on a topic default, or on the authorizer.
+    DifferingSetting,
+    /// A dynamic value overrides a different one in a broker's file.
+    OverriddenSetting,
 }
 
 /// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
@@ -265,6 +275,11 @@ impl FindingKind {
         Self::MinIsrBelowDefault,
         Self::LowRedundancy,
         Self::Reassignment,
+        Self::MixedReleases,
+        Self::UnfinalizedUpgrade,
+        Self::FinalizingLowersMinIsr,
+        Self::DifferingSetting,
+        Self::OverriddenSetting,
     ];
 
     /// Returns a stable identifier for use in reports, such as `under_min_isr`.
@@ -299,6 +314,11 @@ impl FindingKind {
             Self::MinIsrBelowDefault => "min_isr_below_default",
             Self::LowRedundancy => "low_redundancy",
             Self::Reassignment => "reassignment",
+            Self::MixedReleases => "mixed_releases",
+            Self::UnfinalizedUpgrade => "unfinalized_upgrade",
+            Self::FinalizingLowersMinIsr => "finalizing_lowers_min_isr",
+            Self::DifferingSetting => "differing_setting",
+            Self::OverriddenSetting => "overridden_setting",
         }
     }
 

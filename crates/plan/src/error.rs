@@ -81,4 +81,13 @@ pub enum PlanError {
     /// An external restart of this node is to be checked, but the roll has prepared none.
     #[error("the plan records no prepared restart of node {0}")]
     NotPrepared(BrokerId),
+    /// An expectation of a roll is invalid.
+    #[error(transparent)]
+    Expectation(crate::ExpectationError),
+    /// A roll has expectations, but lacks the settings of this node, for this reason.
+    #[error("cannot verify the expected change on node {0}: {1}")]
+    Incomparable(BrokerId, String),
+    /// An earlier run has finished this node, which lacks a result that is now expected.
+    #[error("an earlier run has finished node {0}, but {1}")]
+    FinishedWithout(BrokerId, String),
 }

@@ -22,6 +22,7 @@
 //! ```
 
 mod assign;
+mod change;
 mod check;
 mod cluster;
 mod compat;
@@ -42,6 +43,10 @@ mod roll;
 mod verdict;
 mod view;
 
+pub use change::{
+    Change, ChangeKind, Expectation, ExpectationError, Expectations, Hazard, Mismatch, NodeProfile,
+    SettingSource,
+};
 pub use check::{Finding, FindingKind, Quorum, regression};
 pub use cluster::{Cluster, Partition, Topic};
 #[allow(deprecated, reason = "released functions")]

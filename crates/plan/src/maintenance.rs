@@ -14,7 +14,7 @@ const IMBALANCE_FACTOR: usize = 2;
 /// A smaller difference between two leader counts is common with few partitions.
 const MIN_IMBALANCE: usize = 10;
 
-/// An element of [`View::maintenance_risks`].
+/// An element of [`View::maintenance_risks`] or [`View::change_risks`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MaintenanceRisk {
@@ -41,6 +41,14 @@ pub enum Correction {
     AddReplicas(SmallString, usize),
     /// Wait for the reassignment to finish.
     AwaitReassignment,
+    /// Restart the deviating nodes with the others' release or settings.
+    FinishRoll,
+    /// Finalize the upgrade, once no downgrade is needed.
+    Finalize,
+    /// Store this min ISR, which the brokers have now, as the cluster's dynamic default.
+    StoreMinIsr(usize),
+    /// Make a dynamic value and the file agree.
+    ReviewOverride,
 }
 
 impl View {
@@ -75,7 +83,7 @@ impl View {
         risks
     }
 
-    fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.reassignments.is_empty() && self.check_health().verdict() == Verdict::Safe
     }
 
@@ -181,7 +189,7 @@ fn min_isr_below_default(
     Some(risk(kind, detail, correction))
 }
 
-fn risk(kind: FindingKind, detail: String, correction: Correction) -> MaintenanceRisk {
+pub(crate) fn risk(kind: FindingKind, detail: String, correction: Correction) -> MaintenanceRisk {
     MaintenanceRisk {
         finding: Finding::general(kind, detail),
         correction: Some(correction),

@@ -1,5 +1,6 @@
 //! The plan of a rolling restart: its nodes, how far each has got, and which ones go next.
 
+mod comparison;
 mod drain;
 mod external;
 mod listeners;
@@ -14,6 +15,7 @@ use std::num::NonZeroUsize;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+use self::comparison::Comparison;
 pub use self::external::ExternalRestart;
 pub use self::listeners::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use self::node::{RollNode, RollState};
@@ -99,6 +101,7 @@ impl RollPlan {
             old_session: None,
             is_firewalled: false,
             old_addresses: BTreeSet::new(),
+            comparison: Comparison::default(),
         }));
         nodes.sort_by_key(|node| node.id);
         Ok(Self {
@@ -275,6 +278,11 @@ impl RollPlan {
             if let Some(reason) = absence.or_else(|| node.awaited_replica(view)) {
                 return Some((node.id, reason));
             }
+        }
+        let mut others = self.nodes.iter().filter(|it| !step.contains(&it.id));
+        if let Some(RollNode { id, .. }) = others.find(|it| !it.incomplete_replicas().is_empty()) {
+            let reason = format!("a failover could elect the incomplete replicas of broker {id}");
+            return Some((*id, reason));
         }
         // The step's partitions could fail over to a broker that clients cannot reach. Waiting does
         // not help if that broker awaits its own repair.

@@ -2,6 +2,7 @@
 
 mod advice;
 mod args;
+mod changes;
 mod progress;
 mod report;
 mod shell;
@@ -15,7 +16,7 @@ use jiff::Timestamp;
 use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, RollPart, StopCause};
 use klamm_plan::{BrokerStatus, Controllers, PlanError, RollNode, RollState};
 
-use advice::{Advisor, extent};
+use advice::{Advisor, consequence, extent};
 pub(crate) use args::RollArgs;
 use progress::Progress;
 use report::Report;
@@ -120,16 +121,9 @@ async fn roll(
         loop {
             let notify = |event| progress.update(event);
             let result = roll.run_verified(&mut file, restart, verify, notify).await;
-            let Some(StopCause::ListenerRemoved(name)) = roll.stop_cause().cloned() else {
-                break result;
-            };
-            out.warn(&format!(
-                "the restart has removed listener {name}, so its clients cannot connect"
-            ));
-            if !out.confirm("Continue without this listener?").await {
+            if !confirm_change(&mut roll, out).await {
                 break result;
             }
-            roll.allow_removal(name);
         }
     };
     let result = interrupt.race(result).await;
@@ -140,6 +134,10 @@ async fn roll(
     let shown = show(&report.render(args.output, out.look()), out);
     for name in roll.removed_listeners() {
         out.warn(&format!("this roll has removed listener {name}"));
+    }
+    if let Some(hazards) = changes::hazards(roll.current_plan()).filter(|_| args.expect.is_empty())
+    {
+        out.warn(&hazards);
     }
     let (what, repeat) = ("the roll is incomplete", "repeat this command to continue");
     let result = match result {
@@ -160,6 +158,30 @@ async fn roll(
         }
     };
     conclude(result, shown, out)
+}
+
+/// Prompts for a change that has stopped the roll, but may be intended. Returns whether it is.
+async fn confirm_change(roll: &mut Roll<'_>, out: &Output) -> bool {
+    match roll.stop_cause().cloned() {
+        Some(StopCause::ListenerRemoved(name)) => {
+            out.warn(&format!(
+                "the restart has removed listener {name}, so its clients cannot connect"
+            ));
+            roll.allow_removal(name);
+            out.confirm("Continue without this listener?").await
+        }
+        Some(StopCause::Hazard(change)) => {
+            out.warn(&format!("the restart has changed {change}"));
+            change
+                .hazard()
+                .and_then(consequence)
+                .inspect(|it| out.warn(it));
+            roll.allow_change(change);
+            out.confirm("Continue with this change on every node?")
+                .await
+        }
+        _ => false,
+    }
 }
 
 /// Reports a plan that an earlier run has finished. A scheduled roll must not pass unnoticed.
@@ -184,7 +206,8 @@ async fn plan<'a>(
 ) -> Result<Roll<'a>, Problem> {
     let (args, stored) = (advisor.args, file.and_then(RollFile::plan));
     let mut options = args.options();
-    options.keep_listeners = !options.strict && !args.yes && out.can_ask();
+    options.confirm_hazards = !args.yes && out.can_ask();
+    options.keep_listeners = options.confirm_hazards && !options.strict;
     let roll = Roll::plan(advisor.admin, options, |it| args.is_checked(it), stored);
     let roll = match reading(advisor.admin, out, roll).await {
         Ok(roll) => roll,
@@ -210,6 +233,19 @@ async fn plan<'a>(
             let next = "after a revert, delete the file, because its nodes lack the change";
             return Err(plan_problem(error).next(next));
         }
+        Err(LeadershipError::Plan(PlanError::Expectation(error))) => {
+            return Err(Problem::misuse(format!("invalid --expect: {error}")));
+        }
+        Err(LeadershipError::Plan(error @ PlanError::Incomparable(..))) => {
+            let next = "klamm needs DESCRIBE_CONFIGS on the cluster, and must reach a dedicated \
+                        controller with the same security settings; otherwise, roll that node \
+                        separately, without --expect";
+            return Err(plan_problem(error).next(next));
+        }
+        Err(LeadershipError::Plan(error @ PlanError::FinishedWithout(id, _))) => {
+            let next = format!("add node {id} to --again, or start a new roll with another --plan");
+            return Err(plan_problem(error).next(next));
+        }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),
         Err(error @ LeadershipError::Unreadable { .. }) if !args.again.is_empty() => {
             let next = "without a controller quorum, klamm restarts no node; start or repair the \
@@ -226,6 +262,9 @@ async fn plan<'a>(
         if let (id, Some(failure)) = (node.id, &node.failure) {
             out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
         }
+    }
+    for key in roll.new_keys() {
+        out.warn(&format!("no node has the expected setting {key} yet"));
     }
     let listeners = roll.listeners();
     for name in &args.exclude_listener {

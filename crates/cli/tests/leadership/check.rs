@@ -53,10 +53,10 @@ async fn hung_disk_fails_the_health_check() {
           'klamm check --stop 3 --bootstrap-server SERVERS' then
           passes, kill it, and check its disks and inter-broker listener
 
-        BROKER  STATE       LEADS  OUT OF SYNC  LAG
-             1  responding      1            0    0
-             2  responding      0            0    0
-             3  hung            0            0    1
+        BROKER  STATE       LEADS  OUT OF SYNC  LAG  RELEASE
+             1  responding      1            0    0  4.4
+             2  responding      0            0    0  4.4
+             3  hung            0            0    1  -
 
         cluster ID, checked only on the listener at ADDRESSES
         not healthy: 1 problem (1 broker_hung)

@@ -1,12 +1,13 @@
 //! Decides whether a cluster is healthy, or whether nodes can stop, and can wait until that is so.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use klamm_plan::{Assessment, Controllers, Unverified, Verdict, View};
+use klamm_plan::{Assessment, Controllers, NodeProfile, Unverified, Verdict, View};
 use tokio::time::{Instant, sleep};
 
+use super::read::profile::survey;
 use super::read::view::Query;
 use super::{
     Event, LeadershipError, Poller, ViewOptions, ViewPoller, compare_followers, report_download,
@@ -60,6 +61,9 @@ pub struct CheckOutcome {
     pub assessment: Assessment,
     /// The view that was assessed. It has only the checked topics.
     pub view: View,
+    /// The profiles that could be read, for [`View::change_risks`]. Only the final outcome of a
+    /// health check has any.
+    pub profiles: BTreeMap<BrokerId, NodeProfile>,
     unfiltered: Option<View>,
 }
 
@@ -187,7 +191,11 @@ impl<'a> Check<'a> {
                 }
             }
             if !self.views.is_partial() {
-                return result;
+                let mut outcome = result?;
+                if self.options.stop.is_empty() {
+                    outcome.profiles = survey(admin, &outcome.view).await;
+                }
+                return Ok(outcome);
             }
             self.views.reset();
         }
@@ -268,6 +276,7 @@ impl<'a> Check<'a> {
             passed,
             assessment,
             view,
+            profiles: BTreeMap::new(),
             unfiltered,
         })
     }

@@ -4,6 +4,8 @@
 //! has the waiting that they share, and `failure` the one rule for a node that fails.
 
 mod advice;
+mod baseline;
+mod compare;
 mod coordinators;
 mod event;
 mod execute;
@@ -27,7 +29,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View,
+    BrokerStatus, Change, Cluster, Controllers, Partition, RollNode, RollPlan, RollState, View,
 };
 use klamm_protocol::BrokerId;
 
@@ -85,6 +87,9 @@ pub struct Roll<'a> {
     addresses: BTreeMap<BrokerId, ServerAddress>,
     /// The listeners whose removal the caller has accepted.
     removable: BTreeSet<String>,
+    /// The hazardous changes that the caller has accepted.
+    confirmed: Vec<Change>,
+    new_keys: Vec<String>,
     stop_cause: Option<StopCause>,
 }
 
@@ -130,11 +135,14 @@ impl<'a> Roll<'a> {
             active_controller: None,
             addresses: BTreeMap::new(),
             removable: BTreeSet::new(),
+            confirmed: Vec::new(),
+            new_keys: Vec::new(),
             stop_cause: None,
         };
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
         roll.record_voter_listeners().await?;
+        roll.new_keys = roll.validate_expectations().await?;
         Ok(roll)
     }
 
@@ -172,6 +180,16 @@ impl<'a> Roll<'a> {
     /// Lets the next run continue after [`StopCause::ListenerRemoved`].
     pub fn allow_removal(&mut self, listener: impl Into<String>) {
         self.removable.insert(listener.into());
+    }
+
+    /// Lets the next run continue after [`StopCause::Hazard`], with this change on any node.
+    pub fn allow_change(&mut self, change: Change) {
+        self.confirmed.push(change);
+    }
+
+    /// The expected keys that no node has yet. They may be misspelt, or be added by the restart.
+    pub fn new_keys(&self) -> &[String] {
+        &self.new_keys
     }
 
     /// The brokers that the roll has drained. A later run restores them.

@@ -21,7 +21,7 @@ use crate::{Admin, ClientError, PartitionError, TopicPartition};
 /// The ListOffsets timestamp that stands for the end of the log.
 const LATEST: i64 = -1;
 
-type Samples = BTreeMap<TopicPartition, i64>;
+pub(super) type Samples = BTreeMap<TopicPartition, i64>;
 
 /// Sets each partition's weight to the size of its leader's log in bytes.
 pub async fn weigh_by_size(admin: &Admin, cluster: &mut Cluster) -> Result<(), LeadershipError> {
@@ -91,7 +91,7 @@ where
     Ok(samples)
 }
 
-async fn log_sizes(
+pub(super) async fn log_sizes(
     admin: Admin,
     call: Call,
     led: Vec<TopicPartition>,
@@ -123,13 +123,23 @@ async fn end_offsets(
     call: Call,
     led: Vec<TopicPartition>,
 ) -> Result<Samples, LeadershipError> {
+    list_offsets(&admin, call, &led, |_| LATEST).await
+}
+
+/// Looks up a timestamp in each of the partitions that one broker leads.
+pub(super) async fn list_offsets(
+    admin: &Admin,
+    call: Call,
+    led: &[TopicPartition],
+    timestamp: impl Fn(&TopicPartition) -> i64,
+) -> Result<Samples, LeadershipError> {
     let request = |_version, timeout_ms| {
-        let latest = |partition_index, ()| ListOffsetsPartition {
+        let lookup = |partition_index, timestamp| ListOffsetsPartition {
             partition_index,
-            timestamp: LATEST,
+            timestamp,
             ..Default::default()
         };
-        let topics = by_topic(led.iter().map(|id| (id, ())), latest)
+        let topics = by_topic(led.iter().map(|id| (id, timestamp(id))), lookup)
             .into_iter()
             .map(|(name, partitions)| ListOffsetsTopic {
                 name,
@@ -155,7 +165,7 @@ async fn end_offsets(
         for result in topic.partitions {
             let id = TopicPartition::new(topic.name.clone(), result.partition_index);
             PartitionError::check(result.error_code, None).map_err(|error| {
-                LeadershipError::unreadable(format!("the end offset of {id}"), error)
+                LeadershipError::unreadable(format!("the offsets of {id}"), error)
             })?;
             offsets.insert(id, result.offset);
         }

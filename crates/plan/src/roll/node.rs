@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::{ExternalRestart, Purpose, RollPhase};
+use super::{Comparison, ExternalRestart, Purpose, RollPhase};
 use crate::{BrokerStatus, Controllers, PartitionId, View};
 
 /// A node in a [`RollPlan`](crate::RollPlan).
@@ -69,6 +69,8 @@ pub struct RollNode {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_firewalled: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) comparison: Comparison,
 }
 
 /// The progress of a [`RollNode`].

@@ -17,6 +17,8 @@ pub enum RollPhase {
     Starting,
     /// The new process is in sync, and the cluster has settled.
     InSync,
+    /// The node has the expected change, and has not deleted records that it should retain.
+    Compared,
     /// The node's listeners work, and a broker has had its trial as the leader of one partition.
     Tested,
     /// A broker has its leadership back, and the cluster has settled again.
@@ -43,6 +45,7 @@ impl RollPhase {
             Self::Stopping => "stopping",
             Self::Starting => "starting",
             Self::InSync => "in_sync",
+            Self::Compared => "compared",
             Self::Tested => "tested",
             Self::Leading => "leading",
             Self::Verified => "verified",

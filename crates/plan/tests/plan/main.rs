@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod balance;
+mod change;
 mod check;
 mod drain;
 mod eligibility;

@@ -13,11 +13,13 @@ pub(super) fn steps<'a>(corrections: impl Iterator<Item = &'a Correction>) -> Ve
     let mut steps: Vec<Remedy> = Vec::new();
     for (advice, command) in corrections.filter_map(describe) {
         match steps.iter_mut().find(|step| step.advice == advice) {
-            Some(step) if step.commands.contains(&command) => {}
-            Some(step) => step.commands.push(command),
+            Some(step) => {
+                let new = command.filter(|it| !step.commands.contains(it));
+                step.commands.extend(new);
+            }
             None => steps.push(Remedy {
                 advice: advice.to_owned(),
-                commands: vec![command],
+                commands: Vec::from_iter(command),
             }),
         }
     }
@@ -26,9 +28,9 @@ pub(super) fn steps<'a>(corrections: impl Iterator<Item = &'a Correction>) -> Ve
 
 /// Returns the advice and the command. Those for leadership are dry runs, because a broker that is
 /// about to stop, or that fails as a leader, looks healthy while it only follows.
-fn describe(correction: &Correction) -> Option<(&'static str, String)> {
+fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
     let alter = |args: String| command::kafka("kafka-configs.sh", &format!("--alter {args}"));
-    Some(match correction {
+    let (advice, command) = match correction {
         Correction::Elect => (
             "if a roll is unfinished, continue it. Otherwise, preview a preferred election, and \
              then replace --dry-run with --pace --plan FILE, which tests an idle broker first:",
@@ -69,6 +71,32 @@ fn describe(correction: &Correction) -> Option<(&'static str, String)> {
             "check that the reassignments make progress:",
             command::klamm("reassignments"),
         ),
+        Correction::StoreMinIsr(value) => (
+            "before you finalize the upgrade, store the brokers' min ISR as the cluster's default:",
+            alter(format!(
+                "--broker-defaults --add-config min.insync.replicas={value}"
+            )),
+        ),
+        other => return Some((advice_without_command(other)?, None)),
+    };
+    Some((advice, Some(command)))
+}
+
+/// Only the operator knows which release or value is the intended one.
+fn advice_without_command(correction: &Correction) -> Option<&'static str> {
+    Some(match correction {
+        Correction::FinishRoll => {
+            "if a roll is unfinished, continue or revert it. Otherwise, correct the nodes that differ, \
+             and roll them with --expect"
+        }
+        Correction::Finalize => {
+            "finalizing cannot be undone; once all controllers are upgraded too, and you will not \
+             downgrade, follow docs/guides/upgrading-kafka.md"
+        }
+        Correction::ReviewOverride => {
+            "if the file's value is the intended one, change the dynamic value with kafka-configs.sh; \
+             otherwise, update the file"
+        }
         _ => return None,
     })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View};
+use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified};
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
@@ -64,6 +64,8 @@ struct BrokerRow {
     /// The observation behind the state.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<String>,
     #[serde(skip)]
     is_usable: bool,
 }
@@ -102,11 +104,11 @@ impl Report {
             verdict: verdict.name(),
             unverified: assessment.unverified.clone(),
             causes: causes.collect(),
-            brokers: broker_rows(view),
+            brokers: broker_rows(outcome),
             counts,
             assumes_default_min_isr: outcome.unfiltered().assumes_default_min_isr,
             risks: match stop {
-                [] => Risks::new(view, outcome.unfiltered(), verdict),
+                [] => Risks::new(view, outcome.unfiltered(), &outcome.profiles, verdict),
                 _ => Risks::default(),
             },
             cluster_id: view.cluster.id.clone(),
@@ -216,6 +218,7 @@ impl Report {
             ("LEADS", Align::Right),
             ("OUT OF SYNC", Align::Right),
             ("LAG", Align::Right),
+            ("RELEASE", Align::Text),
         ]);
         for row in &self.brokers {
             table.row(vec![
@@ -228,6 +231,7 @@ impl Report {
                 row.leaders.into(),
                 row.out_of_sync.into(),
                 row.lag.map_or("-".to_owned(), |lag| lag.to_string()).into(),
+                row.release.as_deref().unwrap_or("-").into(),
             ]);
         }
         table.render(look)
@@ -271,7 +275,7 @@ pub(super) fn severity(kind: FindingKind) -> &'static str {
     }
 }
 
-fn broker_rows(view: &View) -> Vec<BrokerRow> {
+fn broker_rows(CheckOutcome { view, profiles, .. }: &CheckOutcome) -> Vec<BrokerRow> {
     let leaders = view.cluster.leader_counts();
     let mut out_of_sync: BTreeMap<BrokerId, usize> = BTreeMap::new();
     for (_, _, partition) in view.cluster.partitions() {
@@ -296,6 +300,10 @@ fn broker_rows(view: &View) -> Vec<BrokerRow> {
         out_of_sync: out_of_sync.get(&id).copied().unwrap_or_default(),
         lag: view.brokers.get(&id).and_then(|broker| broker.lag),
         reason: (view.brokers.get(&id).map(|it| it.reason.clone())).filter(|it| !it.is_empty()),
+        release: profiles
+            .get(&id)
+            .and_then(|it| it.release())
+            .map(str::to_owned),
         is_usable: view.is_usable(id),
     };
     view.cluster.broker_ids().into_iter().map(row).collect()

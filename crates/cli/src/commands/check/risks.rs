@@ -1,6 +1,8 @@
 //! The risks in the report, and their next steps.
 
-use klamm_plan::{BrokerId, FindingKind, MaintenanceRisk, Verdict, View};
+use std::collections::BTreeMap;
+
+use klamm_plan::{BrokerId, FindingKind, MaintenanceRisk, NodeProfile, Verdict, View};
 use serde::Serialize;
 
 use super::corrections;
@@ -30,9 +32,15 @@ struct Row {
 
 impl Risks {
     /// `view` has only the checked topics of `unfiltered`.
-    pub(super) fn new(view: &View, unfiltered: &View, verdict: Verdict) -> Self {
-        let maintenance =
+    pub(super) fn new(
+        view: &View,
+        unfiltered: &View,
+        profiles: &BTreeMap<BrokerId, NodeProfile>,
+        verdict: Verdict,
+    ) -> Self {
+        let mut maintenance =
             unfiltered.maintenance_risks(|name| view.cluster.topics.contains_key(name));
+        maintenance.extend(unfiltered.change_risks(profiles));
         let mut findings = view.risks();
         findings.extend(maintenance.iter().map(|it| it.finding.clone()));
         let rows = findings.into_iter().map(|risk| Row {
@@ -123,7 +131,7 @@ mod tests {
         ] {
             let mut view = View::new(cluster(&[1, 2, 3], &[("t", 0, 3, replicas, replicas)]));
             view.brokers.get_mut(&BrokerId(3)).unwrap().trails_on = [1, 2].map(BrokerId).into();
-            let risks = Risks::new(&view, &view, Verdict::Safe);
+            let risks = Risks::new(&view, &view, &BTreeMap::new(), Verdict::Safe);
             assert_eq!(risks.rows.last().unwrap().kind, "slow_follower");
             let step = &risks.steps.0[0];
             assert!(step.advice.contains(advice), "{step:?}");

@@ -7,14 +7,18 @@ use klamm_client::leadership::{
     Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
 };
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cause, RollNode, RollPhase, RollPlan, View};
+use klamm_plan::{Cause, Change, Hazard, RollNode, RollPhase, RollPlan, View};
 
-use super::args::{RollArgs, flag, id_list};
+use super::args::{RollArgs, expect_flags, flag, id_list};
 use crate::connect::Target;
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
+use crate::ui::table::abridged;
+
+/// The number of incomplete replicas that an error lists.
+const MAX_REPLICAS: usize = 30;
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
@@ -58,7 +62,15 @@ impl Advisor<'_> {
     pub(super) async fn stopped(&self, roll: &Roll<'_>, node: BrokerId, cause: &str) -> Problem {
         let advice = roll.advice();
         let mut commands = vec![command::klamm("check")];
-        let next = if advice.failed.contains(&node) {
+        let next = if roll.stop_cause() == Some(&StopCause::IncompleteReplicas) {
+            commands.clear();
+            "stop no other broker, and do not restore or balance leaders; copy these replicas again:".to_owned()
+        } else if let Some(StopCause::Mismatch(_) | StopCause::Hazard(_)) = roll.stop_cause() {
+            commands.clear();
+            format!(
+                "check the configuration and the installation of node {node}, and choose how to continue:"
+            )
+        } else if advice.failed.contains(&node) {
             format!("read the log of node {node}, check the cluster, and choose how to continue:")
         } else if roll.stop_cause() == Some(&StopCause::Expired(WaitReason::Coordinator)) {
             "let it finish, and continue; if loading is always slow, check that the log cleaner \
@@ -75,6 +87,7 @@ impl Advisor<'_> {
         };
         commands.extend(advice.choices.iter().flat_map(|it| self.lines(it)));
         let mut causes = vec![cause.to_owned()];
+        causes.extend(roll.nodes().iter().filter_map(list_incomplete));
         causes.extend(roll.stop_cause().and_then(hint));
         causes.extend(advice.waiver.and_then(describe_waiver));
         causes.push(extent(roll));
@@ -109,13 +122,21 @@ impl Advisor<'_> {
 
     /// Returns the command of a choice, below a comment that says when it applies.
     fn lines(&self, choice: &RollChoice) -> Vec<String> {
+        let mut lines = Vec::new();
         let comment = match choice {
+            RollChoice::Continue if !self.args.expect.is_empty() => {
+                "if the nodes are running and now match --expect, continue".to_owned()
+            }
             RollChoice::Continue => {
                 "if the change is good and the nodes are running, continue".to_owned()
             }
             RollChoice::Correct(nodes) if self.args.part() != RollPart::Whole => {
+                let revert = match expect_flags(&self.args.options().expect.reverted()).pop() {
+                    Some(flag) => format!("; for a revert, give both only {flag}"),
+                    None => String::new(),
+                };
                 format!(
-                    "to correct or revert the change, run this, restart {}, and run --after",
+                    "to correct or revert the change, run this, restart {}, and run --after{revert}",
                     named(nodes)
                 )
             }
@@ -127,6 +148,13 @@ impl Advisor<'_> {
             }
             RollChoice::Revert(nodes) => {
                 format!("after reverting the change, restart only {}", named(nodes))
+            }
+            RollChoice::Recopy(id) => {
+                lines.push(command::klamm(&format!("check --stop {id}")));
+                format!(
+                    "if that passes, stop broker {id}, move the directories of these partitions out of \
+                     its log.dirs, start it, and continue"
+                )
             }
             RollChoice::Restore => "or only restore the drained nodes, once they work".to_owned(),
             _ => return Vec::new(),
@@ -141,7 +169,8 @@ impl Advisor<'_> {
                 ))
             }
         };
-        vec![format!("# {comment}"), command]
+        lines.extend([format!("# {comment}"), command]);
+        lines
     }
 
     /// Returns the steps for the brokers that are down without this roll having stopped them.
@@ -179,9 +208,48 @@ fn hint(cause: &StopCause) -> Option<String> {
             "look for authentication, authorization and record errors in the producers' logs; \
              continue unchanged only if those producers have finished\n{NOT_REDIRECTED}"
         ),
+        StopCause::Mismatch(mismatch) => consequence(
+            mismatch
+                .unexpected
+                .iter()
+                .filter_map(Change::hazard)
+                .min()?,
+        )?
+        .to_owned(),
+        StopCause::Hazard(change) => consequence(change.hazard()?)?.to_owned(),
         StopCause::Verification => NOT_REDIRECTED.to_owned(),
         _ => return None,
     })
+}
+
+pub(super) fn consequence(hazard: Hazard) -> Option<&'static str> {
+    Some(match hazard {
+        Hazard::ShorterRetention => {
+            "once a broker with this retention leads, even after a failover, all replicas delete the \
+             older records"
+        }
+        Hazard::NewDirectory => {
+            "the node has started without its data; check that its volume is mounted"
+        }
+        Hazard::LostRack => "new partitions may no longer be spread over the racks",
+        Hazard::LostAuthorizer => "the node enforces no ACL, even while it is drained",
+        Hazard::Overridden => "to apply the value, change the dynamic one with kafka-configs.sh",
+        _ => return None,
+    })
+}
+
+fn list_incomplete(node: &RollNode) -> Option<String> {
+    let replicas = node.incomplete_replicas();
+    let rest = match replicas.len() {
+        0 => return None,
+        1..=MAX_REPLICAS => "",
+        _ => "; the plan file lists all under incomplete_replicas",
+    };
+    Some(format!(
+        "incomplete on broker {}: {}{rest}",
+        node.id,
+        abridged(replicas, MAX_REPLICAS)
+    ))
 }
 
 fn describe_waiver(waiver: Waiver) -> Option<String> {
@@ -197,25 +265,27 @@ fn describe_waiver(waiver: Waiver) -> Option<String> {
                 Vec::from_iter(flags).join(" ")
             )
         }
+        Waiver::Expect(expect) => {
+            format!(
+                "if this is intended, replace the --expect flags with: {}",
+                expect_flags(&expect).join(" ")
+            )
+        }
         Waiver::OmitStrict => "to accept this, omit --strict".to_owned(),
         _ => return None,
     })
 }
 
-/// Says which nodes have the change, and which are drained.
+/// Says which nodes have restarted, and which are drained.
 pub(super) fn extent(roll: &Roll<'_>) -> String {
     let nodes = roll.nodes();
     let restarted = select(nodes, |it| it.phase() > RollPhase::Stopping);
     let repeating = select(nodes, |it| {
         it.is_repeated() && it.phase() == RollPhase::Waiting
     });
-    let label = if !repeating.is_empty() {
-        "restarted"
-    } else {
-        "restarted with the change"
-    };
+
     let groups = [
-        (label, restarted),
+        ("restarted", restarted),
         (
             "restart not confirmed",
             select(nodes, |it| it.phase() == RollPhase::Stopping),

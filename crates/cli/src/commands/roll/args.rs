@@ -9,6 +9,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use klamm_client::leadership::{RollFile, RollOptions, RollPart};
 use klamm_client::{Admin, BrokerId};
+use klamm_plan::{Expectation, Expectations};
 
 use crate::connect::ConnectionArgs;
 use crate::engines::leadership::brokers_in_rack;
@@ -72,6 +73,14 @@ pub(crate) struct RollArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(super) restart: Option<String>,
 
+    /// Require this change, and stop at any other; may be repeated.
+    ///
+    /// KEY=VALUE requires an effective value, and KEY lets a setting change. release=4.4 requires
+    /// a Kafka release, and lets defaults change. 'directory' allows an empty log directory, and
+    /// 'none' allows no change. This implies --drain.
+    #[arg(long, value_name = "CHANGE")]
+    pub(super) expect: Vec<Expectation>,
+
     /// Shell command that tests one node after its leadership has returned.
     ///
     /// It has the restart command's environment. A failure drains the broker, and stops the roll.
@@ -109,7 +118,7 @@ pub(crate) struct RollArgs {
     /// Show the progress in the plan file, even while the roll runs. This needs no connection.
     #[arg(long, group = "mode", requires = "plan", conflicts_with_all = WHOLE_ROLL)]
     #[arg(conflicts_with_all = ["verify", "exclude_topic", "exclude_listener", "wait", "settle"])]
-    #[arg(conflicts_with_all = ["drain", "pace", "no_pace", "strict"])]
+    #[arg(conflicts_with_all = ["drain", "pace", "no_pace", "strict", "expect"])]
     pub(super) status: bool,
 
     /// Restart all controllers too.
@@ -208,6 +217,7 @@ impl RollArgs {
         options.strict = self.evidence.strict;
         options.pace = self.pace || !self.no_pace;
         options.drain = self.drain;
+        options.expect = self.expect.iter().cloned().collect();
         options
     }
 
@@ -224,7 +234,7 @@ impl RollArgs {
         !self.exclude_topic.iter().any(|it| it.matches(topic))
     }
 
-    /// Returns this command with the selection of nodes in `options`.
+    /// Returns this command with the selection of nodes and the expectations in `options`.
     pub(super) fn command_for(&self, options: &RollOptions) -> String {
         let RollOptions { nodes, again, .. } = options;
         let mut words = match options.part {
@@ -236,6 +246,7 @@ impl RollArgs {
         words.extend(options.controllers.then(|| "--controllers".to_owned()));
         words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
         words.extend(options.verify_each.then(|| "--verify-each".to_owned()));
+        words.extend(expect_flags(&options.expect));
         words.extend(self.common_flags());
         command::klamm(&format!("roll {}", words.join(" ")))
     }
@@ -295,6 +306,13 @@ pub(super) fn id_list(ids: &BTreeSet<BrokerId>) -> String {
     Vec::from_iter(ids.iter().map(ToString::to_string)).join(",")
 }
 
+pub(super) fn expect_flags(expect: &Expectations) -> Vec<String> {
+    expect
+        .iter()
+        .map(|it| flag("expect", &it.to_string()))
+        .collect()
+}
+
 /// Formats a flag for a shell, on one line.
 pub(super) fn flag(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
@@ -320,7 +338,7 @@ mod tests {
     fn printed_command_keeps_every_option() {
         let words = "roll|1|3|--controllers|--again=1|--plan=-a b|--restart=x\n\t'$y'|--verify=z|\
             --parallel=2|--wait=90s|--settle=0s|--timeout=1m|--exclude-topic=t*|--strict|\
-            --exclude-listener=A|--no-pace|--drain|--verify-each";
+            --exclude-listener=A|--no-pace|--drain|--verify-each|--expect=a.b=c d|--expect=e.f";
         let line = Line::parse_from(words.split('|'));
         let printed = line.args.command_for(&line.args.options());
         let script = printed.replacen("klamm", "printf '%s|'", 1);

@@ -8,6 +8,7 @@ use klamm_client::leadership::{RollEvent, WaitReason};
 use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
+use super::changes::Printed;
 use crate::ui::output::Output;
 use crate::ui::table::{plural, printable};
 use crate::ui::unverified;
@@ -26,6 +27,7 @@ pub(super) struct Progress<'a> {
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
     overall: RollProgress,
     warned: BTreeSet<String>,
+    changes: Printed,
     next_report: Instant,
     phase_started: Instant,
     /// The reason of the latest wait in this phase of a step.
@@ -39,6 +41,7 @@ impl<'a> Progress<'a> {
             steps: Vec::new(),
             overall: RollProgress::default(),
             warned: BTreeSet::new(),
+            changes: Printed::default(),
             next_report: Instant::now(),
             phase_started: Instant::now(),
             waiting_for: None,
@@ -66,6 +69,12 @@ impl<'a> Progress<'a> {
             RollEvent::Restarted(id) => (format!("  node {id} has stopped"), FIRST_REPORT),
             RollEvent::Entered(id, RollPhase::InSync) => {
                 (format!("  node {id} is back in sync"), FIRST_REPORT)
+            }
+            RollEvent::Compared(id, changes) => {
+                for line in self.changes.add(id, changes) {
+                    self.print(&format!("  {line}"));
+                }
+                return;
             }
             RollEvent::Finished(id) => (format!("  node {id} has passed its checks"), FIRST_REPORT),
             RollEvent::Electing { done: 0, total } => (

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use klamm_client::leadership::RollPart;
-use klamm_plan::{BrokerId, RollPlan, RollState};
+use klamm_plan::{BrokerId, Change, RollPlan, RollState};
 use serde::Serialize;
 
+use super::changes;
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Look, Style, Table, closing, first_rows, plural, word};
@@ -18,6 +19,8 @@ pub(super) struct Report<'a> {
     nodes: Vec<Row<'a>>,
     drained: Vec<i32>,
     unverified: Vec<String>,
+    #[serde(skip)]
+    pub(super) changes: String,
     /// The part that has succeeded. The plan of half a step lacks the caller's later nodes.
     #[serde(skip)]
     pub(super) completed: Option<RollPart>,
@@ -34,6 +37,8 @@ struct Row<'a> {
     state: &'static str,
     failure: Option<&'a str>,
     phase: &'static str,
+    changes: Option<&'a [Change]>,
+    incomplete_replicas: &'a [String],
 }
 
 impl<'a> Report<'a> {
@@ -47,6 +52,8 @@ impl<'a> Report<'a> {
             state: node.state.name(),
             failure: node.failure.as_deref(),
             phase: node.phase().name(),
+            changes: node.changes(),
+            incomplete_replicas: node.incomplete_replicas(),
         }));
         // The nodes of earlier runs come first, and those that this run has not reached last.
         let is_pending = |row: &Row<'_>| row.state == RollState::Pending.name();
@@ -58,6 +65,7 @@ impl<'a> Report<'a> {
             nodes: rows,
             drained: plan.drained().iter().map(|id| id.0).collect(),
             unverified: plan.unverified().map(|it| it.to_string()).collect(),
+            changes: changes::summary(plan),
             completed: None,
         }
     }
@@ -66,7 +74,12 @@ impl<'a> Report<'a> {
         match format {
             Format::Json => json_line(self),
             Format::Plain => self.nodes.iter().map(Row::plain).collect(),
-            Format::Table => format!("{}\n{}", self.table(look, false), self.totals(look)),
+            Format::Table => format!(
+                "{}\n{}{}",
+                self.table(look, false),
+                self.changes,
+                self.totals(look)
+            ),
         }
     }
 

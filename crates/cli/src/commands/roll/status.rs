@@ -100,8 +100,9 @@ impl Status<'_> {
         );
         let lines = String::from_iter(lines.iter().map(|it| format!("{}\n", printable(it))));
         format!(
-            "{}\n{lines}{}",
+            "{}\n{}{lines}{}",
             self.report.table(look, true),
+            self.report.changes,
             closing(&totals, Style::Bold, look)
         )
     }

@@ -45,10 +45,7 @@ async fn failed_verification_stops_the_roll_until_it_passes() {
     write_script(f.expand("@verify"), script);
     for restarted in [&[1][..], &[]] {
         let text = f.serve("1 2 --verify @verify", 0, 1, restarted).await;
-        for part in [
-            "testing 1",
-            "restarted with the change: node 1; not restarted: node 2",
-        ] {
+        for part in ["testing 1", "restarted: node 1; not restarted: node 2"] {
             assert!(text.contains(part), "{text}");
         }
         assert_eq!((f.finished(), f.counts().await), ([].into(), [0, 3, 3]));

@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 use klamm_plan::{BrokerState, BrokerStatus, Controllers, Quorum, Reassignment, Unverified, View};
 use tokio::time::Instant;
 
-pub(crate) use brokers::{Brokers, evidence_timeout, forwarder};
+pub(crate) use brokers::{Brokers, evidence_timeout, forwarder, pinned};
 pub(crate) use identity::{Identity, identify, read_setting};
 pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;

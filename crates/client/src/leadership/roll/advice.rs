@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{RollNode, RollPhase};
+use klamm_plan::{Expectations, RollNode, RollPhase};
 use klamm_protocol::BrokerId;
 
 use super::{Roll, RollOptions, RollPart, StopCause, WaitReason};
@@ -32,6 +32,9 @@ pub enum RollChoice {
     /// Once the drained brokers work: only restore them, by opening the plan as a
     /// [`PlanFile`](crate::leadership::PlanFile).
     Restore,
+    /// After stopping this broker, deleting its [incomplete replicas](RollNode::incomplete_replicas)
+    /// and starting it: wait until it has copied them, and continue.
+    Recopy(BrokerId),
 }
 
 /// A check that the next run can omit.
@@ -44,6 +47,8 @@ pub enum Waiver {
     ExcludeTopics(BTreeSet<String>),
     /// Clear [`RollOptions::strict`].
     OmitStrict,
+    /// Replace [`RollOptions::expect`] with this.
+    Expect(Expectations),
 }
 
 impl RollChoice {
@@ -56,7 +61,7 @@ impl RollChoice {
             ..stopped.clone()
         };
         match self {
-            Self::Continue => {}
+            Self::Continue | Self::Recopy(_) => {}
             Self::Correct(nodes) if stopped.part != RollPart::Whole => {
                 options.part = RollPart::Before(*nodes.first()?);
             }
@@ -68,6 +73,7 @@ impl RollChoice {
                 options.again.clone_from(nodes);
                 options.nodes.clone_from(nodes);
                 options.controllers = false;
+                options.expect = stopped.expect.reverted();
             }
             Self::Restore => return None,
         }
@@ -81,7 +87,11 @@ impl Roll<'_> {
         let failed = self.select(|it| it.failure.is_some() && it.phase() != RollPhase::Waiting);
         let changed = self.select(RollNode::is_touched);
         let mut choices = vec![RollChoice::Continue];
-        if self.options.part != RollPart::Whole {
+        let incomplete = self.select(|it| !it.incomplete_replicas().is_empty());
+        if self.stop_cause() == Some(&StopCause::IncompleteReplicas) {
+            // No restart brings the records back.
+            choices = incomplete.into_iter().map(RollChoice::Recopy).collect();
+        } else if self.options.part != RollPart::Whole {
             // The caller restarts one node at a time, and chooses the others itself.
             let restarted = self.select(|it| self.options.part == RollPart::After(it.id));
             let nodes = if failed.is_empty() {
@@ -91,13 +101,19 @@ impl Roll<'_> {
             };
             choices.extend(nodes.iter().map(|&id| RollChoice::Correct([id].into())));
         } else if !changed.is_empty() {
-            // No node may keep the faulty version.
-            choices.push(RollChoice::Correct(changed.clone()));
+            // No node may keep the faulty version. After a mismatch, a finished node is known not to.
+            let is_mismatch = matches!(self.stop_cause(), Some(StopCause::Mismatch(_)));
+            let correct = self.select(|it| is_mismatch && it.phase() == RollPhase::Verified);
+            choices.push(RollChoice::Correct(&changed - &correct));
             choices.push(RollChoice::Revert(changed));
         }
         // After any failure, the drained brokers must pass the roll's checks before they lead.
+        // The same holds for a change that has not been compared.
         let is_suspect = |it: &RollNode| {
-            it.failure.is_some() || it.is_repeated() && it.phase() != RollPhase::Verified
+            let awaits_comparison = it.is_touched() && it.phase() < RollPhase::Compared;
+            awaits_comparison && (!self.options.expect.is_empty() || it.hazards().next().is_some())
+                || it.failure.is_some()
+                || it.is_repeated() && it.phase() != RollPhase::Verified
         };
         if !self.drained().is_empty() && !self.nodes().iter().any(is_suspect) {
             choices.push(RollChoice::Restore);
@@ -114,6 +130,7 @@ impl Roll<'_> {
             StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
                 Some(Waiver::ExcludeListener(name.clone()))
             }
+            StopCause::Mismatch(mismatch) => mismatch.accepted_by.clone().map(Waiver::Expect),
             StopCause::Unverified | StopCause::Expired(WaitReason::Unverified) => {
                 Some(Waiver::OmitStrict)
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{RollPhase, RollProgress, Unverified};
+use klamm_plan::{Change, Mismatch, RollPhase, RollProgress, Unverified};
 use klamm_protocol::BrokerId;
 
 /// A progress notification of a [`Roll`](super::Roll).
@@ -38,6 +38,9 @@ pub enum RollEvent {
     Entered(BrokerId, RollPhase),
     /// The progress of the whole roll. This precedes the other events of a new phase.
     Progress(RollProgress),
+    /// The node has these changes since before its first restart. This can be reported twice: when
+    /// a broker first responds, and when it is in sync.
+    Compared(BrokerId, Vec<Change>),
 }
 
 /// Why a roll has [stopped](crate::leadership::LeadershipError::Roll).
@@ -67,6 +70,13 @@ pub enum StopCause {
     /// This broker was to take over in a drain, and was not
     /// [admitted](crate::leadership::Admission) as a leader.
     NotAdmitted(BrokerId),
+    /// A restarted node differs from [`RollOptions::expect`](super::RollOptions::expect).
+    Mismatch(Mismatch),
+    /// A restarted node has this change; see
+    /// [`RollOptions::confirm_hazards`](super::RollOptions::confirm_hazards).
+    Hazard(Change),
+    /// A broker has [incomplete replicas](klamm_plan::RollNode::incomplete_replicas).
+    IncompleteReplicas,
 }
 
 /// Why a roll cannot continue yet.
@@ -119,6 +129,8 @@ pub enum WaitReason {
     Reading,
     /// A group coordinator is loading, so its groups can neither commit offsets nor rebalance.
     Coordinator,
+    /// The settings or the logs of a restarted node could not be read.
+    Comparison,
 }
 
 impl WaitReason {

@@ -73,10 +73,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let detail = format!("after {waited}, {}", wait.detail);
         let phase = self.roll.plan.node(wait.node).map(|it| it.phase());
         match (wait.reason, phase) {
-            (WaitReason::NotInSync, _) | (WaitReason::Election, Some(RollPhase::InSync)) => {
+            (WaitReason::NotInSync | WaitReason::Comparison, _)
+            | (WaitReason::Election, Some(RollPhase::Compared)) => {
                 self.fail(wait.node, cause, detail)
             }
-            (WaitReason::Degraded, Some(RollPhase::InSync))
+            (WaitReason::Degraded, Some(RollPhase::Compared))
                 if self.has_lost_follower(wait.node) =>
             {
                 self.fail(wait.node, cause, detail)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{PlanError, RollPlan, View};
+use klamm_plan::{Expectations, PlanError, RollPlan, View};
 use klamm_protocol::BrokerId;
 
 /// Options of [`Roll::plan`](super::Roll::plan).
@@ -43,6 +43,12 @@ pub struct RollOptions {
     /// Whether a removed listener stops the roll, until
     /// [`Roll::allow_removal`](super::Roll::allow_removal) accepts it.
     pub keep_listeners: bool,
+    /// The declared change. If there is one, a node that lacks it or has any other fails before it
+    /// leads. This implies [`Self::drain`].
+    pub expect: Expectations,
+    /// Whether, without a declared change, a [hazard](klamm_plan::Hazard) stops the roll until
+    /// [`Roll::allow_change`](super::Roll::allow_change) accepts it.
+    pub confirm_hazards: bool,
     /// The wall clock. This field is only for simulations.
     #[doc(hidden)]
     pub clock: fn() -> SystemTime,
@@ -77,6 +83,8 @@ impl Default for RollOptions {
             excluded_listeners: BTreeSet::new(),
             drain: false,
             keep_listeners: false,
+            expect: Expectations::default(),
+            confirm_hazards: false,
             clock: SystemTime::now,
         }
     }

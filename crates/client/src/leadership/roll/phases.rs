@@ -1,8 +1,8 @@
 //! The algorithm of a roll. [`next_action`] chooses, and [`Run::run_phases`] executes and saves.
 //!
 //! ```text
-//! Waiting → Stopping → Starting → InSync → Tested → Leading → Verified
-//!      Restart             AwaitSync    Test     Elect     Verify
+//! Waiting → Stopping → Starting → InSync → Compared → Tested → Leading → Verified
+//!      Restart             AwaitSync  Compare     Test     Elect     Verify
 //! ```
 //!
 //! Any failure ends the run, and `failure` then drains the broker. The next run repeats an
@@ -10,7 +10,9 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::RollPhase::{self, InSync, Leading, Starting, Stopping, Tested, Verified, Waiting};
+use klamm_plan::RollPhase::{
+    self, Compared, InSync, Leading, Starting, Stopping, Tested, Verified, Waiting,
+};
 use klamm_plan::{RollNode, RollPlan};
 use klamm_protocol::BrokerId;
 
@@ -28,6 +30,7 @@ enum Action {
     /// Restarts the next nodes, once they can stop safely.
     Restart,
     AwaitSync(Nodes),
+    Compare(Nodes),
     Test(Nodes),
     Elect(Nodes),
     Verify(Nodes),
@@ -62,6 +65,9 @@ fn next_action(plan: &RollPlan, down: &Nodes, part: RollPart) -> Option<Action> 
         return Some(Action::AwaitSync(nodes));
     }
     if let Some(nodes) = nodes_in(&[InSync]) {
+        return Some(Action::Compare(nodes));
+    }
+    if let Some(nodes) = nodes_in(&[Compared]) {
         return Some(Action::Test(nodes));
     }
     if nodes_in(&[Tested]).is_some() {
@@ -136,6 +142,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 self.await_sync(&nodes).await?;
                 Outcome::Reached(nodes, InSync)
             }
+            Action::Compare(nodes) => {
+                self.compare(&nodes).await?;
+                Outcome::Reached(nodes, Compared)
+            }
             Action::Test(nodes) => {
                 self.test(&nodes).await?;
                 Outcome::Reached(nodes, Tested)
@@ -194,6 +204,7 @@ mod tests {
                 Action::Repair(id) => (Some("repair"), [id].into(), Starting),
                 Action::Restart => (Some("restart"), next_step, Starting),
                 Action::AwaitSync(nodes) => (None, nodes, InSync),
+                Action::Compare(nodes) => (None, nodes, Compared),
                 Action::Test(nodes) => (Some("test"), nodes, Tested),
                 Action::Elect(nodes) => (None, nodes, Leading),
                 Action::Verify(nodes) => (Some("verify"), nodes, Verified),

@@ -35,6 +35,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) traffic: BTreeMap<BrokerId, TrafficWatch>,
     /// Whether a trial in this run has passed, or has waited for an idle partition's ISR to shrink.
     pub(super) has_tested_change: bool,
+    /// Whether the preview of a starting node has found a new difference.
+    pub(super) previews: BTreeMap<BrokerId, bool>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     /// The latest view that was no worse than the ones before it. Each action begins with it.
@@ -67,6 +69,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             rivals: Rivals::default(),
             traffic: BTreeMap::new(),
             has_tested_change: false,
+            previews: BTreeMap::new(),
             new_addresses: BTreeMap::new(),
             file,
         };
@@ -134,6 +137,9 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         let mut passing_since = None;
         loop {
             let view = self.read(node, topics).await;
+            if let Ok(view) = &view {
+                self.preview_brokers(view).await?;
+            }
             let view = view.map_err(|error| WaitReason::Unreadable.at(node, error));
             let checked = view.and_then(|view| {
                 self.assess(node, &view)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Assessment, Finding, PartitionId, Unverified, View};
+use klamm_plan::{Assessment, Finding, Hazard, PartitionId, RollNode, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
@@ -60,7 +60,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             let view = self.view.clone();
             let wait = match self.choose_step(first, &view).await {
-                Ok((step, _)) if self.roll.options.drain && step != drained => {
+                Ok((step, _)) if self.roll.needs_drain(&step) && step != drained => {
                     match self.drain(&step).await {
                         // The stop is checked again, and the drain does not count as waiting.
                         Ok(()) => {
@@ -116,6 +116,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .record_listeners(view, |id| step.contains(&id))
                 .await,
         );
+        self.roll.record_profiles(view, &step).await?;
         let view = match self.roll.views.is_large() {
             true => {
                 &self
@@ -151,6 +152,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
+    /// Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
+    fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
+        let mut hazards = step
+            .iter()
+            .filter_map(|&id| self.plan.node(id))
+            .flat_map(RollNode::hazards);
+        self.options.drain
+            || !self.options.expect.is_empty()
+            || hazards.any(|it| it.0 == Hazard::ShorterRetention)
+    }
+
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.
     fn safe_step(&self, view: &View) -> Result<Step, RollWait> {
         let step = match self.options.part {

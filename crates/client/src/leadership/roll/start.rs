@@ -29,6 +29,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         );
         self.wait_for_start(&nodes).await?;
         self.roll.locate_brokers(&self.view);
+        if nodes.iter().any(|it| it.external.is_some()) {
+            self.preview(&self.view.clone(), |_| true).await?;
+        }
         for node in &nodes {
             self.require_new_process(node).await?;
             self.corroborate_external_restart(node);
@@ -98,14 +101,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
-    /// nothing has watched. The cluster must have lost the broker too.
+    /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
     fn corroborate_external_restart(&mut self, node: &RollNode) {
         let Some(before) = self.node_mut(node.id).external.take() else {
             return;
         };
         let has_left = node.is_down(&self.roll.view) || before.has_new_epochs(&self.view);
         let reason = match node.old_session {
-            _ if before.was_down => return,
+            _ if before.was_down || self.previews.get(&node.id) == Some(&true) => return,
             Some(_) if has_left => return,
             Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
             None => "klamm has no fetch session by which to recognize the old one",

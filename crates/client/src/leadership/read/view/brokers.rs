@@ -90,7 +90,7 @@ impl<'a> Brokers<'a> {
 
 /// Returns a client that sends everything to `address`. A request times out if no response is
 /// arriving after `timeout`.
-pub(super) fn pinned(admin: &Admin, address: ServerAddress, timeout: Duration) -> Admin {
+pub(crate) fn pinned(admin: &Admin, address: ServerAddress, timeout: Duration) -> Admin {
     let client = admin.client.configured(|config| {
         config.default_api_timeout = timeout;
         config.request_timeout = timeout;

@@ -1,0 +1,98 @@
+//! Reads the nodes' profiles before their restarts, and refuses an expectation that could not be
+//! verified.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{Controllers, PlanError, RollNode, RollState, View};
+use klamm_protocol::BrokerId;
+
+use super::{Roll, RollPart, RollWait, WaitReason};
+use crate::leadership::read::profile::{Profiles, read_profiles};
+use crate::leadership::read::view::forwarder;
+
+impl Roll<'_> {
+    /// Fails if an expectation is invalid, or if the roll could not prove it for every node.
+    /// Returns the expected keys that no node has yet.
+    pub(super) async fn validate_expectations(&self) -> Result<Vec<String>, PlanError> {
+        let expect = &self.options.expect;
+        if expect.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A node that is down now is read before its step.
+        let running = self.select(|it| it.absence(&self.view).is_none());
+        let current = self.read_profiles(&self.view, &running).await;
+        let mut profiles = Vec::from_iter(current.values().flatten());
+        profiles.extend(self.nodes().iter().filter_map(RollNode::baseline));
+        for node in self
+            .nodes()
+            .iter()
+            .filter(|it| it.state != RollState::Finished)
+        {
+            let reason = match current.get(&node.id) {
+                Some(Err(reason)) if !node.is_touched() => reason,
+                _ if node.is_touched() && node.baseline().is_none() => NO_BASELINE,
+                _ => continue,
+            };
+            return Err(PlanError::Incomparable(node.id, reason.to_owned()));
+        }
+        let new_keys = expect.validate(&profiles).map_err(PlanError::Expectation)?;
+        // An earlier run may have had other expectations. Half a step concerns only its own node.
+        let finished = self.plan.in_state(RollState::Finished);
+        for node in finished.filter(|_| self.options.part == RollPart::Whole) {
+            if let Some(Ok(profile)) = current.get(&node.id)
+                && let Err(mismatch) = expect.judge(profile, &[], node.is_broker)
+            {
+                return Err(PlanError::FinishedWithout(node.id, mismatch.to_string()));
+            }
+        }
+        Ok(new_keys)
+    }
+
+    /// Records the profiles of the nodes that are about to stop. Before a repeated restart, this
+    /// finds a change that an interrupted run has not compared.
+    pub(super) async fn record_profiles(
+        &mut self,
+        view: &View,
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<(), RollWait> {
+        let profiles = self.read_profiles(view, step).await;
+        for node in &mut self.plan.nodes {
+            match profiles.get(&node.id) {
+                Some(Ok(profile)) => node.record_profile(Some(profile)),
+                Some(Err(reason)) if !node.is_touched() && !self.options.expect.is_empty() => {
+                    return Err(WaitReason::Unreadable.at(node.id, unreadable(node.id, reason)));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read_profiles(&self, view: &View, nodes: &BTreeSet<BrokerId>) -> Profiles {
+        let mut quorum = match view.controllers {
+            Controllers::Unknown | Controllers::Denied(_) => None,
+            _ => match forwarder(self.admin).describe_quorum().await {
+                Ok(quorum) => Some(quorum),
+                Err(error) => {
+                    return nodes
+                        .iter()
+                        .map(|&id| (id, Err(error.to_string())))
+                        .collect();
+                }
+            },
+        };
+        // A listener that did not respond before the roll would only cost another timeout.
+        for voter in quorum.iter_mut().flat_map(|it| &mut it.voters) {
+            if self.options.expect.is_empty() && self.plan.voter_listeners.of(voter.id).is_none() {
+                voter.endpoints.clear();
+            }
+        }
+        read_profiles(self.admin, view, quorum.as_ref(), nodes).await
+    }
+}
+
+pub(super) const NO_BASELINE: &str = "klamm could not read its settings before its restart";
+
+pub(super) fn unreadable(id: BrokerId, reason: &str) -> String {
+    format!("failed to read the settings of node {id}: {reason}")
+}

@@ -1,0 +1,187 @@
+//! Compares each restarted node with its baseline, before it leads.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{BrokerStatus, Change, NodeProfile, RollNode, RollPhase, Unverified, View};
+use klamm_protocol::BrokerId;
+
+use super::baseline::{NO_BASELINE, unreadable};
+use super::run::Run;
+use super::{Roll, RollEvent, StopCause, WaitReason};
+use crate::leadership::read::retention::incomplete_replicas;
+use crate::leadership::{LeadershipError, Poller};
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Takes `step` to [`RollPhase::Compared`].
+    pub(super) async fn compare(
+        &mut self,
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<(), LeadershipError> {
+        for &id in step {
+            match self.await_profile(id).await? {
+                Ok(profile) => {
+                    self.record(id, &profile)?;
+                    self.judge(id, &profile)?;
+                    self.note_unverifiable(id, &profile);
+                }
+                Err(reason) => {
+                    self.node_mut(id).record_profile(None);
+                    let subject = format!("what the restart changed on node {id}");
+                    self.emit(RollEvent::Inconclusive(Unverified::new(
+                        Some(id),
+                        subject,
+                        reason,
+                    )));
+                }
+            }
+            if self.node_mut(id).may_lack_records() {
+                self.require_complete_logs(id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Previews the brokers that respond in `view`. They can take hours to catch up, whereas a
+    /// shorter retention deletes records within a minute.
+    pub(super) async fn preview_brokers(&mut self, view: &View) -> Result<(), LeadershipError> {
+        self.preview(view, |it| {
+            view.status(it.id) == Some(BrokerStatus::Responding)
+        })
+        .await
+    }
+
+    /// Compares each selected node once while it is starting. The old process may still be the one
+    /// that responds, so only a new difference is judged.
+    pub(super) async fn preview(
+        &mut self,
+        view: &View,
+        is_selected: impl Fn(&RollNode) -> bool,
+    ) -> Result<(), LeadershipError> {
+        let mut nodes = (self.roll).select(|it| {
+            it.phase() == RollPhase::Starting && it.baseline().is_some() && is_selected(it)
+        });
+        nodes.retain(|id| !self.previews.contains_key(id));
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        for (id, profile) in self.roll.read_profiles(view, &nodes).await {
+            let is_new = profile
+                .as_ref()
+                .is_ok_and(|it| self.node_mut(id).has_new_changes(it));
+            self.previews.insert(id, is_new);
+            if let (true, Ok(profile)) = (is_new, profile) {
+                self.record(id, &profile)?;
+                self.judge(id, &profile)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a profile. Only a roll without expectations proceeds with the reason for its absence.
+    async fn await_profile(
+        &mut self,
+        id: BrokerId,
+    ) -> Result<Result<NodeProfile, String>, LeadershipError> {
+        if self.node_mut(id).baseline().is_none() {
+            return Ok(Err(NO_BASELINE.to_owned()));
+        }
+        let mut poller = Poller::new(self.roll.options.wait);
+        loop {
+            let mut profiles = self.roll.read_profiles(&self.view, &[id].into()).await;
+            match profiles.remove(&id).expect("each node has a result") {
+                Err(reason) if !self.roll.options.expect.is_empty() => {
+                    self.retry_comparison(&mut poller, id, unreadable(id, &reason))
+                        .await?;
+                }
+                result => return Ok(result),
+            }
+        }
+    }
+
+    fn record(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
+        let node = self.node_mut(id);
+        node.record_profile(Some(profile));
+        let changes = node.changes().unwrap_or_default().to_vec();
+        self.save()?;
+        self.emit(RollEvent::Compared(id, changes));
+        Ok(())
+    }
+
+    fn judge(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
+        let roll = &*self.roll;
+        let node = roll.plan.node(id).expect("a step has only planned nodes");
+        let changes = node.changes().unwrap_or_default();
+        if let Err(mismatch) = roll.options.expect.judge(profile, changes, node.is_broker) {
+            let detail = mismatch.to_string();
+            return Err(self.fail(id, StopCause::Mismatch(mismatch), detail));
+        }
+        let unconfirmed = node.hazards().find(|it| roll.needs_confirmation(it.1));
+        if let Some((hazard, change)) = unconfirmed {
+            let detail = format!("node {id} has returned with {hazard} ({change})");
+            return Err(self.fail(id, StopCause::Hazard(change.clone()), detail));
+        }
+        Ok(())
+    }
+
+    fn note_unverifiable(&mut self, id: BrokerId, profile: &NodeProfile) {
+        let baseline = self.roll.plan.node(id).and_then(RollNode::baseline);
+        let subjects = baseline.map(|it| self.roll.options.expect.unverifiable(it, profile));
+        for subject in subjects.unwrap_or_default() {
+            let subject = format!("the {subject} of node {id}");
+            let note = Unverified::new(Some(id), subject, "Kafka does not report it");
+            self.emit(RollEvent::Inconclusive(note));
+        }
+    }
+
+    /// Followers adopt their leader's log start, so an incomplete replica must not be elected.
+    async fn require_complete_logs(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
+        let mut poller = Poller::new(self.roll.options.wait);
+        let incomplete = loop {
+            let now_ms = self.unix_time_ms().cast_signed();
+            match incomplete_replicas(self.roll.admin, id, now_ms).await {
+                Ok(partitions) => break partitions,
+                Err(error) => {
+                    let detail = format!("broker {id} may have deleted retained records: {error}");
+                    self.retry_comparison(&mut poller, id, detail).await?;
+                }
+            }
+        };
+        let names = incomplete.iter().map(ToString::to_string).collect();
+        self.node_mut(id).record_incomplete_replicas(names);
+        if incomplete.is_empty() {
+            return Ok(());
+        }
+        let detail = format!(
+            "under the shorter retention, broker {id} has deleted records of {} of its partitions; \
+             as their leader, it would delete them on the other replicas too",
+            incomplete.len()
+        );
+        Err(self.fail(id, StopCause::IncompleteReplicas, detail))
+    }
+
+    async fn retry_comparison(
+        &mut self,
+        poller: &mut Poller,
+        id: BrokerId,
+        detail: String,
+    ) -> Result<(), LeadershipError> {
+        self.retry(poller, WaitReason::Comparison.at(id, detail))
+            .await?;
+        self.settle(id, Duration::ZERO).await
+    }
+}
+
+impl Roll<'_> {
+    /// A change is confirmed once: by the caller, or by an earlier run that has let a node pass.
+    fn needs_confirmation(&self, change: &Change) -> bool {
+        let passed = self
+            .nodes()
+            .iter()
+            .filter(|it| it.phase() >= RollPhase::Compared);
+        let passed = passed.flat_map(RollNode::hazards).map(|it| it.1);
+        self.options.confirm_hazards
+            && self.options.expect.is_empty()
+            && !passed.chain(&self.confirmed).any(|it| it.is_like(change))
+    }
+}

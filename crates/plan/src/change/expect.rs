@@ -1,0 +1,225 @@
+//! The change that an operator declares. Each expectation allows some changes, and may require a
+//! result.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use super::value::{canonical_key, canonical_value, is_same, shown};
+use super::{Change, ChangeKind, ExpectationError, NodeProfile, SettingSource, release};
+
+/// A part of a declared change. It is parsed from, and displayed as, a value of `--expect`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Expectation {
+    /// `none`: nothing changes.
+    Nothing,
+    /// `release=4.4`: the node runs this release, and defaults may change.
+    Release(String),
+    /// `directory`: the node may return with an empty log directory.
+    Directory,
+    /// `KEY=VALUE`: a broker has this effective value. On a dedicated controller, it may change.
+    Value(String, String),
+    /// `KEY`: this setting may change.
+    Key(String),
+}
+
+/// A declared change. If it has any [`Expectation`], it rejects all other changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expectations(BTreeSet<Expectation>);
+
+/// How a restarted node differs from its [`Expectations`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mismatch {
+    /// A description of each required result that the node lacks.
+    pub unmet: Vec<String>,
+    /// The changes that no expectation allows.
+    pub unexpected: Vec<Change>,
+    /// The expectations that would accept the node. There are none for a node that has missed an
+    /// upgrade, because they would reject the upgraded nodes.
+    pub accepted_by: Option<Expectations>,
+}
+
+impl Expectations {
+    /// Whether no change is declared, so that any change passes.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Iterates over the expectations.
+    pub fn iter(&self) -> impl Iterator<Item = &Expectation> {
+        self.0.iter()
+    }
+
+    /// Returns the expectations for a revert of this change. It cannot undo a replaced directory.
+    #[must_use]
+    pub fn reverted(&self) -> Self {
+        let remaining = self
+            .0
+            .get(&Expectation::Directory)
+            .unwrap_or(&Expectation::Nothing);
+        Self::from_iter((!self.is_empty()).then(|| remaining.clone()))
+    }
+
+    /// Judges a restarted node by its `profile`, and by its `changes` since before the roll.
+    pub fn judge(
+        &self,
+        profile: &NodeProfile,
+        changes: &[Change],
+        is_broker: bool,
+    ) -> Result<(), Mismatch> {
+        let unmet = Vec::from_iter(self.iter().filter_map(|it| it.unmet(profile, is_broker)));
+        let unexpected = Vec::from_iter(changes.iter().filter(|it| !self.allows(it)).cloned());
+        if self.is_empty() || unmet.is_empty() && unexpected.is_empty() {
+            return Ok(());
+        }
+        Err(Mismatch {
+            unmet,
+            unexpected,
+            accepted_by: self.widened(profile, changes, is_broker),
+        })
+    }
+
+    /// Names what [`Self::judge`] cannot verify, because the node does not report it.
+    pub fn unverifiable(&self, before: &NodeProfile, after: &NodeProfile) -> Vec<&'static str> {
+        let is_unknown =
+            |it: &_| matches!(it, Expectation::Release(it) if after.runs(it).is_none());
+        let mut subjects = Vec::from_iter(self.iter().any(is_unknown).then_some("release"));
+        let keeps_directory = !self.is_empty() && !self.0.contains(&Expectation::Directory);
+        if keeps_directory && (before.directory_id.is_none() || after.directory_id.is_none()) {
+            subjects.push("directory id");
+        }
+        subjects
+    }
+
+    fn allows(&self, change: &Change) -> bool {
+        self.iter().any(|it| match (it, change.kind) {
+            (Expectation::Release(_), ChangeKind::Release | ChangeKind::Default) => true,
+            (Expectation::Directory, ChangeKind::Directory) => true,
+            _ => it.key().map(canonical_key) == Some(&change.key),
+        })
+    }
+
+    /// This requires no new value, because the other nodes may differ from this one.
+    fn widened(&self, profile: &NodeProfile, changes: &[Change], is_broker: bool) -> Option<Self> {
+        let mut widened = self.clone();
+        widened.0.remove(&Expectation::Nothing);
+        for unmet in self
+            .iter()
+            .filter(|it| it.unmet(profile, is_broker).is_some())
+        {
+            widened.0.remove(unmet);
+            widened.0.insert(Expectation::Key(unmet.key()?.to_owned()));
+        }
+        for change in changes {
+            if !widened.allows(change) {
+                widened.0.insert(match change.kind {
+                    ChangeKind::Release => format!("release={}", change.after).parse().ok()?,
+                    ChangeKind::Directory => Expectation::Directory,
+                    _ => Expectation::Key(change.key.clone()),
+                });
+            }
+        }
+        Some(widened)
+    }
+}
+
+impl FromIterator<Expectation> for Expectations {
+    fn from_iter<I: IntoIterator<Item = Expectation>>(items: I) -> Self {
+        Self(items.into_iter().collect())
+    }
+}
+
+impl Expectation {
+    pub(super) fn key(&self) -> Option<&str> {
+        match self {
+            Self::Value(key, _) | Self::Key(key) => Some(key),
+            _ => None,
+        }
+    }
+
+    fn unmet(&self, profile: &NodeProfile, is_broker: bool) -> Option<String> {
+        match self {
+            Self::Release(release) if !profile.runs(release)? => Some(format!(
+                "its release is {}, not {release}",
+                profile.release()?
+            )),
+            Self::Value(key, value) if is_broker => {
+                unmet_value(profile, canonical_key(key), &canonical_value(key, value))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn unmet_value(profile: &NodeProfile, key: &str, expected: &str) -> Option<String> {
+    if profile.is_secret(key) {
+        return Some(format!(
+            "the value of {key} is withheld, as for a secret or an unknown key"
+        ));
+    }
+    let actual = profile.value(key).unwrap_or_default();
+    let cause = match profile.source(key) {
+        Some(SettingSource::Node) => ", because the broker's dynamic value overrides the file",
+        Some(SettingSource::Cluster) => {
+            ", because the cluster's dynamic default overrides the file"
+        }
+        _ => "",
+    };
+    (!is_same(actual, expected)).then(|| {
+        format!(
+            "{key} is {}, not {}{cause}",
+            shown(key, actual),
+            shown(key, expected)
+        )
+    })
+}
+
+impl FromStr for Expectation {
+    type Err = ExpectationError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (key, value) = match text.split_once('=') {
+            Some((key, value)) => (key, Some(value.trim())),
+            None => (text, None),
+        };
+        match (key.trim(), value) {
+            ("none", None) => Ok(Self::Nothing),
+            ("directory", None) => Ok(Self::Directory),
+            ("release", value) => match value.and_then(release::parse) {
+                Some((major, minor)) => Ok(Self::Release(format!("{major}.{minor}"))),
+                None => Err(ExpectationError::InvalidRelease),
+            },
+            ("" | "none" | "directory", _) => Err(ExpectationError::Invalid),
+            (key, _) if key.contains([' ', ',']) => Err(ExpectationError::Invalid),
+            (key, Some(value)) => Ok(Self::Value(key.to_owned(), value.to_owned())),
+            (key, None) => Ok(Self::Key(key.to_owned())),
+        }
+    }
+}
+
+impl fmt::Display for Expectation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nothing => f.write_str("none"),
+            Self::Release(release) => write!(f, "release={release}"),
+            Self::Directory => f.write_str("directory"),
+            Self::Value(key, value) => write!(f, "{key}={value}"),
+            Self::Key(key) => f.write_str(key),
+        }
+    }
+}
+
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MAX_CHANGES: usize = 5;
+        let mut parts = self.unmet.clone();
+        let shown = self.unexpected.iter().take(MAX_CHANGES);
+        parts.extend(shown.map(|it| format!("unexpected change of {it}")));
+        if let more @ 1.. = self.unexpected.len().saturating_sub(MAX_CHANGES) {
+            parts.push(format!("and {more} more"));
+        }
+        f.write_str(&parts.join("; "))
+    }
+}

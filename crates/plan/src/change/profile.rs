@@ -1,0 +1,114 @@
+//! What a node reports about itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::value::{SECRET, UNITS, canonical_value, is_same};
+
+/// A node's settings, features and directory id. It holds no secret.
+///
+/// A setting that Kafka accepts in several units appears only in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a node profile object")]
+#[non_exhaustive]
+pub struct NodeProfile {
+    /// The highest `metadata.version` that the node supports.
+    pub max_metadata_version: Option<i16>,
+    /// The cluster's finalized feature levels.
+    pub finalized_features: BTreeMap<String, i16>,
+    /// The id of the metadata log directory. Kafka reports none for a static voter, in ZooKeeper
+    /// mode, or before 3.9.
+    pub directory_id: Option<String>,
+    settings: BTreeMap<SettingSource, BTreeMap<String, String>>,
+    secret_keys: BTreeSet<String>,
+}
+
+/// Where a setting has a value, in order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SettingSource {
+    /// The node's dynamic configuration.
+    Node,
+    /// The dynamic default of the cluster.
+    Cluster,
+    /// The node's properties file.
+    File,
+    /// Kafka's default.
+    Default,
+}
+
+impl NodeProfile {
+    /// Creates a profile from each source's keys and values. An unset value is empty, and a
+    /// sensitive one is `None`.
+    pub fn new<'a>(
+        settings: impl IntoIterator<Item = (SettingSource, &'a str, Option<&'a str>)>,
+    ) -> Self {
+        let mut profile = Self::default();
+        for (source, key, value) in settings {
+            let value = value.filter(|it| !may_have_credentials(key, it));
+            if value.is_none() {
+                profile.secret_keys.insert(key.to_owned());
+            }
+            let withheld = if source == SettingSource::Default {
+                ""
+            } else {
+                SECRET
+            };
+            let values = profile.settings.entry(source).or_default();
+            values.insert(key.to_owned(), value.unwrap_or(withheld).to_owned());
+        }
+        profile.settings.values_mut().for_each(convert_units);
+        profile
+    }
+
+    /// Returns the effective value of a setting, if the node has that key.
+    pub fn value(&self, key: &str) -> Option<&str> {
+        self.value_in(self.source(key)?, key)
+    }
+
+    pub(super) fn source(&self, key: &str) -> Option<SettingSource> {
+        let mut sources = self.settings.iter();
+        sources.find_map(|(&source, values)| values.contains_key(key).then_some(source))
+    }
+
+    pub(super) fn value_in(&self, source: SettingSource, key: &str) -> Option<&str> {
+        Some(self.settings.get(&source)?.get(key)?)
+    }
+
+    /// Returns the value in the file, if a different dynamic value overrides it.
+    pub(super) fn overridden(&self, key: &str) -> Option<&str> {
+        let in_file = self.value_in(SettingSource::File, key)?;
+        (!is_same(in_file, self.value(key)?)).then_some(in_file)
+    }
+
+    /// Iterates over the keys, once for each of their sources.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.settings
+            .values()
+            .flatten()
+            .map(|(key, _)| key.as_str())
+    }
+
+    /// Whether the value of `key` is withheld, or would be under its listener prefix.
+    pub(super) fn is_secret(&self, key: &str) -> bool {
+        let is_prefixed = key.starts_with("listener.name.");
+        (self.secret_keys.iter()).any(|it| it == key || is_prefixed && key.ends_with(it))
+    }
+}
+
+/// Kafka does not treat a URL as sensitive, even if it has a password or a token.
+fn may_have_credentials(key: &str, value: &str) -> bool {
+    key.ends_with(".url") && value.contains(['@', '?'])
+}
+
+fn convert_units(values: &mut BTreeMap<String, String>) {
+    for (key, in_millis, _) in UNITS {
+        if let Some(value) = values.remove(key)
+            && values.get(in_millis).is_none_or(String::is_empty)
+        {
+            values.insert(in_millis.to_owned(), canonical_value(key, &value));
+        }
+    }
+}

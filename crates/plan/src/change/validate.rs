@@ -1,0 +1,118 @@
+//! Finds the mistakes in [`Expectations`] before any node restarts.
+
+use std::collections::BTreeSet;
+
+use thiserror::Error;
+
+use super::value::{UNITS, canonical_key, canonical_value, is_same};
+use super::{Expectation, Expectations, NodeProfile};
+
+/// The most edits by which a misspelt key differs from the right one.
+const MAX_EDITS: usize = 3;
+
+/// Why an [`Expectation`] cannot be used. No message has a value, which may be a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ExpectationError {
+    /// The text has none of the forms.
+    #[error("must be one of KEY=VALUE, KEY, release=MAJOR.MINOR, directory or none")]
+    Invalid,
+    /// The release is not `MAJOR.MINOR`.
+    #[error("a release must have the form release=4.4; Kafka does not report its patch version")]
+    InvalidRelease,
+    /// `none` is combined with a change.
+    #[error("'none' cannot be combined with a change; any undeclared change fails anyway")]
+    NotAlone,
+    /// This setting, or the release, is expected to have two values.
+    #[error("{0} has two different expected values; keep one")]
+    Conflict(String),
+    /// No node has the first key, which resembles the second.
+    #[error("no node has the setting {0}; did you mean {1}?")]
+    Misspelt(String, String),
+    /// No node has this key.
+    #[error(
+        "no node has the setting {0}; for a plugin's setting, give its whole key without a value"
+    )]
+    Unknown(String),
+    /// Kafka does not report the value of this key.
+    #[error("Kafka withholds the value of {0}; give the key without a value")]
+    Secret(String),
+}
+
+impl Expectations {
+    /// Checks the expectations against each other, and against the `profiles` of the nodes.
+    ///
+    /// Returns the keys that no node has yet, but that the restart may add: those of a listener,
+    /// a plugin or a new release.
+    pub fn validate(&self, profiles: &[&NodeProfile]) -> Result<Vec<String>, ExpectationError> {
+        self.require_consistency()?;
+        let mut known = BTreeSet::from_iter(profiles.iter().flat_map(|it| it.keys()));
+        known.extend(UNITS.map(|it| it.0));
+        known.extend(["none", "directory", "release"]);
+        let is_upgrade = self.iter().any(|it| matches!(it, Expectation::Release(_)));
+        let mut new_keys = Vec::new();
+        for expectation in self.iter() {
+            let Some(key) = expectation.key() else {
+                continue;
+            };
+            let has_value = matches!(expectation, Expectation::Value(..));
+            if has_value && profiles.iter().any(|it| it.is_secret(key)) {
+                return Err(ExpectationError::Secret(key.to_owned()));
+            }
+            if known.contains(key) {
+                continue;
+            }
+            if !key.starts_with("listener.name.") {
+                if let Some(similar) = most_similar(key, &known) {
+                    return Err(ExpectationError::Misspelt(
+                        key.to_owned(),
+                        similar.to_owned(),
+                    ));
+                }
+                if !key.contains('.') || has_value && !is_upgrade {
+                    return Err(ExpectationError::Unknown(key.to_owned()));
+                }
+            }
+            new_keys.push(key.to_owned());
+        }
+        Ok(new_keys)
+    }
+
+    fn require_consistency(&self) -> Result<(), ExpectationError> {
+        if self.iter().count() > 1 && self.iter().any(|it| *it == Expectation::Nothing) {
+            return Err(ExpectationError::NotAlone);
+        }
+        let required = Vec::from_iter(self.iter().filter_map(|it| match it {
+            Expectation::Release(release) => Some(("release", release.clone())),
+            Expectation::Value(key, value) => {
+                Some((canonical_key(key), canonical_value(key, value)))
+            }
+            _ => None,
+        }));
+        for (key, value) in &required {
+            if required
+                .iter()
+                .any(|it| it.0 == *key && !is_same(&it.1, value))
+            {
+                return Err(ExpectationError::Conflict((*key).to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Besides typing errors, this recognizes most topic keys: a broker's key has the prefix `log.`, or
+/// the same words in another order.
+fn most_similar<'a>(typed: &str, known: &BTreeSet<&'a str>) -> Option<&'a str> {
+    let typed = typed.to_lowercase();
+    let distances = known.iter().map(|&key| match words(key) == words(&typed) {
+        true => (0, key),
+        false => (strsim::osa_distance(&typed, key), key),
+    });
+    let (edits, key) = distances.min()?;
+    (edits <= MAX_EDITS && edits * 3 <= key.len()).then_some(key)
+}
+
+fn words(key: &str) -> BTreeSet<&str> {
+    key.split(['.', '_']).filter(|&it| it != "log").collect()
+}

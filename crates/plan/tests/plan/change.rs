@@ -1,0 +1,319 @@
+//! Differences between profiles, expectations, and the risks of an unfinished change.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::{
+    Controllers, Expectation, Expectations, Hazard, NodeProfile, Quorum, RollPhase, RollPlan,
+    SettingSource, View,
+};
+
+use super::*;
+
+const DEFAULTS: &str = "default:log.retention.hours=168 default:log.retention.minutes= \
+    default:log.retention.ms= default:log.retention.bytes=-1 default:log.cleanup.policy=delete \
+    default:min.insync.replicas=1 default:message.max.bytes=1000 default:ssl.key.password \
+    default:authorizer.class.name= level=33 directory=A";
+
+/// Parses words of the form `[SOURCE:]KEY[=VALUE]`. A key without a value is sensitive.
+fn profile(words: &str) -> NodeProfile {
+    let (mut settings, mut facts) = (Vec::new(), BTreeMap::new());
+    for word in DEFAULTS.split(' ').chain(words.split_whitespace()) {
+        let (key, value) = word
+            .split_once('=')
+            .map_or((word, None), |it| (it.0, Some(it.1)));
+        match key.split_once(':') {
+            Some(("default", key)) => settings.push((SettingSource::Default, key, value)),
+            Some(("cluster", key)) => settings.push((SettingSource::Cluster, key, value)),
+            Some((_, key)) => settings.push((SettingSource::Node, key, value)),
+            None if key.contains('.') => settings.push((SettingSource::File, key, value)),
+            None => facts.extend(value.map(|it| (key, it))),
+        }
+    }
+    let mut profile = NodeProfile::new(settings);
+    profile.max_metadata_version = facts["level"].parse().ok();
+    profile.directory_id = Some(facts["directory"].to_owned()).filter(|it| !it.is_empty());
+    let finalized = facts.get("finalized").map(|it| it.parse().unwrap());
+    profile
+        .finalized_features
+        .extend(finalized.map(|it| ("metadata.version".to_owned(), it)));
+    profile
+}
+
+fn expect(words: &str) -> Expectations {
+    words
+        .split_whitespace()
+        .map(|it| it.parse().unwrap())
+        .collect()
+}
+
+#[test]
+fn equivalent_profiles_have_no_changes() {
+    for (before, after) in [
+        ("", "log.retention.hours=168"),
+        ("log.retention.hours=2", "log.retention.minutes=120"),
+        ("log.retention.hours=-1", "log.retention.ms=-1"),
+        (
+            "log.retention.ms=5",
+            "log.retention.ms=5 log.retention.minutes=1",
+        ),
+        ("a.b=TRUE c.d=1", "a.b=true c.d=1.0"),
+        ("default:old.key=1", "default:new.key=2"),
+        ("", "node:leader.replication.throttled.rate=9"),
+        ("cluster:a.b=2 a.b=1", "cluster:a.b=2 a.b=2"),
+        ("level= directory=", ""),
+    ] {
+        assert_eq!(
+            profile(after).changes_since(&profile(before)),
+            [],
+            "{after}"
+        );
+    }
+}
+
+#[test]
+fn harmful_changes_are_hazards() {
+    let shorter = Some(Hazard::ShorterRetention);
+    for (before, after, hazard) in [
+        ("log.retention.hours=720", "", shorter),
+        ("log.retention.ms=-1", "log.retention.hours=9999", shorter),
+        ("", "log.retention.bytes=5", shorter),
+        ("log.cleanup.policy=compact", "", shorter),
+        ("", "log.retention.hours=-1", None),
+        ("log.cleanup.policy=compact,delete", "", None),
+        ("", "directory=B", Some(Hazard::NewDirectory)),
+        ("broker.rack=a", "", Some(Hazard::LostRack)),
+        ("broker.rack=a", "broker.rack=b", None),
+        ("authorizer.class.name=A", "", Some(Hazard::LostAuthorizer)),
+        (
+            "cluster:a.b=1",
+            "cluster:a.b=1 a.b=2",
+            Some(Hazard::Overridden),
+        ),
+    ] {
+        let changes = profile(after).changes_since(&profile(before));
+        let hazards = Vec::from_iter(changes.iter().map(|it| it.hazard()));
+        assert_eq!(hazards, [hazard], "{before} -> {after}");
+    }
+}
+
+#[test]
+fn declared_changes_pass() {
+    for (expected, before, after) in [
+        ("", "", "log.retention.hours=1 directory=B"),
+        ("none", "a.b=1", "a.b=1"),
+        ("a.b=1", "a.b=1", "a.b=1"),
+        ("a.b=", "a.b=1", ""),
+        ("log.retention.hours=1", "", "log.retention.minutes=60"),
+        (
+            "log.retention.hours directory",
+            "",
+            "log.retention.ms=1 directory=B",
+        ),
+        ("release=4.4", "level=21 default:a.b=1", "default:a.b=2"),
+    ] {
+        let changes = profile(after).changes_since(&profile(before));
+        assert_eq!(
+            expect(expected).judge(&profile(after), &changes, true),
+            Ok(())
+        );
+    }
+}
+
+#[test]
+fn mismatch_names_the_expectations_that_accept_it() {
+    for (expected, before, after, cause, accepting) in [
+        (
+            "none",
+            "",
+            "log.retention.hours=1",
+            "-> 3600000 (1 h)",
+            "log.retention.ms",
+        ),
+        (
+            "none",
+            "",
+            "ssl.key.password",
+            "(unset) -> (secret)",
+            "ssl.key.password",
+        ),
+        (
+            "none",
+            "level=21 default:a.b=1",
+            "default:a.b=2",
+            "3.9 -> 4.4",
+            "release=4.4",
+        ),
+        ("a.b=2", "a.b=1", "a.b=1", "a.b is 1, not 2", "a.b"),
+        (
+            "a.b=2",
+            "cluster:a.b=1",
+            "cluster:a.b=1 a.b=2",
+            "dynamic default",
+            "a.b",
+        ),
+        (
+            "a.b=2",
+            "",
+            "a.b=2 directory=B",
+            "directory: A -> B",
+            "a.b=2 directory",
+        ),
+        (
+            "release=4.4",
+            "level=21 a.b=1",
+            "default:a.b=2",
+            "a.b: 1 -> 2",
+            "release=4.4 a.b",
+        ),
+    ] {
+        let after = profile(after);
+        let changes = after.changes_since(&profile(before));
+        let mismatch = expect(expected).judge(&after, &changes, true).unwrap_err();
+        assert!(mismatch.to_string().contains(cause), "{mismatch}");
+        assert_eq!(mismatch.accepted_by, Some(expect(accepting)));
+        assert_eq!(expect(accepting).judge(&after, &changes, true), Ok(()));
+    }
+}
+
+#[test]
+fn controller_needs_the_release_but_no_value() {
+    let old = profile("level=21");
+    assert_eq!(expect("a.b=1").judge(&old, &[], false), Ok(()));
+    let mismatch = expect("release=4.4").judge(&old, &[], false).unwrap_err();
+    assert_eq!(mismatch.to_string(), "its release is 3.9, not 4.4");
+}
+
+#[test]
+fn unknown_release_is_named_as_unverified() {
+    let zookeeper = profile("level= default:inter.broker.protocol.version=2.8-IV1");
+    assert_eq!(zookeeper.release(), Some("2.8"));
+    let later = profile("level=40 directory=");
+    assert!(expect("release=4.4").judge(&later, &[], true).is_err());
+    assert_eq!(expect("release=4.10").judge(&later, &[], true), Ok(()));
+    assert_eq!(
+        expect("release=4.10").unverifiable(&later, &later),
+        ["release", "directory id"]
+    );
+}
+
+#[test]
+fn invalid_expectations_are_refused() {
+    for text in [
+        "",
+        "=1",
+        "release",
+        "release=4.4.0",
+        "release=4",
+        "none=1",
+        "a.b,c.d",
+    ] {
+        assert!(text.parse::<Expectation>().is_err(), "{text}");
+    }
+    for (expected, cause) in [
+        ("log.retension.hours=1", "did you mean log.retention.hours?"),
+        ("retention.ms", "did you mean log.retention.ms?"),
+        ("max.message.bytes=1", "did you mean message.max.bytes?"),
+        ("relase=4.4", "did you mean release?"),
+        ("everything", "no node has"),
+        ("no.such.key=1", "no node has"),
+        ("none directory", "cannot be combined"),
+        ("log.retention.hours=1 log.retention.ms=1", "two different"),
+        ("ssl.key.password=hunter2", "withholds"),
+        ("listener.name.a.ssl.key.password=hunter2", "withholds"),
+    ] {
+        let error = expect(expected)
+            .validate(&[&profile("")])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains(cause) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    let new_keys = expect("super.users message.max.bytes=1").validate(&[&profile("")]);
+    assert_eq!(new_keys.unwrap(), ["super.users"]);
+}
+
+#[test]
+fn credentials_in_a_url_are_withheld() {
+    let profile = profile("token.url=https://user:hunter2@example.com");
+    assert_eq!(profile.value("token.url"), Some("(secret)"));
+}
+
+/// Returns the risks of brokers 1 and 2, and of controller 3 if it has a profile.
+fn risks(nodes: &[&str]) -> Vec<String> {
+    let mut cluster = Cluster::new("test");
+    cluster
+        .brokers
+        .extend([1, 2].map(|id| (BrokerId(id), None)));
+    let (mut view, mut quorum) = (View::new(cluster), Quorum::default());
+    quorum.voters = ids(&[3]);
+    view.controllers = Controllers::Quorum(quorum);
+    let profiles = (1..).map(BrokerId).zip(nodes.iter().map(|it| profile(it)));
+    let risks = view.change_risks(&profiles.collect()).into_iter();
+    risks.map(|it| it.finding.detail).collect()
+}
+
+#[test]
+fn disagreements_are_risks() {
+    assert!(risks(&["broker.rack=a finalized=31", "", "message.max.bytes=1"]).is_empty());
+    assert_eq!(
+        risks(&["authorizer.class.name=A", "a.b=1 node:a.b=2", "level=21"]),
+        [
+            "the nodes run different releases: 3.9 on node 3; 4.4 on nodes 1,2",
+            "the brokers disagree on authorizer.class.name: (unset) on node 2; A on node 1",
+            "a.b is 1 in the file of node 2, but the dynamic value 2 overrides it",
+        ]
+    );
+}
+
+#[test]
+fn lower_min_isr_is_predicted_before_finalizing() {
+    for (broker, controller, warning) in [
+        ("min.insync.replicas=2", Some(""), Some("from 2 to 1")),
+        ("min.insync.replicas=2", None, Some("could not read")),
+        (
+            "node:min.insync.replicas=3 cluster:min.insync.replicas=2",
+            None,
+            Some("from 3 to 2"),
+        ),
+        ("min.insync.replicas=2", Some("min.insync.replicas=2"), None),
+        ("cluster:min.insync.replicas=2", Some(""), None),
+        ("min.insync.replicas=2 level=25", None, None),
+        ("", None, None),
+    ] {
+        let broker = format!("{broker} finalized=21");
+        let risks = risks(&Vec::from_iter([&*broker; 2].into_iter().chain(controller)));
+        assert!(risks[0].ends_with("that of 3.9"), "{risks:?}");
+        assert_eq!(risks.len() > 1, warning.is_some(), "{risks:?}");
+        assert!(warning.is_none_or(|it| risks[1].contains(it)), "{risks:?}");
+    }
+}
+
+#[test]
+fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
+    let mut cluster = Cluster::new("test");
+    cluster
+        .brokers
+        .extend([1, 2].map(|id| (BrokerId(id), None)));
+    let view = View::new(cluster);
+    let mut plan = RollPlan::new(&view, &[].into(), false, None).unwrap();
+    for (settings, is_suspect) in [
+        ("", false),
+        ("log.retention.ms=1", false),
+        ("log.retention.ms=1", false),
+        ("", true),
+    ] {
+        plan.nodes[0].record_profile(Some(&profile(settings)));
+        plan.nodes[0].enter(RollPhase::Starting);
+        plan = RollPlan::from_json(&plan.to_json()).unwrap();
+        assert_eq!(plan.nodes[0].may_lack_records(), is_suspect);
+    }
+    for incomplete in [vec!["t-0".to_owned()], Vec::new()] {
+        plan.nodes[0].record_incomplete_replicas(incomplete.clone());
+        assert_eq!(
+            plan.obstacle(&ids(&[2]), &view, &view).is_none(),
+            incomplete.is_empty()
+        );
+    }
+}
