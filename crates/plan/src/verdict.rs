@@ -357,8 +357,13 @@ impl View {
     /// Describes a broker that the metadata does not list as live.
     pub(crate) fn absence(&self, id: BrokerId) -> (Cause, Finding) {
         if self.unlisted.contains(&id) {
+            // In ZooKeeper mode, a leader can readmit a broker to an ISR during its shutdown.
+            let state = match self.uses_zookeeper {
+                true => "in an ISR, but has stopped or",
+                false => "in sync, but",
+            };
             let detail = format!(
-                "broker {id} is in sync, but lacks the listener to which this client is connected"
+                "broker {id} is {state} lacks the listener to which this client is connected"
             );
             let finding = Finding::general(FindingKind::MissingListener, detail);
             return (Cause::MissingListener, finding);

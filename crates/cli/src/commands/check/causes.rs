@@ -10,6 +10,10 @@ use crate::engines::remedy::{add_replicas, remove_broker, remove_brokers};
 
 const GUARD_HINT: &str = "a klamm guard has paused it, leave it to the guard";
 
+/// In ZooKeeper mode, an upgraded broker uses its own protocol version unless one is configured.
+const PROTOCOL_HINT: &str = ". If it was just upgraded, set its inter.broker.protocol.version to that \
+    of the other brokers";
+
 /// A cause, as the report presents it.
 #[derive(Serialize)]
 pub(super) struct Diagnosis {
@@ -74,6 +78,16 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             "no_quorum",
             "too few controllers",
             "run 'klamm quorum status'; no leader can be elected without a majority of the voters",
+        ),
+        Cause::VoterLagging(id) if is_observer(view, id) => (
+            "voter_lagging",
+            Some(id),
+            format!("controller {id} has run with another metadata directory"),
+            format!(
+                "run 'klamm quorum status'. If controller {id} is caught up only as an observer, \
+                 restart it on its old volume, or follow \"Replacing a disk\" in \
+                 docs/guides/quorum-recovery.md; otherwise, start it"
+            ),
         ),
         Cause::VoterLagging(id) => (
             "voter_lagging",
@@ -186,13 +200,24 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
             Some(id),
             format!("replicas on broker {id} are out of sync"),
             format!(
-                "run 'klamm check --wait 10m'; if the lag of broker {id} grows, check its load"
+                "run 'klamm check --wait 10m'; if the lag of broker {id} grows, check its load{}",
+                if view.uses_zookeeper {
+                    PROTOCOL_HINT
+                } else {
+                    ""
+                }
             ),
         ),
         Cause::Reassignment => general(
             "reassignment",
             "reassignments have not finished",
             "run 'klamm reassignments' to see their progress, or to cancel stuck ones",
+        ),
+        Cause::MissingListener if view.uses_zookeeper => general(
+            "missing_listener",
+            "brokers have stopped, or lack the listener to which klamm is connected",
+            "start any of them that has stopped; otherwise, connect to a listener that every broker \
+             has, and restore this one if applications still use it",
         ),
         Cause::MissingListener => general(
             "missing_listener",
@@ -223,6 +248,11 @@ fn describe(view: &View, cause: &Cause) -> (&'static str, Option<BrokerId>, Stri
     }
 }
 
+/// A voter of a dynamic quorum becomes an observer if it returns with a new directory id.
+fn is_observer(view: &View, id: BrokerId) -> bool {
+    matches!(&view.controllers, Controllers::Quorum(it) if it.observers.contains(&id))
+}
+
 fn down_brokers(view: &View) -> BTreeSet<BrokerId> {
     let mut ids = view.cluster.broker_ids();
     ids.retain(|id| {
@@ -238,6 +268,10 @@ fn restart(view: &View, id: BrokerId) -> String {
         // After an unclean shutdown, the broker would no longer be an eligible leader replica.
         "repair its disks or its connection to the controller, and avoid killing it: it may be \
          the last in-sync replica of the offline partitions"
+    } else if view.uses_zookeeper || !matches!(view.controllers, Controllers::Quorum(_)) {
+        // Only the quorum shows which fenced brokers are starting.
+        "read its log, and let it finish if it is recovering its logs; otherwise, check its disks \
+         and its connection to the cluster"
     } else {
         // It does not know that it was fenced, and acknowledges writes during a graceful shutdown.
         "kill it with SIGKILL before you repair its disks or its connection to the controller, \
@@ -303,6 +337,43 @@ mod tests {
     use super::*;
     use crate::connect::testing::cluster;
 
+    fn quorum(observers: &[BrokerId]) -> Controllers {
+        let mut quorum = klamm_plan::Quorum::default();
+        quorum.voters.insert(BrokerId(9));
+        quorum.caught_up.insert(BrokerId(9));
+        quorum.observers.extend(observers);
+        Controllers::Quorum(quorum)
+    }
+
+    #[test]
+    fn sigkill_needs_proof_that_the_broker_is_not_starting() {
+        let mut view = View::new(cluster(&[1], &[("t", 0, 1, &[1, 3], &[1])]));
+        for (controllers, uses_zookeeper) in [
+            (Controllers::Unknown, true),
+            (quorum(&[]), true),
+            (Controllers::Denied([].into()), false),
+            (Controllers::Unavailable("timeout".into()), false),
+        ] {
+            view.controllers = controllers;
+            view.uses_zookeeper = uses_zookeeper;
+            let text = restart(&view, BrokerId(3));
+            assert!(
+                text.contains("recovering") && !text.contains("kill"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn wiped_voter_is_recognized() {
+        let mut view = View::new(cluster(&[1], &[]));
+        view.controllers = quorum(&[BrokerId(2)]);
+        for (id, advice) in [(2, "old volume"), (3, "start controller 3")] {
+            let (.., text) = describe(&view, &Cause::VoterLagging(BrokerId(id)));
+            assert!(text.contains(advice), "{text}");
+        }
+    }
+
     #[test]
     fn lost_brokers_are_removed_together() {
         let command = "klamm reassignments --generate --remove-broker 2,3 > remove-2-3.json";
@@ -329,6 +400,7 @@ mod tests {
             ];
             let mut view = View::new(cluster(&[1], &partitions));
             view.unlisted = view.cluster.unlisted_brokers();
+            view.controllers = quorum(&[]);
             let problems = view.check_health().problems;
             assert_eq!(problems.len(), 3 - view.unlisted.len());
             for (cause, _) in problems {
