@@ -95,7 +95,7 @@ jobs:
           - toolkit_sim
           - quorum mixed
           - broker records
-          - migration detection
+          - migration detection upgrade
           - storage site captures
     steps:
       - uses: actions/checkout@v4

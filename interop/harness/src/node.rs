@@ -20,7 +20,7 @@ pub struct Node {
     pub(crate) id: u32,
     pub(crate) program: Program,
     role: Role,
-    launch: Launch,
+    pub(crate) launch: Launch,
     config: PathBuf,
     log: PathBuf,
     process: Option<Process>,

@@ -238,6 +238,13 @@ impl Nodes {
         self.node(id, |node| node.set_property(key, value));
     }
 
+    /// Sets the class path for a node's next start. `None` selects the cluster's release.
+    pub fn set_classpath(&self, id: u32, classpath: Option<&str>) {
+        self.node(id, |node| {
+            node.launch.classpath = classpath.map(str::to_owned)
+        });
+    }
+
     /// Restarts a killed or stopped node with another implementation, on the same directory and
     /// ports.
     pub fn restart_as(&self, id: u32, program: Program) {

@@ -25,6 +25,7 @@ pub struct Spec {
     programs: Vec<(u32, Program)>,
     /// The Apache Kafka release that brokers run.
     pub(crate) release: Release,
+    classpath: Option<String>,
     dynamic: bool,
     /// Whether brokers reach the controller through a proxy.
     pub(crate) proxied: bool,
@@ -139,6 +140,7 @@ impl Spec {
             controllers: Program::Apache,
             programs: Vec::new(),
             release: Release::Latest,
+            classpath: None,
             dynamic: false,
             proxied: false,
             linked: false,
@@ -233,6 +235,13 @@ impl Spec {
         self
     }
 
+    /// Runs Apache Kafka's nodes on this class path, in place of a [`Release`].
+    #[must_use]
+    pub fn classpath(mut self, classpath: &str) -> Self {
+        self.classpath = Some(classpath.to_owned());
+        self
+    }
+
     /// Passes more arguments to `StorageTool format`, such as `--feature` and `NAME=LEVEL`.
     #[must_use]
     pub fn format_args(mut self, args: &[&str]) -> Self {
@@ -323,6 +332,7 @@ impl Spec {
     pub(crate) fn node(&self, node: &Address, all: &[Address], links: &Links, dir: &Path) -> Node {
         let mut launch = Launch {
             release: self.release,
+            classpath: self.classpath.clone(),
             heap_mib: self.heap_mib,
             script_options: self.script_options,
             jvm_options: vec!["-Dklamm.log.level=INFO".to_owned()],

@@ -43,7 +43,8 @@ final class Transacting {
             run = new Run(
                 Peer.required(args, "bootstrap").asText(),
                 Peer.required(args, "topic").asText(),
-                Peer.required(args, "partitions").asInt());
+                Peer.required(args, "partitions").asInt(),
+                args.path("pause_ms").asLong());
             run.start();
             return Peer.NODES.nullNode();
         });
@@ -59,10 +60,12 @@ final class Transacting {
         private final String bootstrap;
         private final String topic;
         private final int partitions;
+        private final long pauseMs;
         private final Set<Long> committed = ConcurrentHashMap.newKeySet();
         private final Set<Long> aborted = ConcurrentHashMap.newKeySet();
         /** By partition. */
         private final List<Set<Long>> seen = new ArrayList<>();
+        private final AtomicInteger seenAgain = new AtomicInteger();
         private final AtomicInteger offsetsCommitted = new AtomicInteger();
         private final AtomicReference<Throwable> failure = new AtomicReference<>();
         private final Thread producing = thread("transactions", this::produce);
@@ -71,10 +74,11 @@ final class Transacting {
         private volatile boolean stopping;
         private volatile boolean allSeen;
 
-        Run(String bootstrap, String topic, int partitions) {
+        Run(String bootstrap, String topic, int partitions, long pauseMs) {
             this.bootstrap = bootstrap;
             this.topic = topic;
             this.partitions = partitions;
+            this.pauseMs = pauseMs;
             for (int i = 0; i < partitions; i++) {
                 seen.add(ConcurrentHashMap.newKeySet());
             }
@@ -93,6 +97,7 @@ final class Transacting {
             out.put("committed", committed.size());
             out.put("aborted", aborted.size());
             out.put("offsets_committed", offsetsCommitted.get());
+            out.put("seen_again", seenAgain.get());
             out.put("seen", seen.stream().mapToInt(Set::size).min().orElse(0));
             return out;
         }
@@ -130,6 +135,7 @@ final class Transacting {
                     new LongSerializer(), new LongSerializer())) {
                 producer.initTransactions();
                 for (long number = 1; !stopping && failure.get() == null; number++) {
+                    Thread.sleep(pauseMs);
                     producer.beginTransaction();
                     for (int partition = 0; partition < partitions; partition++) {
                         producer.send(new ProducerRecord<>(topic, partition, number, number));
@@ -162,7 +168,9 @@ final class Transacting {
                 while (!allSeen && failure.get() == null) {
                     var records = consumer.poll(POLL);
                     for (ConsumerRecord<Long, Long> record : records) {
-                        seen.get(record.partition()).add(record.value());
+                        if (!seen.get(record.partition()).add(record.value())) {
+                            seenAgain.incrementAndGet();
+                        }
                     }
                     if (!records.isEmpty()) {
                         commit(consumer);
