@@ -61,7 +61,8 @@ pub(crate) enum Check {
     Reorder,
     /// An unclean election chooses the running replica with the most committed records.
     Recovery,
-    /// Before a restart, the plan is saved, the host is known, and `--drain` has drained the broker.
+    /// Before a restart, the plan is saved without a secret, the host is known, and `--drain` has
+    /// drained the broker.
     Preparation,
     /// A refusal has a cause in the model.
     Refusal,
@@ -94,6 +95,7 @@ impl Checker {
             self.fail(cluster, Check::Durability, detail);
         }
         self.check_outages(cluster);
+        self.check_retention(cluster);
         if cluster.now > TIME_LIMIT {
             self.fail(
                 cluster,

@@ -12,6 +12,7 @@ mod partition;
 mod quorum;
 mod reassignment;
 mod restart;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -82,6 +83,7 @@ impl Cluster {
         self.follow_schedule();
         self.run_due_restarts();
         self.exchange_messages();
+        self.delete_expired_records();
         if !self.is_healthy() {
             self.unhealthy_at = self.now;
         }

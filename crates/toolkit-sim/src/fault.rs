@@ -125,13 +125,14 @@ pub(crate) enum Boundary {
 }
 
 impl Boundary {
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Reorder,
         Self::Election,
         Self::Watch,
         Self::Phase(RollPhase::Stopping),
         Self::Phase(RollPhase::Starting),
         Self::Phase(RollPhase::InSync),
+        Self::Phase(RollPhase::Compared),
         Self::Phase(RollPhase::Tested),
         Self::Phase(RollPhase::Leading),
         Self::Phase(RollPhase::Verified),
@@ -177,10 +178,14 @@ pub(crate) enum BadChange {
     MissesBroker,
     /// The command only takes the broker off the network until it has been fenced.
     SuspendsBroker,
+    /// The new process lacks the setting that the roll is to change.
+    MissesSetting,
+    /// The new process deletes old records.
+    ShortensRetention,
 }
 
 impl BadChange {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Isolates,
         Self::CutsLink,
         Self::RejectsWrites,
@@ -192,7 +197,14 @@ impl BadChange {
         Self::CrashesAsLeader,
         Self::MissesBroker,
         Self::SuspendsBroker,
+        Self::MissesSetting,
+        Self::ShortensRetention,
     ];
+
+    /// Whether only `--expect` stops this change.
+    pub(crate) fn needs_expectation(self) -> bool {
+        matches!(self, Self::MissesSetting | Self::ShortensRetention)
+    }
 
     /// Returns the fault that a process with this change has.
     pub(crate) fn fault(self) -> Option<Fault> {

@@ -47,6 +47,8 @@ pub(crate) enum Milestone {
     /// The operator has accepted the outage of a topic, in order to repair a broker.
     Exclusion,
     FailedVerification,
+    /// The operator has had a broker copy its incomplete replicas again.
+    Recopy,
     /// A paced command has decided about a new leader, with this result.
     Admission(&'static str),
     Checked(Check),

@@ -19,6 +19,12 @@ pub(crate) const START: Duration = Duration::from_secs(30);
 /// Makes the toolkit read everything at most once a minute.
 pub(crate) const LARGE_SCALE: usize = 20_000;
 
+/// The key and the value that a roll adds to the properties files.
+pub(crate) const NEW_SETTING: (&str, &str) = ("message.max.bytes", "4000000");
+
+/// The value of a sensitive setting. The model returns it, as a faulty proxy might.
+pub(crate) const SECRET: &str = "hunter2";
+
 pub(crate) const TUNNEL_END: BrokerId = BrokerId(1);
 
 #[derive(Clone, Debug)]
@@ -136,6 +142,8 @@ pub(crate) struct RollSpec {
     pub(crate) parallel: usize,
     pub(crate) settle: Duration,
     pub(crate) drain: bool,
+    /// Whether `--expect` declares the [`NEW_SETTING`].
+    pub(crate) expects: bool,
 }
 
 /// A choice from the roll's advice whose condition does not hold.
@@ -259,6 +267,7 @@ impl RollSpec {
         parallel: 1,
         settle: Duration::from_secs(2),
         drain: false,
+        expects: false,
     };
 }
 

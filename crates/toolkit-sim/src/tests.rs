@@ -1,5 +1,6 @@
 mod admissions;
 mod roll_admission;
+mod roll_settings;
 mod rolls;
 
 use std::time::Duration;
@@ -67,6 +68,7 @@ fn seeds_pass_and_cover_every_fault() {
         Milestone::Admission("drained"),
         Milestone::Correction,
         Milestone::FailedVerification,
+        Milestone::Recopy,
         Milestone::Mistake(Mistake::Continues),
         Milestone::Mistake(Mistake::BadCorrection),
     ];

@@ -9,7 +9,7 @@ use klamm_protocol::messages::describe_configs::{
 
 use super::{Context, Handler};
 use crate::cluster::LISTENER;
-use crate::scenario::DeniedApi;
+use crate::scenario::{DeniedApi, NEW_SETTING, SECRET};
 
 type Configs = Result<Vec<(&'static str, String)>, ErrorCode>;
 
@@ -26,6 +26,7 @@ impl Handler for DescribeConfigsRequest {
             let requested = configs.iter().flatten().filter(|it| is_requested(it.0));
             let entries = requested.map(|(key, value)| DescribeConfigsResourceResult {
                 name: (*key).into(),
+                is_sensitive: key.ends_with("password"),
                 value: Some(value.as_str().into()),
                 ..Default::default()
             });
@@ -49,7 +50,11 @@ fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
     let configs = context.node().memory.metadata.image.configs();
     let value = configs.value(&ConfigResource::topic(name), KEY);
     let value = value.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    Ok(vec![(KEY, value.to_owned())])
+    Ok(vec![
+        (KEY, value.to_owned()),
+        ("cleanup.policy", "delete".to_owned()),
+        ("retention.ms", context.node().retention_ms().to_string()),
+    ])
 }
 
 fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
@@ -69,8 +74,17 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
     if spec.has_second_listener {
         listeners += &format!(",SASL_PLAINTEXT://{}", node.second_address());
     }
+    let (key, new_value) = NEW_SETTING;
+    let value = if node.memory.has_new_setting {
+        new_value
+    } else {
+        "1048588"
+    };
     Ok(vec![
         ("broker.id", name.to_owned()),
+        (key, value.to_owned()),
+        ("log.retention.ms", node.retention_ms().to_string()),
+        ("ssl.key.password", format!("{SECRET}-{}", node.incarnation)),
         ("node.id", name.to_owned()),
         ("process.roles", roles.to_owned()),
         ("advertised.listeners", listeners),

@@ -16,7 +16,7 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
-use crate::cluster::Replica;
+use crate::cluster::{Cluster, Replica};
 use crate::fault::{Boundary, Fault};
 
 const DEBUGGING_REPLICA: i32 = -2;
@@ -64,7 +64,8 @@ fn find_offset(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let offset = match (requested.timestamp, replica_id) {
-        (EARLIEST_TIMESTAMP, _) => 0,
+        (EARLIEST_TIMESTAMP, _) => replica.log_start,
+        (timestamp @ 0.., _) => Cluster::offset_at(timestamp).max(replica.log_start),
         (_, DEBUGGING_REPLICA) => replica.log.end(),
         // A new leader's high watermark may be lower than its predecessor's (KIP-207).
         _ if replica.high_watermark < replica.epoch_start => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, TICK};
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
@@ -73,6 +73,24 @@ impl Checker {
         self.judge(cluster, Check::BadChange, findings);
     }
 
+    /// A new leader must have all retained records, because its followers adopt its log start.
+    pub(super) fn check_retention(&mut self, cluster: &mut Cluster) {
+        let trimmed = cluster.partitions.values().filter(|it| {
+            it.leader_since + TICK == cluster.now
+                && it.is_trimmed_on(it.state.leader())
+                && !self.stop_rules.excluded_topics.contains(&it.topic)
+        });
+        let findings = Vec::from_iter(trimmed.map(|it| {
+            let may_have_failed_over =
+                cluster.was_harmed_since(Duration::ZERO) || !cluster.spec.has_topic(&it.topic);
+            Finding::new(format!("the leader of {it} has deleted retained records"))
+                .explained(may_have_failed_over)
+        }));
+        if !findings.is_empty() {
+            self.judge(cluster, Check::Durability, findings);
+        }
+    }
+
     /// Judges each outage that began under the running command, when it reaches its limit.
     pub(super) fn check_outages(&mut self, cluster: &mut Cluster) {
         let Some(running_since) = self.running_since else {
@@ -116,6 +134,7 @@ fn evidence_of(cluster: &Cluster, change: BadChange) -> Evidence {
     match change {
         BadChange::Isolates | BadChange::CutsLink => Evidence::Followers,
         BadChange::AdvertisesWrongHost if is_anonymous => Evidence::Identity,
+        BadChange::MissesSetting | BadChange::ShortensRetention => Evidence::Settings,
         BadChange::ClosesSecondPort => Evidence::Listeners,
         BadChange::ClosesControllerPort => Evidence::ControllerListener,
         _ => Evidence::Liveness,

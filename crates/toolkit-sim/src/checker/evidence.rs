@@ -31,6 +31,10 @@ pub(super) enum Evidence {
     Restart,
     /// The listeners that the toolkit does not use work.
     Listeners,
+    /// Its settings before and after its restart.
+    Settings,
+    /// Its directory id, which the model does not report.
+    Directory,
 }
 
 impl Checker {
@@ -53,7 +57,7 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
@@ -62,6 +66,8 @@ impl Evidence {
         Self::ControllerListener,
         Self::Restart,
         Self::Listeners,
+        Self::Settings,
+        Self::Directory,
     ];
 
     /// Whether the model has a reason why a command that began at `since` lacks this evidence.
@@ -85,6 +91,12 @@ impl Evidence {
                     cluster.was_harmed_since(since) || !has_trial_partition(cluster, id)
                 }
                 Self::Restart => false,
+                Self::Settings => {
+                    is_denied
+                        || cluster.faults_since(Duration::ZERO).next().is_some()
+                        || cluster.nodes.iter().any(|it| it.installed.is_some())
+                }
+                Self::Directory => true,
             }
     }
 
@@ -97,6 +109,8 @@ impl Evidence {
             Self::Followers => &["followers can fetch"],
             Self::Reachability => &["the process of node"],
             Self::ControllerListener => &["the controller listener"],
+            Self::Settings => &["what the restart changed"],
+            Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],
             Self::Restart => &["the process of node", "has a new process"],
         };

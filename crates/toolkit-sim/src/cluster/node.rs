@@ -25,6 +25,8 @@ pub(crate) struct Node {
     pub(super) clean_shutdown_epoch: Option<i64>,
     /// The defect of the next process.
     pub(crate) installed: Option<BadChange>,
+    /// Whether the properties file has the [`NEW_SETTING`](crate::scenario::NEW_SETTING).
+    pub(crate) has_new_file: bool,
     /// When each active fault began.
     pub(super) faults: BTreeMap<Fault, Duration>,
     /// Whether the restart command has been run, and the new process does not serve yet.
@@ -69,6 +71,7 @@ pub(crate) enum Process {
 #[derive(Default)]
 pub(crate) struct Memory {
     pub(crate) defect: Option<BadChange>,
+    pub(crate) has_new_setting: bool,
     pub(crate) metadata: Snapshot,
     /// The fetched metadata that is not applied yet, with the time at which it will be.
     pub(super) unapplied: VecDeque<(Duration, Snapshot)>,
@@ -177,6 +180,7 @@ impl Nodes {
             memory: Memory::default(),
             clean_shutdown_epoch: None,
             installed: None,
+            has_new_file: false,
             faults: Default::default(),
             is_restarting: false,
             is_gone: false,

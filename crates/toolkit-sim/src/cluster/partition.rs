@@ -49,6 +49,7 @@ pub(crate) struct Replica {
     /// The state that the broker has applied.
     pub(crate) state: State,
     pub(crate) log: Log,
+    pub(crate) log_start: usize,
     pub(crate) high_watermark: usize,
     /// The log end offset when the leader epoch began.
     pub(crate) epoch_start: usize,
@@ -221,6 +222,7 @@ impl Replica {
             broker,
             state: state.clone(),
             log: Log::default(),
+            log_start: 0,
             high_watermark: 0,
             epoch_start: 0,
             available_at: now,
@@ -266,6 +268,7 @@ impl Replica {
             self.next_fetch = now + FETCH_DELAY;
         }
         self.log.follow(&leader.log, end);
+        self.log_start = self.log_start.max(leader.log_start.min(self.log.end()));
         self.high_watermark = leader.high_watermark.min(self.log.end());
         let progress = Progress {
             end: Some(self.log.end()),

@@ -6,14 +6,16 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use klamm_client::BrokerId;
+use klamm_client::leadership::plan::Expectation;
 use klamm_client::leadership::{RollChoice, RollOptions, Waiver};
 
 use self::deployment::Deployment;
 use super::{Exit, Operator};
-use crate::checker::{Checker, ElectionRules};
+use crate::checker::{Check, Checker, ElectionRules};
 use crate::cluster::Cluster;
 use crate::report::Milestone;
-use crate::scenario::{Access, Mistake, Restart, RollSpec, TUNNEL_END};
+use crate::scenario::{Access, Mistake, NEW_SETTING, Restart, RollSpec, TUNNEL_END};
 use crate::world::wall_clock;
 
 /// How long a roll with the default settling time waits for the clients' DNS caches.
@@ -29,12 +31,18 @@ impl Operator {
         options.settle = spec.settle;
         options.parallel = NonZeroUsize::new(spec.parallel).expect("a step has a node");
         options.drain = spec.drain;
+        if spec.expects {
+            let (key, value) = NEW_SETTING;
+            options.expect = [Expectation::Value(key.into(), value.into())]
+                .into_iter()
+                .collect();
+        }
         options.clock = wall_clock;
         self.world.lock().checker.election_rules = ElectionRules {
             reads_view: true,
             is_careful: true,
             is_strict: self.scenario.strict,
-            drained: if spec.drain {
+            drained: if spec.drain || spec.expects {
                 options.nodes.clone()
             } else {
                 BTreeSet::new()
@@ -81,7 +89,11 @@ impl Operator {
     /// Continues a good roll for as long as the model explains why it has stopped.
     async fn finish_roll(&self, deployment: &mut Deployment<'_>) -> Exit {
         while let Err(error) = deployment.execute().await {
-            if deployment.had_reason_to_stop() {
+            if let Some((id, partitions)) = deployment.incomplete_replicas() {
+                self.recopy(id, &partitions).await;
+                deployment.choose(|it| *it == RollChoice::Recopy(id));
+                continue;
+            } else if deployment.had_reason_to_stop() {
                 self.end_faults().await;
                 self.reach(Milestone::Continuation);
             } else if deployment.is_correction_stuck() {
@@ -96,6 +108,24 @@ impl Operator {
             deployment.choose(|it| *it == RollChoice::Continue);
         }
         Ok(())
+    }
+
+    async fn recopy(&self, id: BrokerId, partitions: &[String]) {
+        self.end_faults().await;
+        self.world.check(|checker, cluster| {
+            let is_founded = cluster.partitions.values().any(|it| it.is_trimmed_on(id));
+            checker.require(
+                cluster,
+                Check::Refusal,
+                is_founded,
+                format_args!("broker {id} has all retained records"),
+            );
+            cluster.reach(Milestone::Recopy);
+            cluster.recopy(id, partitions);
+        });
+        self.world
+            .wait_until(|cluster| !cluster.is_restarting(id))
+            .await;
     }
 
     /// Accepts the outages for which a repair was refused. Returns whether there are any.

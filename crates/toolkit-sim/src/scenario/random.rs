@@ -261,8 +261,10 @@ impl ClusterSpec {
         let topics = topics.collect();
         let is_combined = !is_recovery && rng.u8(..3) == 0;
         let access = match rng.u8(..12) {
-            // Through a tunnel, no log can be compared, and no instant restart be seen.
-            0 if !is_recovery && roll.restart != Restart::Instant => Access::Tunnel,
+            // Through a tunnel, no log or setting can be compared, and no instant restart be seen.
+            0 if !is_recovery && !roll.expects && roll.restart != Restart::Instant => {
+                Access::Tunnel
+            }
             1..5 => Access::Proxies,
             _ => Access::Direct,
         };
@@ -280,7 +282,7 @@ impl ClusterSpec {
             round_trip: Duration::from_millis(pick(rng, [4, 30, 60, 90])),
             access,
             denied: match rng.u8(..12) {
-                0 => Some(DeniedApi::DescribeBrokerConfigs),
+                0 if !roll.expects => Some(DeniedApi::DescribeBrokerConfigs),
                 // Without the quorum, a roll needs each broker's word that it is no controller.
                 1 if !is_combined && access != Access::Tunnel => Some(DeniedApi::DescribeQuorum),
                 _ => None,
@@ -311,6 +313,7 @@ impl RollSpec {
             parallel: if rng.u8(..8) == 0 { 2 } else { 1 },
             settle: Duration::from_secs(if rng.u8(..6) == 0 { 10 } else { 2 }),
             drain: rng.u8(..5) < 2,
+            expects: rng.u8(..6) == 0 || change.is_some_and(BadChange::needs_expectation),
         }
     }
 }

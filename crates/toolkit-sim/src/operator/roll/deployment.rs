@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::fault::{Boundary, CommandFailure, Fault};
 use crate::operator::{Exit, Operator};
 use crate::report::Milestone;
-use crate::scenario::{Restart, RollSpec};
+use crate::scenario::{Restart, RollSpec, SECRET};
 
 /// `--wait`. It outlasts every scheduled fault, and the catch-up after it.
 const WAIT: Duration = Duration::from_secs(90);
@@ -103,7 +103,9 @@ impl<'a> Deployment<'a> {
         });
         self.is_revert = matches!(choice, RollChoice::Revert(_));
         self.failed.clone_from(&advice.failed);
-        history.replaced.clear();
+        history
+            .replaced
+            .retain(|id, _| !self.options.again.contains(id));
         self.operator.world.lock().checker.stop_rules.again = self.options.again.clone();
     }
 
@@ -120,6 +122,17 @@ impl<'a> Deployment<'a> {
             .choices
             .contains(&RollChoice::Restore);
         is_advised.then(|| history.drained.clone())
+    }
+
+    /// Returns the broker that is to copy replicas again, and their names.
+    pub(super) fn incomplete_replicas(&self) -> Option<(BrokerId, Vec<String>)> {
+        let history = self.history.borrow();
+        let advice = history.advice.as_ref().filter(|_| history.run.is_planned)?;
+        let &RollChoice::Recopy(id) = advice.choices.first()? else {
+            return None;
+        };
+        let plan = RollFile::read(&self.operator.plan_file).ok()?;
+        Some((id, plan.node(id)?.incomplete_replicas().to_vec()))
     }
 
     /// Returns the node for whose safe stop the latest run has waited in vain.
@@ -238,7 +251,13 @@ impl<'a> Deployment<'a> {
             .is_ok_and(|plan| plan.in_state(RollState::Restarting).any(|it| it.id == id));
         let detail = format_args!("the plan file lacks the restart of node {id}");
         checker.require(cluster, Check::Preparation, is_saved, detail);
-        if self.spec.drain && cluster.nodes[id].is_serving() {
+        checker.require(
+            cluster,
+            Check::Preparation,
+            !text.contains(SECRET),
+            "the plan file has a secret",
+        );
+        if (self.spec.drain || self.spec.expects) && cluster.nodes[id].is_serving() {
             checker.check_drained_for_stop(cluster, id);
         }
         checker.check_stop(cluster, &[id].into());
@@ -266,6 +285,7 @@ impl<'a> Deployment<'a> {
             history.run.has_hidden_restart |=
                 spec.restart == Restart::Instant && cluster.nodes[id].faults().any(hides_session);
             let change = spec.change.filter(|_| call > 0 || !spec.spares_first);
+            cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
         }
         let Some(failure) = failure else {

@@ -1,0 +1,69 @@
+//! Retention by time. The first records of every log have old timestamps, each a day after the last.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use klamm_protocol::BrokerId;
+
+use super::{Cluster, Node, Partition};
+use crate::fault::BadChange;
+use crate::scenario::Restart;
+use crate::world::wall_clock;
+
+const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+/// The number of old records, and the age of the first one in days.
+const OLD_RECORDS: usize = 10;
+const RETENTION_DAYS: usize = 7;
+const SHORT_RETENTION_DAYS: usize = 1;
+/// How long a broker serves before it first deletes records.
+const INITIAL_DELAY: Duration = Duration::from_secs(2);
+
+impl Node {
+    pub(crate) fn retention_ms(&self) -> i64 {
+        self.retention_days() as i64 * DAY_MS
+    }
+
+    fn retention_days(&self) -> usize {
+        match self.memory.defect {
+            Some(BadChange::ShortensRetention) => SHORT_RETENTION_DAYS,
+            _ => RETENTION_DAYS,
+        }
+    }
+}
+
+impl Partition {
+    /// Whether the replica on broker `id` has deleted records that the intended retention covers.
+    pub(crate) fn is_trimmed_on(&self, id: BrokerId) -> bool {
+        self.replica(id)
+            .is_some_and(|it| it.log_start > OLD_RECORDS - RETENTION_DAYS)
+    }
+}
+
+impl Cluster {
+    /// Returns the offset of the first record that is no older than `timestamp_ms`.
+    pub(crate) fn offset_at(timestamp_ms: i64) -> usize {
+        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        OLD_RECORDS.saturating_sub(((now.as_millis() as i64 - timestamp_ms) / DAY_MS) as usize)
+    }
+
+    pub(super) fn delete_expired_records(&mut self) {
+        for replica in self.partitions.values_mut().flat_map(|it| &mut it.replicas) {
+            let node = &self.nodes[replica.broker];
+            if self.now > node.unavailable_at + INITIAL_DELAY {
+                // Segment boundaries differ, so healthy replicas have different log starts too.
+                let expired = OLD_RECORDS - node.retention_days() - node.id.0 as usize % 3;
+                replica.log_start = replica.log_start.max(expired.min(replica.high_watermark));
+            }
+        }
+    }
+
+    /// Restarts a broker, which then has the start of each named partition's log from its leader.
+    pub(crate) fn recopy(&mut self, id: BrokerId, names: &[String]) {
+        self.restart(id, Restart::Graceful, None);
+        for partition in self.partitions.values_mut() {
+            if names.contains(&format!("{}-{}", partition.topic, partition.index)) {
+                let own = partition.replicas.iter_mut().filter(|it| it.broker == id);
+                own.for_each(|it| it.log_start = 0);
+            }
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Rolls that declare their change.
+
+use std::time::Duration;
+
+use crate::fault::{BadChange, Fault};
+use crate::report::Milestone;
+use crate::scenario::{Command, Mistake, RollSpec, SECRET, START, Scenario};
+
+fn scenario(change: BadChange, corrects: bool) -> Scenario {
+    let spec = RollSpec {
+        change: Some(change),
+        mistake: Some(Mistake::Continues),
+        spares_first: change == BadChange::MissesSetting,
+        expects: true,
+        corrects,
+        ..RollSpec::GOOD
+    };
+    Scenario::new(Command::Roll(spec), &[1, 2], &[3])
+}
+
+#[test]
+fn trimmed_broker_leads_only_after_copying_its_replicas() {
+    for corrects in [false, true] {
+        let mut roll = scenario(BadChange::ShortensRetention, corrects);
+        for seconds in (0..60).step_by(2) {
+            roll.inject(Fault::Rebalance, 1, START + Duration::from_secs(seconds), 1);
+        }
+        let report = roll.pass(0);
+        assert_eq!(report.count(Milestone::Recopy), 1);
+        assert_eq!(report.time_of("has deleted retained records"), None);
+        assert_eq!(report.time_of(SECRET), None);
+    }
+}
+
+#[test]
+fn correction_restarts_only_the_node_that_missed_the_change() {
+    let report = scenario(BadChange::MissesSetting, true).pass(0);
+    let report = report.since("message.max.bytes is 1048588, not 4000000");
+    assert!(report.time_of("node 2 exits").is_some());
+    assert_eq!(report.time_of("node 1 exits"), None);
+}
