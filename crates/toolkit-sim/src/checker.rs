@@ -16,6 +16,7 @@ mod stops;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -77,6 +78,10 @@ pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
     pub(crate) election_rules: ElectionRules,
     pub(crate) stop_rules: StopRules,
+    /// The unclean leaders that the operator has accepted, by topic and partition.
+    pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
+    /// The nodes that another tool has restarted while they led nothing, which no epoch can show.
+    pub(crate) unwatched: BTreeSet<BrokerId>,
     /// When the latest command began, before any interruption.
     pub(crate) started_at: Duration,
     /// When its process began, if that still runs.

@@ -114,6 +114,11 @@ impl Cluster {
             && self.partitions.values().all(is_in_sync)
     }
 
+    /// Whether a partition has had the same replicas since the run began.
+    pub(crate) fn is_stable(&self, partition: &Partition) -> bool {
+        partition.reassigned_at.is_none() && self.spec.has_topic(&partition.topic)
+    }
+
     pub(crate) fn trace(&mut self, event: impl Display) {
         let line = format!("{:7.1} {event}", self.now.as_secs_f64());
         self.report.trace.push(line);

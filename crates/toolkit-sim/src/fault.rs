@@ -117,6 +117,8 @@ pub(crate) struct TriggeredFault {
 /// A moment at which a command begins to rely on what it has checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Boundary {
+    /// A recovery has shown its plan to the operator.
+    Confirmation,
     Reorder,
     Election,
     /// A roll opens the fetch session with which it watches the next node.
@@ -125,7 +127,7 @@ pub(crate) enum Boundary {
 }
 
 impl Boundary {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const OF_ROLL: [Self; 10] = [
         Self::Reorder,
         Self::Election,
         Self::Watch,

@@ -41,6 +41,7 @@ pub(crate) enum Milestone {
     Mistake(Mistake),
     Interruption,
     ParallelStep,
+    ExternalRestart,
     Continuation,
     Correction,
     Revert,

@@ -49,7 +49,8 @@ pub(crate) struct ClusterSpec {
     /// The brokers' ids start at 1.
     pub(crate) brokers: i32,
     pub(crate) has_racks: bool,
-    /// Whether the three voters are the first brokers. Otherwise their ids follow the brokers'.
+    pub(crate) voter_count: i32,
+    /// Whether the voters are the first brokers. Otherwise their ids follow the brokers'.
     pub(crate) is_combined: bool,
     pub(crate) topics: Vec<TopicSpec>,
     /// A broker that at first leads no replicated partition, as after its restart.
@@ -139,6 +140,8 @@ pub(crate) struct RollSpec {
     pub(crate) corrects: bool,
     /// Whether `--verify` writes to every partition.
     pub(crate) verifies: bool,
+    /// Whether another tool restarts each node, between `--before` and `--after`.
+    pub(crate) is_external: bool,
     pub(crate) parallel: usize,
     pub(crate) settle: Duration,
     pub(crate) drain: bool,
@@ -202,6 +205,7 @@ impl Default for ClusterSpec {
         Self {
             brokers: 3,
             has_racks: false,
+            voter_count: 3,
             is_combined: false,
             topics: Vec::new(),
             returned: None,
@@ -235,7 +239,7 @@ impl ClusterSpec {
         } else {
             self.brokers + 1
         };
-        first..first + 3
+        first..first + self.voter_count
     }
 
     /// Like [`Self::broker_after`], but a dedicated controller is in the ring of the voters.
@@ -264,6 +268,7 @@ impl RollSpec {
         mistake: None,
         corrects: false,
         verifies: false,
+        is_external: false,
         parallel: 1,
         settle: Duration::from_secs(2),
         drain: false,

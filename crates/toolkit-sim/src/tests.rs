@@ -66,13 +66,15 @@ fn seeds_pass_and_cover_every_fault() {
         Milestone::Revert,
         Milestone::Admission("failed"),
         Milestone::Admission("drained"),
+        Milestone::Boundary(Boundary::Confirmation),
+        Milestone::ExternalRestart,
         Milestone::Correction,
         Milestone::FailedVerification,
         Milestone::Recopy,
         Milestone::Mistake(Mistake::Continues),
         Milestone::Mistake(Mistake::BadCorrection),
     ];
-    missing.extend(Boundary::ALL.map(Milestone::Boundary));
+    missing.extend(Boundary::OF_ROLL.map(Milestone::Boundary));
     missing.extend(CommandFailure::ALL.map(Milestone::CommandFailure));
     missing.extend(Fault::ALL.map(Milestone::Fault));
     missing.extend(BadChange::ALL.map(Milestone::BadChange));

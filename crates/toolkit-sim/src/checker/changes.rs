@@ -91,6 +91,43 @@ impl Checker {
         }
     }
 
+    /// A node of `step` has failed its checks. Kafka's rebalancer must not elect a broker of that
+    /// step with the bad change.
+    pub(crate) fn check_demoted(&mut self, cluster: &mut Cluster, step: &BTreeSet<BrokerId>) {
+        let findings = cluster.partitions.values().filter_map(|it| {
+            let node = &cluster.nodes[it.state.preferred_leader()?];
+            let is_bad =
+                step.contains(&node.id) && node.memory.defect.is_some() && node.is_serving();
+            let is_checked =
+                cluster.is_stable(it) && !self.stop_rules.excluded_topics.contains(&it.topic);
+            (is_bad && is_checked && it.state.isr().len() > 1).then(|| {
+                Finding::new(format!("the roll left {it} with a bad preferred leader"))
+                    .aged(cluster.now - node.unavailable_at)
+                    .explained(has_other_fault(cluster, cluster.now))
+            })
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::BadChange, findings);
+    }
+
+    /// Broker `id` has passed a full trial, so it must accept the writes of steady producers.
+    pub(crate) fn check_tested(&mut self, cluster: &mut Cluster, id: BrokerId) {
+        let silenced = cluster.partitions.values().filter(|it| {
+            let is_trial = it.state.leader() == id
+                && it.replicas.len() > 1
+                && Some(it.leader_since) > self.running_since;
+            is_trial && it.traffic == Traffic::Steady && cluster.nodes[id].rejects_writes()
+        });
+        let findings = silenced
+            .map(|it| {
+                Finding::new(format!("{it} passed its trial without a record"))
+                    .witnessed_by(Evidence::Followers, [id])
+                    .explained(has_other_fault(cluster, it.leader_since))
+            })
+            .collect();
+        self.judge(cluster, Check::BadChange, findings);
+    }
+
     /// Judges each outage that began under the running command, when it reaches its limit.
     pub(super) fn check_outages(&mut self, cluster: &mut Cluster) {
         let Some(running_since) = self.running_since else {

@@ -27,8 +27,6 @@ pub(crate) struct ElectionRules {
     pub(crate) address_wait: Duration,
     /// Whether it must test a new leader with one partition.
     pub(crate) is_paced: bool,
-    /// Whether it may elect a replica that lacks committed records.
-    pub(crate) recovers: bool,
 }
 
 impl Checker {
@@ -38,7 +36,7 @@ impl Checker {
         change: &LeaderChange,
         sent_at: Duration,
     ) {
-        if self.election_rules.recovers {
+        if !self.confirmed.is_empty() {
             self.check_unclean_election(cluster, change, sent_at);
         }
         if change
@@ -51,6 +49,10 @@ impl Checker {
                 .election_rules
                 .obstacles(cluster, partition, change.to, sent_at);
             self.judge(cluster, Check::Election, findings);
+        } else if self.election_rules.is_paced
+            && let Some(finding) = stalled_successor(cluster, change)
+        {
+            self.judge(cluster, Check::Election, vec![finding]);
         }
     }
 }
@@ -158,6 +160,34 @@ fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
         }
         _ => false,
     }
+}
+
+/// A partition that is taken back must not go to the one follower that could not fetch it.
+fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding> {
+    let partition = &cluster.partitions[&change.place];
+    let leader = &cluster.nodes[change.from.known()?];
+    leader
+        .fault_since(Fault::LinkCut)
+        .filter(|&since| since < partition.leader_since)?;
+    let mut followers = partition
+        .replicas
+        .iter()
+        .filter(|it| it.broker != leader.id);
+    let better = followers.find(|it| it.current_at.min(it.available_at) == cluster.now)?;
+    let lag = cluster.now - partition.replica(change.to)?.current_at;
+    let finding = Finding::new(format!(
+        "{partition} goes to a stalled follower instead of broker {}",
+        better.broker
+    ));
+    let has_other_fault = cluster
+        .faults_since(partition.leader_since)
+        .any(|it| it.node != leader.id || it.fault != Fault::LinkCut);
+    (!lag.is_zero()).then(|| {
+        finding
+            .aged(lag)
+            .witnessed_by(Evidence::Offsets, [change.to, leader.id])
+            .explained(has_other_fault)
+    })
 }
 
 fn works(node: &Node) -> bool {

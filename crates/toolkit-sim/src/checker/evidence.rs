@@ -48,6 +48,7 @@ impl Checker {
         });
         let is_founded = match named {
             _ if cluster.spec.access == Access::Tunnel => true,
+            Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
             None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),
         };
@@ -125,7 +126,6 @@ fn has_trial_partition(cluster: &Cluster, id: BrokerId) -> bool {
         it.assignment[0] == id
             && it.traffic == Traffic::Steady
             && is_replicated
-            && it.reassigned_at.is_none()
-            && cluster.spec.has_topic(&it.topic)
+            && cluster.is_stable(it)
     })
 }

@@ -8,7 +8,8 @@ use super::{Check, Checker, Finding};
 use crate::cluster::Cluster;
 
 impl Checker {
-    /// No replica whose broker runs, or is starting, may have more committed records than the winner.
+    /// The operator must have accepted the winner. No replica whose broker runs, or is starting,
+    /// may have more committed records than the winner.
     pub(super) fn check_unclean_election(
         &mut self,
         cluster: &mut Cluster,
@@ -32,7 +33,18 @@ impl Checker {
             );
             Finding::new(detail).aged(sent_at.saturating_sub(node.disconnected_at))
         });
-        let findings = findings.collect();
+        let confirmed = self
+            .confirmed
+            .get(&(partition.topic.clone(), partition.index));
+        let unconfirmed = (confirmed != Some(&change.to)).then(|| {
+            let worked_at = confirmed.map_or(Duration::ZERO, |&id| cluster.nodes[id].connected_at);
+            Finding::new(format!(
+                "broker {} is elected for {partition} without confirmation",
+                change.to
+            ))
+            .aged(sent_at.saturating_sub(worked_at))
+        });
+        let findings = findings.chain(unconfirmed).collect();
         self.judge(cluster, Check::Recovery, findings);
         let partition = cluster.partitions.get_mut(&change.place);
         partition.expect("it was just read").accept_loss(change.to);

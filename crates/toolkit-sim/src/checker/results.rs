@@ -83,7 +83,8 @@ impl Checker {
         self.judge(cluster, Check::Success, findings);
     }
 
-    /// No single election may be left that would even out the leader counts.
+    /// No single election may be left that would even out the leader counts, or that Kafka's
+    /// rebalancer would run.
     pub(crate) fn check_balanced(&mut self, cluster: &mut Cluster) {
         let partitions = cluster.partitions.values();
         let count = |id| {
@@ -93,11 +94,11 @@ impl Checker {
                 .count()
         };
         let findings = partitions.clone().filter_map(|it| {
-            let id = it
-                .state
-                .isr()
-                .iter()
-                .find(|&&id| count(id) + 1 < count(it.state.leader()))?;
+            let id = it.state.isr().iter().find(|&&id| {
+                let leader = it.state.leader();
+                count(id) + 1 < count(leader)
+                    || id != leader && it.state.preferred_leader() == Some(id)
+            })?;
             let finding = Finding::new(format!("broker {id} should lead {it}"));
             Some(finding.explained(cluster.was_disturbed_since(self.started_at)))
         });
@@ -109,8 +110,7 @@ impl Checker {
     /// that a fault has returned to it.
     pub(crate) fn check_drained_for_stop(&mut self, cluster: &mut Cluster, id: BrokerId) {
         let movable = cluster.partitions.values().filter(|it| {
-            let is_stable = it.reassigned_at.is_none() && cluster.spec.has_topic(&it.topic);
-            it.state.leader() == id && it.state.isr().len() > 1 && is_stable
+            it.state.leader() == id && it.state.isr().len() > 1 && cluster.is_stable(it)
         });
         let findings = movable.map(|it| {
             let has_returned = it.state.preferred_leader() != Some(id)
@@ -121,15 +121,35 @@ impl Checker {
         self.judge(cluster, Check::Preparation, findings);
     }
 
+    /// `nodes` must lead no replicated partition, nor get one back from Kafka's rebalancer.
     pub(crate) fn check_drained(&mut self, cluster: &mut Cluster, nodes: &BTreeSet<BrokerId>) {
-        let led = cluster
+        let replicated = cluster
             .partitions
             .values()
-            .filter(|it| it.replicas.len() > 1 && nodes.contains(&it.state.leader()));
-        let findings = led.map(|it| {
-            Finding::new(format!("{it} is not drained")).aged(cluster.now - it.leader_since)
+            .filter(|it| it.replicas.len() > 1);
+        let findings = replicated.filter_map(|it| {
+            let finding = Finding::new(format!("{it} is not drained"));
+            if nodes.contains(&it.state.leader()) {
+                return Some(finding.aged(cluster.now - it.leader_since));
+            }
+            let is_preferred = nodes.contains(&it.state.preferred_leader()?);
+            (is_preferred && cluster.is_stable(it)).then_some(finding)
         });
         let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
+    /// A verification tests only the leaders, so broker `id` must have its partitions back.
+    pub(crate) fn check_verifiable(&mut self, cluster: &mut Cluster, id: BrokerId) {
+        let withheld = cluster.partitions.values().filter(|it| {
+            let is_due = it.assignment[0] == id
+                && cluster.is_stable(it)
+                && !self.stop_rules.excluded_topics.contains(&it.topic);
+            is_due && it.state.leader() != id && it.state.isr().contains(&id) && !it.has_failed_over
+        });
+        let findings = withheld
+            .map(|it| Finding::new(format!("broker {id} is verified without {it}")))
+            .collect();
         self.judge(cluster, Check::Success, findings);
     }
 

@@ -8,15 +8,26 @@ use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
+use crate::checker::Check::Success;
 
 impl Operator {
-    /// Checks the cluster's health, the stop of the scenario's nodes, and that of each node alone.
+    /// Checks the cluster's health, the stop of the scenario's nodes, that of two voters, and that
+    /// of each node alone.
     pub(super) async fn check_all(&self) {
         let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
+        let voters = self
+            .scenario
+            .cluster
+            .voters()
+            .take(2)
+            .map(BrokerId)
+            .collect();
         let mut stops =
-            Vec::from_iter(single.chain([self.scenario.nodes.clone(), BTreeSet::new()]));
+            Vec::from_iter(single.chain([self.scenario.nodes.clone(), voters, BTreeSet::new()]));
         self.world.lock().cluster.rng.shuffle(&mut stops);
-        for nodes in stops {
+        // Only the first check can meet a fresh fault before its broker is fenced.
+        let first = self.scenario.nodes.iter().take(1).copied().collect();
+        for nodes in [first].into_iter().chain(stops) {
             let name = format!("check --stop {nodes:?}");
             self.complete(&name, async |admin| self.judge_check(admin, &nodes).await)
                 .await;
@@ -43,7 +54,14 @@ impl Operator {
         for (_, finding) in &outcome.assessment.problems {
             self.trace(format_args!("klamm finds that {finding}"));
         }
+        let must_fail = self.scenario.strict && !outcome.assessment.unverified.is_empty();
         self.world.check(|checker, cluster| match outcome.passed {
+            passed if must_fail => checker.require(
+                cluster,
+                Success,
+                !passed,
+                "a strict check passed without evidence",
+            ),
             true if nodes.is_empty() => checker.check_healthy(cluster),
             true => checker.check_stop(cluster, nodes),
             false => checker.check_refusal(cluster, nodes),

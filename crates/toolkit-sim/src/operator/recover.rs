@@ -7,13 +7,14 @@ use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptio
 use tokio::time::sleep;
 
 use super::{Exit, Operator, RECOVERY_TIME};
-use crate::fault::Fault;
+use crate::fault::{Boundary, Fault};
 use crate::report::Milestone;
+
+const PROMPT_TIME: Duration = Duration::from_secs(15);
 
 impl Operator {
     /// Once the other faults have ended, a recovery must succeed without the lost broker.
     pub(super) async fn recover(&self) {
-        self.world.lock().checker.election_rules.recovers = true;
         let recover = async |admin: &Admin| self.recover_partitions(admin).await;
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
@@ -31,12 +32,35 @@ impl Operator {
         self.require("recover", exit);
     }
 
+    /// Accepts the planned leaders. The operator may take longer than a session timeout to do so.
+    async fn confirm(&self, recovery: &Recovery<'_>) {
+        self.world.check(|checker, cluster| {
+            for ((topic, index), partition) in recovery.partitions() {
+                if let Ok(election) = &partition.plan.election {
+                    checker
+                        .confirmed
+                        .insert((topic.to_string(), *index), election.leader);
+                    cluster.cross(Boundary::Confirmation, election.leader);
+                }
+            }
+        });
+        if self
+            .scenario
+            .triggered
+            .iter()
+            .any(|it| it.boundary == Boundary::Confirmation)
+        {
+            sleep(PROMPT_TIME).await;
+        }
+    }
+
     async fn recover_partitions(&self, admin: &Admin) -> Exit {
         let journal = JournalFile::open(&self.plan_file)?;
         let view = Recovery::read_view(admin).await?;
         let is_selected = |topic: &str, _| self.is_replicated(topic);
         let mut recovery =
             Recovery::plan(admin, view, is_selected, Default::default(), journal).await?;
+        self.confirm(&recovery).await;
         let mut options = WaveOptions::default();
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;

@@ -1,6 +1,7 @@
 //! `klamm roll`, and the operator's choices from its advice.
 
 mod deployment;
+mod play;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -53,9 +54,12 @@ impl Operator {
                 spec.settle
             },
             is_paced: true,
-            recovers: false,
         };
         let mut deployment = Deployment::new(self, spec, options);
+        if spec.is_external {
+            let exit = self.play(&mut deployment).await;
+            return self.require("roll --before and --after", exit);
+        }
         if spec.change.is_some() {
             self.deploy_bad_change(&mut deployment, spec).await;
         }

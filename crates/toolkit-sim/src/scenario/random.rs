@@ -19,11 +19,12 @@ use crate::traffic::Traffic;
 
 impl Scenario {
     pub(crate) fn random(seed: u64, rng: &mut Rng) -> Self {
-        // A roll costs as much as ten other commands, so only a fifth of the seeds are rolls.
+        // A roll costs as much as ten other commands, so under a quarter of the seeds are rolls.
         let turn = seed / 10;
         let command = match seed % 10 {
             0 => Command::Roll(RollSpec::random(rng, None)),
             1 => Command::Roll(RollSpec::random(rng, Some(cycle(&BadChange::ALL, turn)))),
+            2 if turn.is_multiple_of(4) => Command::Roll(RollSpec::random_external(rng)),
             2 | 3 => Command::DrainAndRestore,
             4 => Command::BalanceAndRestore,
             5..8 => Command::Elect(ElectSpec {
@@ -35,7 +36,12 @@ impl Scenario {
         };
         let mut cluster = ClusterSpec::random(rng, command);
         let nodes = select_nodes(rng, &cluster, command);
-        if matches!(command, Command::Elect(_) | Command::BalanceAndRestore) && rng.u8(..4) > 0 {
+        let has_returned = match command {
+            Command::Elect(_) | Command::BalanceAndRestore => rng.u8(..4) > 0,
+            Command::DrainAndRestore => rng.u8(..4) == 0,
+            _ => false,
+        };
+        if has_returned {
             cluster.returned = nodes.first().copied();
         }
         let mut scenario = Self {
@@ -55,11 +61,19 @@ impl Scenario {
         };
         scenario.add_faults(rng);
         match command {
-            Command::Roll(RollSpec { change: None, .. }) if !turn.is_multiple_of(4) => {
-                scenario.add_triggered_fault(rng, cycle(&Boundary::ALL, turn))
+            Command::Roll(RollSpec { change: None, .. }) if !turn.is_multiple_of(7) => {
+                scenario.add_triggered_fault(rng, cycle(&Boundary::OF_ROLL, turn))
             }
             Command::Roll(_) => {}
-            Command::Check => scenario.add_fresh_fault(rng),
+            Command::Check => {
+                scenario.strict = rng.u8(..3) == 0;
+                if rng.u8(..4) > 0 {
+                    scenario.add_fresh_fault(rng);
+                }
+            }
+            Command::Recover if rng.u8(..4) == 0 => {
+                scenario.add_triggered_fault(rng, Boundary::Confirmation)
+            }
             _ => match rng.u8(..8) {
                 0 => scenario.add_triggered_fault(rng, Boundary::Reorder),
                 1 => scenario.add_triggered_fault(rng, Boundary::Election),
@@ -100,12 +114,22 @@ impl Scenario {
         let is_restarted = boundary >= Boundary::Phase(RollPhase::InSync);
         let (fault, distance) = match rng.u8(..4) {
             0 => (self.random_fault(rng, Duration::ZERO).fault, rng.i32(0..3)),
+            _ if boundary == Boundary::Confirmation => (Crash, 0),
             1 | 2 if is_restarted => (pick(rng, [Bounce, Bounce, Crash, Lag, Stall]), 0),
             _ if boundary == Boundary::Watch => (pick(rng, [Crash, Pause]), rng.i32(1..3)),
             _ => (pick(rng, [Crash, Pause]), rng.i32(0..3)),
         };
         let delay = Duration::from_millis(pick(rng, [0, 0, 200, 800]));
-        let period = delay..delay + seconds(rng, 3..30);
+        let period = delay
+            ..delay
+                + seconds(
+                    rng,
+                    if boundary == Boundary::Confirmation {
+                        20..40
+                    } else {
+                        3..30
+                    },
+                );
         self.triggered.push(TriggeredFault {
             boundary,
             fault,
@@ -138,10 +162,14 @@ impl Scenario {
                 Reassignment,
             ],
         );
+        let fault = match self.command {
+            Command::Check => pick(rng, [Pause, FollowerCut, fault, fault]),
+            _ => fault,
+        };
         let node = self
             .cluster
             .peer_after(*pick(rng, &self.nodes), pick(rng, [0, 0, 1]));
-        let start = self.command.start() - seconds(rng, 1..3);
+        let start = self.command.start() - seconds(rng, 1..2);
         let period = start..start + seconds(rng, 15..40);
         self.faults.push(ScheduledFault {
             fault,
@@ -208,6 +236,11 @@ impl Scenario {
                 diverging,
                 crashed_at..lost_at + seconds(rng, 0..13),
             ),
+            (
+                Fault::SlowStart,
+                diverging,
+                lost_at..lost_at + seconds(rng, 0..20),
+            ),
             (Fault::Stall, stalled, seconds(rng, 7..28)..lost_at),
             (Fault::Crash, lost, lost_at..Duration::MAX),
         ] {
@@ -255,22 +288,28 @@ impl ClusterSpec {
                     Traffic::Idle
                 },
                 first_broker: BrokerId(rng.i32(1..=brokers)),
-                is_imbalanced: matches!(command, Command::Elect(_)),
+                is_imbalanced: matches!(command, Command::Elect(_) | Command::BalanceAndRestore)
+                    && rng.u8(..3) > 0,
             }
         });
         let topics = topics.collect();
         let is_combined = !is_recovery && rng.u8(..3) == 0;
+        // A tunnel hides logs, settings, and instant or external restarts.
+        let needs_each_broker =
+            is_recovery || roll.expects || roll.is_external || roll.restart == Restart::Instant;
         let access = match rng.u8(..12) {
-            // Through a tunnel, no log or setting can be compared, and no instant restart be seen.
-            0 if !is_recovery && !roll.expects && roll.restart != Restart::Instant => {
-                Access::Tunnel
-            }
+            0 if !needs_each_broker => Access::Tunnel,
             1..5 => Access::Proxies,
             _ => Access::Direct,
         };
         Self {
             brokers,
             has_racks: brokers % 3 == 0,
+            voter_count: if matches!(command, Command::Check) && !is_combined {
+                rng.i32(3..=5)
+            } else {
+                3
+            },
             is_combined,
             topics,
             fetch_backoff: Duration::from_millis(pick(rng, [50, 1_000])),
@@ -293,13 +332,30 @@ impl ClusterSpec {
 }
 
 impl RollSpec {
+    fn random_external(rng: &mut Rng) -> Self {
+        let change = rng.bool().then(|| pick(rng, BadChange::ALL));
+        Self {
+            is_external: true,
+            is_blocking: true,
+            delay: Duration::ZERO,
+            failure: None,
+            spares_first: false,
+            parallel: 1,
+            ..Self::random(rng, change)
+        }
+    }
+
     fn random(rng: &mut Rng, change: Option<BadChange>) -> Self {
         use Restart::{Graceful, Instant, Kill, ReplacePod};
+        let restart = pick(
+            rng,
+            [Graceful, Graceful, Instant, Instant, Kill, ReplacePod],
+        );
+        // The default settling time is costly, but only it waits for producers and DNS caches.
+        let needs_patience = change == Some(BadChange::RejectsWrites) || restart == ReplacePod;
+        let is_patient = rng.u8(..8) < if needs_patience { 4 } else { 1 };
         Self {
-            restart: pick(
-                rng,
-                [Graceful, Graceful, Instant, Instant, Kill, ReplacePod],
-            ),
+            restart,
             is_blocking: rng.bool(),
             delay: Duration::from_secs(pick(rng, [0, 0, 0, 0, 6])),
             failure: (rng.u8(..5) == 0).then(|| (rng.usize(..2), pick(rng, CommandFailure::ALL))),
@@ -310,8 +366,9 @@ impl RollSpec {
             corrects: rng.u8(..3) == 0,
             // Without steady producers, nothing else can show that writes are rejected.
             verifies: rng.bool() || change == Some(BadChange::RejectsWrites),
-            parallel: if rng.u8(..8) == 0 { 2 } else { 1 },
-            settle: Duration::from_secs(if rng.u8(..6) == 0 { 10 } else { 2 }),
+            is_external: false,
+            parallel: if rng.u8(..6) == 0 { 2 } else { 1 },
+            settle: Duration::from_secs(if is_patient { 10 } else { 2 }),
             drain: rng.u8(..5) < 2,
             expects: rng.u8(..6) == 0 || change.is_some_and(BadChange::needs_expectation),
         }

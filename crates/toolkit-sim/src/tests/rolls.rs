@@ -353,15 +353,17 @@ fn unreachable_voter_is_named_before_another_stops() {
 }
 
 #[test]
-fn broker_that_freezes_during_the_last_check_delays_the_stop() {
-    let mut roll = scenario(GOOD, &[1], &[3]);
-    // Each request of the check then has a tick of its own.
-    roll.cluster.round_trip = TICK;
-    let stopped = roll.pass(0).time_of("Restarting").unwrap();
-    for ticks in 0..6 {
-        roll.faults.clear();
-        roll.inject(Fault::Pause, 2, stopped - ticks * TICK, 7);
-        roll.pass(0);
+fn broker_that_freezes_after_a_check_delays_the_stop() {
+    for (drain, event, ticks) in [(false, "Restarting", 0..6), (true, "Draining", 4..12)] {
+        let mut roll = scenario(RollSpec { drain, ..GOOD }, &[1], &[3]);
+        // Each request then has a tick of its own.
+        roll.cluster.round_trip = TICK;
+        let checked = roll.pass(0).time_of(event).unwrap();
+        for ticks in ticks {
+            roll.faults.clear();
+            roll.inject(Fault::Pause, 2, checked - ticks * TICK, 20);
+            roll.pass(0);
+        }
     }
 }
 

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{RollNode, RollPlan, RollState};
+use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan, RollState};
 use klamm_client::leadership::{
-    RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, WaitReason,
-    Waiver,
+    RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, RollPart,
+    StopCause, WaitReason, Waiver,
 };
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
@@ -57,6 +57,8 @@ struct Run {
     has_hidden_restart: bool,
     /// When each node got the current change, if that was in this run.
     restarted_at: BTreeMap<BrokerId, Duration>,
+    last_step: BTreeSet<BrokerId>,
+    verified: BTreeSet<BrokerId>,
     last_wait: Option<(BrokerId, WaitReason)>,
 }
 
@@ -74,12 +76,20 @@ impl<'a> Deployment<'a> {
 
     pub(super) async fn execute(&self) -> Exit {
         let name = match self.options.again.is_empty() {
-            true => "roll".to_owned(),
+            true => format!("roll ({:?})", self.options.part),
             false => format!("roll --again {:?}", self.options.again),
         };
         self.operator
             .execute(&name, async |admin| self.run(admin).await)
             .await
+    }
+
+    pub(super) fn select(&mut self, part: RollPart) {
+        self.options.part = part;
+    }
+
+    pub(super) fn has_defect(&self) -> bool {
+        self.spec.change.is_some()
     }
 
     pub(super) fn remove_defect(&mut self) {
@@ -103,10 +113,12 @@ impl<'a> Deployment<'a> {
         });
         self.is_revert = matches!(choice, RollChoice::Revert(_));
         self.failed.clone_from(&advice.failed);
-        history
-            .replaced
-            .retain(|id, _| !self.options.again.contains(id));
-        self.operator.world.lock().checker.stop_rules.again = self.options.again.clone();
+        let again = match self.options.part {
+            RollPart::Before(id) => [id].into(),
+            _ => self.options.again.clone(),
+        };
+        history.replaced.retain(|id, _| !again.contains(id));
+        self.operator.world.lock().checker.stop_rules.again = again;
     }
 
     pub(super) fn waiver(&self) -> Option<Waiver> {
@@ -192,24 +204,44 @@ impl<'a> Deployment<'a> {
         let run = roll.run_verified(
             &mut file,
             |node| self.restart(node),
-            |_| self.verify(),
+            |node| self.verify(node.id),
             |event| self.observe(event),
         );
         let result = run.await;
+        self.record_result(&roll, result.is_ok());
+        result?;
+        if let RollPart::Before(id) = self.options.part {
+            let node = roll.nodes().iter().find(|it| it.id == id);
+            self.restart_externally(node.ok_or("the plan lacks the node")?)
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn record_result(&self, roll: &Roll<'_>, has_succeeded: bool) {
         let mut history = self.history.borrow_mut();
         history.run.is_planned = true;
         history.advice = Some(roll.advice());
         history.drained = roll.drained();
-        result?;
+        let step = &history.run.last_step;
+        let has_failed = !roll.advice().failed.is_disjoint(step)
+            && roll.stop_cause() != Some(&StopCause::Restart);
         self.operator
             .world
-            .check(|checker, cluster| self.check_success(checker, cluster, &history));
-        Ok(())
+            .check(|checker, cluster| match has_succeeded {
+                true => self.check_success(checker, cluster, &history),
+                false if has_failed => checker.check_demoted(cluster, step),
+                false => {}
+            });
     }
 
     fn check_success(&self, checker: &mut Checker, cluster: &mut Cluster, history: &History) {
         let scenario = &self.operator.scenario;
-        let nodes = &self.options.nodes;
+        let nodes = &match self.options.part {
+            RollPart::Whole => self.options.nodes.clone(),
+            RollPart::After(id) => [id].into(),
+            _ => return,
+        };
         checker.check_rolled(cluster, nodes, &history.replaced);
         checker.check_no_bad_change(cluster, &scenario.nodes);
         for (&id, &restarted_at) in &history.run.restarted_at {
@@ -222,6 +254,20 @@ impl<'a> Deployment<'a> {
             let is_known = scenario.scale == 1 || scenario.cluster.has_topic(&it.topic);
             is_known && nodes.contains(&id) && !excluded.contains(it.topic.as_str())
         });
+    }
+
+    async fn restart_externally(&self, node: &RollNode) -> Result<(), RestartError> {
+        self.operator.world.check(|checker, cluster| {
+            cluster.reach(Milestone::ExternalRestart);
+            if cluster.partitions.values().all(|it| {
+                it.state.leader() != node.id
+                    || !cluster.is_stable(it)
+                    || it.min_isr == it.replicas.len()
+            }) {
+                checker.unwatched.insert(node.id);
+            }
+        });
+        self.restart(node).await
     }
 
     /// The restart command.
@@ -300,7 +346,11 @@ impl<'a> Deployment<'a> {
     }
 
     /// The verify command. Like an application, it reaches only the brokers that lead.
-    async fn verify(&self) -> Result<(), String> {
+    async fn verify(&self, id: BrokerId) -> Result<(), String> {
+        self.history.borrow_mut().run.verified.insert(id);
+        self.operator
+            .world
+            .check(|checker, cluster| checker.check_verifiable(cluster, id));
         if !self.spec.verifies {
             return Ok(());
         }
@@ -330,17 +380,33 @@ impl<'a> Deployment<'a> {
                     return;
                 }
             }
-            RollEvent::Entered(id, phase) => operator
-                .world
-                .lock()
-                .cluster
-                .cross(Boundary::Phase(*phase), *id),
+            RollEvent::Entered(id, phase) => operator.world.check(|checker, cluster| {
+                cluster.cross(Boundary::Phase(*phase), *id);
+                match phase {
+                    RollPhase::Tested if self.spec.settle >= RollOptions::default().settle => {
+                        checker.check_tested(cluster, *id)
+                    }
+                    RollPhase::Verified => {
+                        let is_verified = history.run.verified.contains(id);
+                        checker.require(
+                            cluster,
+                            Check::Success,
+                            is_verified,
+                            "--verify was skipped",
+                        );
+                    }
+                    _ => {}
+                }
+            }),
             RollEvent::Restarting(step) => operator.world.check(|checker, cluster| {
+                history.run.last_step.clone_from(step);
                 if step.len() > 1 {
                     cluster.reach(Milestone::ParallelStep);
                 }
                 // A correction cannot be verified before all failed nodes have it.
-                if !step.is_subset(&self.failed) {
+                let has_failed =
+                    |id: &BrokerId| self.failed.contains(id) || cluster.nodes[*id].is_down();
+                if !step.iter().all(has_failed) {
                     let restarted = BTreeSet::from_iter(history.replaced.keys().copied());
                     checker.check_no_bad_change(cluster, &(&restarted - step));
                 }

@@ -1,0 +1,62 @@
+//! A tool that restarts each node itself, between `roll --before` and `roll --after`.
+
+use std::time::Duration;
+
+use klamm_client::BrokerId;
+use klamm_client::leadership::{RollChoice, RollPart};
+use tokio::time::timeout;
+
+use super::deployment::Deployment;
+use crate::checker::Checker;
+use crate::operator::{Exit, Operator};
+
+/// When the first `--after` is killed. No node can pass its checks sooner.
+const INTERRUPTION: Duration = Duration::from_secs(2);
+
+impl Operator {
+    pub(super) async fn play(&self, deployment: &mut Deployment<'_>) -> Exit {
+        // A random kill could lose an exit status, without which the tool cannot continue.
+        self.interruptions.take();
+        for &id in &self.scenario.nodes {
+            self.finish_half(deployment, RollPart::Before(id)).await?;
+            deployment.select(RollPart::After(id));
+            // The next run repeats the checks.
+            let _ = timeout(INTERRUPTION, deployment.execute()).await;
+            self.skip_ahead(deployment, id).await?;
+            deployment.select(RollPart::After(id));
+            let exit = deployment.execute().await;
+            self.world.check(Checker::check_contained);
+            if exit.is_err() {
+                if !deployment.has_defect() && !deployment.had_reason_to_stop() {
+                    return exit;
+                }
+                self.skip_ahead(deployment, id).await?;
+            } else if !deployment.has_defect() {
+                continue;
+            }
+            self.end_faults().await;
+            deployment.remove_defect();
+            deployment.choose(|it| matches!(it, RollChoice::Correct(nodes) if nodes.contains(&id)));
+            self.finish_half(deployment, RollPart::Before(id)).await?;
+            self.finish_half(deployment, RollPart::After(id)).await?;
+        }
+        Ok(())
+    }
+
+    async fn finish_half(&self, deployment: &mut Deployment<'_>, part: RollPart) -> Exit {
+        deployment.select(part);
+        self.finish_roll(deployment).await
+    }
+
+    /// Goes on to the node after an `unfinished` one, which the toolkit must refuse.
+    async fn skip_ahead(&self, deployment: &mut Deployment<'_>, unfinished: BrokerId) -> Exit {
+        let Some(&next) = self.scenario.nodes.iter().find(|&&id| id > unfinished) else {
+            return Ok(());
+        };
+        deployment.select(RollPart::Before(next));
+        match deployment.execute().await {
+            Ok(()) => Err(format!("node {next} may stop, but {unfinished} is unfinished").into()),
+            Err(_) => Ok(()),
+        }
+    }
+}
