@@ -2,11 +2,27 @@
 # Restarts Kafka's nodes one at a time, with klamm's checks around each restart. klamm runs on the
 # control node. docs/guides/ansible.md describes the variables.
 
-- name: Find the nodes that an earlier run has left unfinished
+- name: Check a new roll, or find where an earlier run has stopped
   hosts: kafka
   gather_facts: false
   any_errors_fatal: true
+  vars: &klamm
+    klamm_roll: >-
+      {{ ['klamm', 'roll', '--yes', '--plan', klamm_plan, '--bootstrap-server', klamm_bootstrap_server]
+      + klamm_flags | default([]) }}
   tasks:
+    - name: Check that every node has enough replicas to stop
+      ansible.builtin.command:
+        argv: >-
+          {{ klamm_roll + ['--dry-run', ansible_play_hosts | map('extract', hostvars, 'kafka_node_id')
+          | join(',')] }}
+      delegate_to: localhost
+      become: false
+      run_once: true
+      check_mode: false
+      changed_when: false
+      when: klamm_plan is not exists
+
     - name: Read the plan
       ansible.builtin.command:
         argv: [klamm, roll, --plan, "{{ klamm_plan }}", --status, --output, json]
@@ -18,25 +34,24 @@
       when: klamm_plan is exists
       register: klamm_status
 
-    - name: Put those nodes first
+    - name: Put the failed and the unfinished nodes first
+      vars:
+        unfinished: >-
+          {{ (klamm_status.stdout | from_json).nodes | selectattr('node', 'eq', kafka_node_id | int)
+          | rejectattr('state', 'eq', 'finished') | list }}
       ansible.builtin.group_by:
-        key: klamm_unfinished
+        key: "{{ 'klamm_failed' if unfinished[0].failure else 'klamm_unfinished' }}"
       changed_when: false
       when:
         - klamm_status is not skipped
-        - >-
-          kafka_node_id | int in (klamm_status.stdout | from_json).nodes
-          | rejectattr('state', 'eq', 'finished') | map(attribute='node')
+        - unfinished | length > 0
 
 - name: Restart each node
-  hosts: "{{ groups.klamm_unfinished | default([]) + ['kafka'] }}"
+  hosts: "{{ groups.klamm_failed | default([]) + groups.klamm_unfinished | default([]) + ['kafka'] }}"
   gather_facts: false
   serial: 1
   any_errors_fatal: true
-  vars:
-    klamm_roll: >-
-      {{ ['klamm', 'roll', '--yes', '--plan', klamm_plan, '--bootstrap-server', klamm_bootstrap_server]
-      + klamm_flags | default([]) }}
+  vars: *klamm
   tasks:
     - name: Wait until the node can stop
       ansible.builtin.command:
@@ -45,6 +60,12 @@
       become: false
       changed_when: true
       register: klamm_before
+
+    # Ansible hides the output of a command that succeeds, including what klamm could not verify.
+    - name: Show klamm's drain and warnings
+      ansible.builtin.debug:
+        msg: "{{ klamm_before.stderr_lines }}"
+      when: not ansible_check_mode
 
     - name: Apply the change, and restart the node
       ansible.builtin.include_tasks: "{{ kafka_restart_tasks | default('restart.yml') }}"
@@ -57,8 +78,7 @@
       changed_when: true
       register: klamm_after
 
-    # Ansible hides the output of a command that succeeds, including what klamm could not verify.
     - name: Show klamm's notes and warnings
       ansible.builtin.debug:
-        msg: "{{ klamm_before.stderr_lines + klamm_after.stderr_lines }}"
+        msg: "{{ klamm_after.stderr_lines }}"
       when: not ansible_check_mode
