@@ -100,6 +100,7 @@ impl RollPlan {
             failure: None,
             old_session: None,
             is_firewalled: false,
+            led_nothing: false,
             old_addresses: BTreeSet::new(),
             comparison: Comparison::default(),
         }));
@@ -233,8 +234,14 @@ impl RollPlan {
         };
         let repeated = pending.iter().filter(|node| node.is_touched());
         // A faulty broker keeps the others from stopping, even if the roll has stopped at one of them.
-        let repeated =
-            repeated.min_by_key(|node| (view.fault(node.id).is_none(), node.failure.is_none()));
+        // So can one that is out of sync, for which an interrupted run records no failure.
+        let repeated = repeated.min_by_key(|node| {
+            (
+                view.fault(node.id).is_none(),
+                node.failure.is_none(),
+                node.lag(view).is_none(),
+            )
+        });
         let impaired = impaired_brokers(view);
         let can_stop = |node: &RollNode| {
             node.absence(view)

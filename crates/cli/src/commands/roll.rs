@@ -13,7 +13,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use klamm_client::leadership::{LeadershipError, Pacing, Roll, RollFile, RollPart, StopCause};
+use klamm_client::Admin;
+use klamm_client::leadership::{
+    LeadershipError, Pacing, Poller, Roll, RollFile, RollPart, StopCause,
+};
 use klamm_plan::{BrokerStatus, Controllers, PlanError, RollNode, RollState};
 
 use advice::{Advisor, consequence, extent};
@@ -56,7 +59,8 @@ async fn roll(
 ) -> Result<Exit, Problem> {
     let mut interrupt = Interrupt::new();
     let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-    let admin = interrupt.race(target.connect()).await;
+    let mut retries = Poller::new(args.startup_wait(file.as_ref()));
+    let admin = interrupt.race(connect(target, &mut retries, out)).await;
     let admin = admin.map_err(interrupted)??;
     let resolved = args.resolve_racks(&admin, file.as_ref());
     let args = &interrupt.race(resolved).await.map_err(interrupted)??;
@@ -64,7 +68,9 @@ async fn roll(
         args,
         admin: &admin,
     };
-    let planned = interrupt.race(plan(&advisor, file.as_ref(), out)).await;
+    let planned = interrupt
+        .race(plan(&advisor, file.as_ref(), &mut retries, out))
+        .await;
     let mut roll = planned.map_err(interrupted)??;
     Advisor::add_bootstrap_servers(target, roll.view());
 
@@ -199,17 +205,44 @@ fn already_finished(path: &Path, at_ms: u64, dry_run: bool, out: &Output) -> Res
     Ok(Exit::Done)
 }
 
+async fn connect(target: &Target, retries: &mut Poller, out: &Output) -> Result<Admin, Problem> {
+    let mut is_announced = false;
+    loop {
+        match target.connect().await {
+            Err(problem) if retries.tick().await => {
+                if !std::mem::replace(&mut is_announced, true) {
+                    out.problem(&problem);
+                    out.talk("waiting for the restarted node");
+                }
+            }
+            result => return result,
+        }
+    }
+}
+
 async fn plan<'a>(
     advisor: &Advisor<'a>,
     file: Option<&RollFile>,
+    retries: &mut Poller,
     out: &Output,
 ) -> Result<Roll<'a>, Problem> {
     let (args, stored) = (advisor.args, file.and_then(RollFile::plan));
     let mut options = args.options();
     options.confirm_hazards = !args.yes && out.can_ask();
     options.keep_listeners = options.confirm_hazards && !options.strict;
-    let roll = Roll::plan(advisor.admin, options, |it| args.is_checked(it), stored);
-    let roll = match reading(advisor.admin, out, roll).await {
+    let planned = loop {
+        let roll = Roll::plan(
+            advisor.admin,
+            options.clone(),
+            |it| args.is_checked(it),
+            stored,
+        );
+        let planned = reading(advisor.admin, out, roll).await;
+        if matches!(planned, Ok(_) | Err(LeadershipError::Plan(_))) || !retries.tick().await {
+            break planned;
+        }
+    };
+    let roll = match planned {
         Ok(roll) => roll,
         Err(LeadershipError::Plan(ref error @ PlanError::CannotStop { id, ref cause, .. })) => {
             let remedy = advisor.infeasible(id, cause).await;
@@ -225,8 +258,14 @@ async fn plan<'a>(
             return Err(problem.commands(advisor.finish_first(stored, id)));
         }
         Err(LeadershipError::Plan(error @ PlanError::NotPrepared(id))) => {
-            let problem = Problem::misuse(error.to_string())
-                .next("check the path of the plan, or run this and then restart the node:");
+            let state = stored.and_then(|it| Some(it.node(id)?.state));
+            let next = match state {
+                Some(RollState::Finished) => {
+                    "it has passed its checks; only for another restart, run:"
+                }
+                _ => "check the path of the plan, or run this and then restart the node:",
+            };
+            let problem = Problem::misuse(error.to_string()).next(next);
             return Err(problem.commands(vec![args.command_for_part(RollPart::Before(id))]));
         }
         Err(LeadershipError::Plan(error @ PlanError::FinishedRoll(_))) => {

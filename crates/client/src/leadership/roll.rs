@@ -327,6 +327,11 @@ impl<'a> Roll<'a> {
             .collect()
     }
 
+    /// The latest view, including the topics that are not checked.
+    fn latest_view(&self) -> &View {
+        self.views.view().unwrap_or(&self.view)
+    }
+
     fn is_touched(&self, id: BrokerId) -> bool {
         self.plan.node(id).is_some_and(RollNode::is_touched)
     }

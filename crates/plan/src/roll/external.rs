@@ -1,5 +1,7 @@
 //! Restarts that another tool performs between two runs of a roll, while nothing watches the node.
 
+use std::cmp::Ordering;
+
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -46,30 +48,48 @@ impl ExternalRestart {
 
     /// Whether the node led partitions, and each of them has a higher leader epoch in `view`.
     pub fn has_new_epochs(&self, view: &View) -> bool {
-        let has_risen = |old: &LedPartition| {
-            let new = view.cluster.partition(&old.topic, old.partition);
-            new.and_then(|it| it.leader_epoch)
-                .is_some_and(|it| it.0 > old.leader_epoch)
+        self.all_epochs_are(Ordering::Greater, view)
+    }
+
+    /// Whether the node led partitions, and none has had an election since. That disproves a restart.
+    pub fn has_old_epochs(&self, view: &View) -> bool {
+        self.all_epochs_are(Ordering::Equal, view)
+    }
+
+    fn all_epochs_are(&self, expected: Ordering, view: &View) -> bool {
+        let compare = |old: &LedPartition| {
+            let new = view.cluster.partition(&old.topic, old.partition)?;
+            Some(new.leader_epoch?.0.cmp(&old.leader_epoch))
         };
-        !self.led.is_empty() && self.led.iter().all(has_risen)
+        !self.led.is_empty() && self.led.iter().all(|it| compare(it) == Some(expected))
     }
 }
 
 impl RollPlan {
     /// Makes node `id` wait for an external restart, unless another node is unfinished. A failed
     /// node waits only for a restart in progress, so that two failures do not block each other.
+    /// The other failed nodes then await their own restarts, so that no run waits for or elects them.
     pub fn begin_external_restart(&mut self, id: BrokerId) -> Result<(), PlanError> {
         let has_failed = self.node(id).is_some_and(|it| it.failure.is_some());
         let is_blocking = |other: &RollNode| match other.phase() {
             RollPhase::Verified => false,
+            RollPhase::Waiting if other.finished_at_ms.is_some() && other.failure.is_none() => {
+                false
+            }
             RollPhase::Stopping if other.failure.is_none() => true,
             _ => other.is_touched() && !has_failed,
         };
         if let Some(other) = self.nodes.iter().find(|it| it.id != id && is_blocking(it)) {
             return Err(PlanError::Unfinished(other.id));
         }
-        if self.node(id).is_some_and(RollNode::is_touched) {
-            self.repeat(id)?;
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            if node.is_touched() && (node.id == id || node.failure.is_some()) {
+                // If its stop is refused, a finished node must not block the others.
+                let finished_at_ms = node.finished_at_ms;
+                self.repeat(node.id)?;
+                self.nodes[index].finished_at_ms = finished_at_ms;
+            }
         }
         Ok(())
     }

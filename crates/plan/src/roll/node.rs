@@ -69,6 +69,9 @@ pub struct RollNode {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_firewalled: bool,
+    /// Whether the broker was neither a leader nor a preferred leader before its first restart.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub led_nothing: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) comparison: Comparison,
 }

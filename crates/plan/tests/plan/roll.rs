@@ -287,10 +287,31 @@ fn two_failed_nodes_do_not_block_their_external_restarts() {
     );
     plan.nodes[0].fail("crash".to_owned());
     assert_eq!(plan.begin_external_restart(one), Ok(()));
+    assert!(plan.nodes[1].awaits_repair());
     plan.nodes[0].enter(RollPhase::Stopping);
     plan.nodes[0].failure = None;
     assert_eq!(
         plan.begin_external_restart(two),
         Err(PlanError::Unfinished(one))
     );
+}
+
+#[test]
+fn correction_begins_with_the_node_that_is_out_of_sync() {
+    let mut view = view();
+    view.cluster.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
+    let mut plan = finished(&view);
+    (1..=2).for_each(|id| plan.repeat(BrokerId(id)).unwrap());
+    assert_eq!(plan.next_step(&view, None, NonZeroUsize::MIN), ids(&[2]));
+}
+
+#[test]
+fn refused_external_restart_blocks_only_if_its_node_is_unverified() {
+    for (phase, blocks) in [(RollPhase::Verified, false), (RollPhase::InSync, true)] {
+        let mut plan = finished(&view());
+        plan.nodes[0].finished_at_ms = Some(2);
+        plan.nodes[0].enter(phase);
+        plan.begin_external_restart(BrokerId(1)).unwrap();
+        assert_eq!(plan.begin_external_restart(BrokerId(2)).is_err(), blocks);
+    }
 }

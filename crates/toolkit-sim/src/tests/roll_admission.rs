@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::fault::{BadChange, Fault};
-use crate::scenario::{Command, RollSpec, Scenario};
+use crate::scenario::{Command, DeniedApi, RollSpec, Scenario};
 use crate::simulate;
 
 const DEFAULT: RollSpec = RollSpec {
@@ -52,4 +52,19 @@ fn drain_tries_a_broken_successor_only_once() {
     let stop = report.time_of("was not admitted as a leader").unwrap();
     assert_eq!(report.time_of("klamm fails"), Some(stop));
     assert!(report.time_of("Restarting") > Some(stop));
+}
+
+#[test]
+fn broker_that_twice_does_not_lead_is_drained() {
+    let spec = RollSpec {
+        change: Some(BadChange::AdvertisesWrongHost),
+        ..RollSpec::GOOD
+    };
+    let mut roll = Scenario::new(Command::Roll(spec), &[1], &[3]);
+    roll.cluster.denied = Some(DeniedApi::DescribeBrokerConfigs);
+    let report = roll.pass(0);
+    let [first, drain] =
+        ["as the leader of t0-0", "Draining"].map(|it| report.time_of(it).unwrap());
+    let delay = drain.abs_diff(first);
+    assert!(delay < Duration::from_secs(30), "{delay:?}");
 }

@@ -229,6 +229,15 @@ impl RollArgs {
         }
     }
 
+    /// How long the cluster may be unreadable at first. `--after` begins while its node starts,
+    /// which may be the bootstrap server or the active controller.
+    pub(super) fn startup_wait(&self, file: Option<&RollFile>) -> Duration {
+        let restart = self
+            .after
+            .and_then(|id| file?.plan()?.node(id)?.external.as_ref());
+        restart.map_or(Duration::ZERO, |_| self.wait)
+    }
+
     /// Whether a topic must stay available.
     pub(super) fn is_checked(&self, topic: &str) -> bool {
         !self.exclude_topic.iter().any(|it| it.matches(topic))

@@ -48,6 +48,27 @@ async fn halves_enclose_one_restart_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leader_epochs_replace_a_missing_fetch_session() {
+    let mut f = Fixture::rollable_with(&[("max.incremental.fetch.session.cache.slots", "0")]).await;
+    let after = format!("{HALF} --after 1");
+    f.run(&format!("{HALF} --before 1")).await;
+    f.expect(&after, 1, "broker 1 still runs its old process")
+        .await;
+
+    // The only bootstrap server is down when the second half begins.
+    let (node, address) = f.cluster.brokers().next().unwrap();
+    let address = address.unwrap();
+    let line = f.expand(&format!(
+        "{after} --no-pace --timeout 5s --bootstrap-server {address}"
+    ));
+    f.stop_node(node).await;
+    let mut terminal = Terminal::start(&line, (200, 50));
+    terminal.expect("waiting for the restarted node").await;
+    f.start_node(node).await;
+    terminal.expect("roll: node 1 has passed its checks").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn before_refuses_an_unsafe_stop() {
     let mut f = Fixture::rollable().await;
     f.kill(3).await;

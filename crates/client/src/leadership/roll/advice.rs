@@ -107,14 +107,8 @@ impl Roll<'_> {
             choices.push(RollChoice::Correct(&changed - &correct));
             choices.push(RollChoice::Revert(changed));
         }
-        // After any failure, the drained brokers must pass the roll's checks before they lead.
-        // The same holds for a change that has not been compared.
-        let is_suspect = |it: &RollNode| {
-            let awaits_comparison = it.is_touched() && it.phase() < RollPhase::Compared;
-            awaits_comparison && (!self.options.expect.is_empty() || it.hazards().next().is_some())
-                || it.failure.is_some()
-                || it.is_repeated() && it.phase() != RollPhase::Verified
-        };
+        // A broker that may have the change must pass the roll's checks before it leads.
+        let is_suspect = |it: &RollNode| it.is_touched() && it.phase() != RollPhase::Verified;
         if !self.drained().is_empty() && !self.nodes().iter().any(is_suspect) {
             choices.push(RollChoice::Restore);
         }

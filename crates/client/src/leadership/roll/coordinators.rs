@@ -1,7 +1,7 @@
 //! Waits for the group coordinators. A new leader of `__consumer_offsets` serves its groups only
 //! once it has read the whole partition, and another leader change starts that again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{Unverified, View};
@@ -33,7 +33,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
         let mut poller = Poller::new(self.roll.options.wait);
-        while let Some(id) = self.find_loading_coordinator().await {
+        let mut loading = BTreeSet::new();
+        while let Some(id) = self.find_loading_coordinator(&mut loading).await {
             let detail = format!("the group coordinator on broker {id} is still loading");
             self.retry(&mut poller, WaitReason::Coordinator.at(node, detail))
                 .await?;
@@ -42,13 +43,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    async fn find_loading_coordinator(&mut self) -> Option<BrokerId> {
+    /// Updates the `loading` brokers, and returns one. A failed request does not end a known load.
+    async fn find_loading_coordinator(
+        &mut self,
+        loading: &mut BTreeSet<BrokerId>,
+    ) -> Option<BrokerId> {
         let requests =
             Brokers::responding(self.roll.admin, &self.view).spawn(|_, it| is_loading(it));
         for (id, result) in BTreeMap::from_iter(requests.join_all().await) {
             match result {
-                Ok(true) => return Some(id),
-                Ok(false) => {}
+                Ok(true) => _ = loading.insert(id),
+                Ok(false) => _ = loading.remove(&id),
+                Err(_) if loading.contains(&id) => {}
                 Err(error) => {
                     let subject = format!("that broker {id} has loaded its consumer groups");
                     self.emit(RollEvent::Inconclusive(Unverified::new(
@@ -59,7 +65,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
             }
         }
-        None
+        loading.first().copied()
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, PartitionId, RollPhase, RollState};
+use klamm_plan::{BrokerStatus, PartitionId, RollNode, RollPhase, RollState};
 use klamm_protocol::BrokerId;
 
 use super::run::Run;
@@ -72,7 +72,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let waited = klamm_net::seconds(self.roll.options.wait);
         let detail = format!("after {waited}, {}", wait.detail);
         let phase = self.roll.plan.node(wait.node).map(|it| it.phase());
+        let responds = self.roll.latest_view().status(wait.node) == Some(BrokerStatus::Responding);
         match (wait.reason, phase) {
+            // A leader that has restarted since may be what keeps this broker out of an ISR.
+            (WaitReason::NotInSync, Some(RollPhase::Verified)) if responds => {
+                self.stop(wait.node, cause, detail)
+            }
             (WaitReason::NotInSync | WaitReason::Comparison, _)
             | (WaitReason::Election, Some(RollPhase::Compared)) => {
                 self.fail(wait.node, cause, detail)
@@ -98,10 +103,12 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     pub(super) async fn drain_failed(&mut self, node: BrokerId) -> Option<String> {
         // A failed restart command says nothing about the broker.
         let failed = self.failed.iter().filter(|it| *it.1 != StopCause::Restart);
-        let steps = failed.filter_map(|(&id, _)| Some(self.roll.plan.node(id)?.step));
+        // In a plan of klamm 0.5 or earlier, only the time identifies a step.
+        let step_of = |it: &RollNode| it.step.ok_or(it.requested_at_ms);
+        let steps = failed.filter_map(|(&id, _)| self.roll.plan.node(id).map(step_of));
         let steps = BTreeSet::from_iter(steps);
         let brokers = self.roll.select(|it| {
-            it.is_broker && it.state == RollState::Restarted && steps.contains(&it.step)
+            it.is_broker && it.state == RollState::Restarted && steps.contains(&step_of(it))
         });
         if brokers.is_empty() {
             return None;
@@ -134,7 +141,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ViewOptions::default()
         };
         let view = read_view(self.roll.admin, evidence).await?.for_moves();
-        brokers.retain(|id| view.brokers.contains_key(id));
+        let unlisted = view.cluster.unlisted_brokers();
+        brokers.retain(|id| view.brokers.contains_key(id) || unlisted.contains(id));
         if brokers.is_empty() {
             return Ok(None);
         }
@@ -162,13 +170,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Returns the writable partitions that a drain would make unwritable. That takes a broker
     /// which works as their leader, but would leave their ISRs as a follower.
     fn needed_as_leader(&self, id: BrokerId) -> BTreeSet<PartitionId> {
-        let view = self.roll.views.view().unwrap_or(&self.roll.view);
-        let cannot_follow = self.failed.get(&id)
-            == Some(&StopCause::Expired(WaitReason::NotInSync))
-            || (view.brokers.get(&id)).is_some_and(|it| {
-                matches!(it.status, BrokerStatus::Hung | BrokerStatus::Slow)
-                    && !it.serves_no_follower
-            });
+        let view = self.roll.latest_view();
+        let is_lagging = self.failed.get(&id) == Some(&StopCause::Expired(WaitReason::NotInSync));
+        let cannot_follow = view.brokers.get(&id).is_some_and(|it| match it.status {
+            BrokerStatus::Hung | BrokerStatus::Slow => !it.serves_no_follower,
+            BrokerStatus::Unreachable if it.is_refusing => false,
+            _ => is_lagging,
+        });
         if cannot_follow {
             view.drain_blockers(id)
         } else {

@@ -18,7 +18,7 @@ use crate::retry::Deadline;
 
 /// How long a listener may stay unreachable. A load balancer needs several health checks before it
 /// forwards connections to a restarted node.
-const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if a listener of one of the restarted `brokers` has a new fault.
@@ -53,7 +53,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
     }
 
-    fn warn_or_stop(
+    pub(super) fn warn_or_stop(
         &mut self,
         id: BrokerId,
         unverified: Vec<Unverified>,

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{BrokerStatus, RollNode, View};
+use klamm_plan::{BrokerStatus, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::exit_proof::Watch;
+use super::listeners::LISTENER_TIMEOUT;
 use super::{Roll, StopCause};
 
 /// The nodes whose new processes have failed, each with the evidence.
@@ -25,6 +27,8 @@ pub(super) struct Monitor {
     connected: BTreeSet<BrokerId>,
     /// The nodes whose new processes have been in sync, so that no view can show the old one.
     running: BTreeSet<BrokerId>,
+    /// Since when each broker [has been hidden](is_hidden).
+    hidden_since: BTreeMap<BrokerId, Instant>,
 }
 
 impl Monitor {
@@ -66,6 +70,24 @@ impl Monitor {
         self.running.insert(node);
     }
 
+    /// Records the failure of an unverified broker that stays hidden from this client. It must be
+    /// drained long before the wait for its start expires, because Kafka's rebalancer would elect it.
+    pub(super) fn inspect_listener(&mut self, node: &RollNode, view: &View) {
+        let id = node.id;
+        if node.state != RollState::Restarted || !is_hidden(node, view) {
+            self.hidden_since.remove(&id);
+            return;
+        }
+        let since = self.hidden_since.entry(id).or_insert_with(Instant::now);
+        if since.elapsed() >= LISTENER_TIMEOUT
+            && let Some(reason) = node.lag(view)
+        {
+            let waited = klamm_net::seconds(LISTENER_TIMEOUT);
+            let detail = format!("{waited} after it rejoined the cluster, {reason}");
+            record(&self.failures, id, StopCause::NodeFailed, detail);
+        }
+    }
+
     /// Records the failure of a restarted node, if `view` shows one.
     pub(super) fn inspect(&self, node: &RollNode, view: &View) {
         let is_stuck = (view.brokers.get(&node.id))
@@ -88,6 +110,24 @@ impl Monitor {
         let detail = format!("after its restart, {fault}");
         record(&self.failures, node.id, cause, detail);
     }
+}
+
+/// Whether this client no longer reaches a broker that leads or has caught up. Until then, a load
+/// balancer may rightly withhold it.
+fn is_hidden(node: &RollNode, view: &View) -> bool {
+    let id = node.id;
+    let is_unreachable = match view.status(id) {
+        Some(status) => status == BrokerStatus::Unreachable,
+        None => view.cluster.unlisted_brokers().contains(&id),
+    };
+    let hosted = || {
+        let partitions = view.cluster.partitions().map(|(.., it)| it);
+        partitions.filter(|it| it.replicas.contains(&id))
+    };
+    node.is_reachable
+        && is_unreachable
+        && (hosted().any(|it| it.leader == Some(id))
+            || hosted().all(|it| it.reported_isr.contains(&id)))
 }
 
 fn record(failures: &Sender<Failures>, node: BrokerId, cause: StopCause, detail: String) {

@@ -63,6 +63,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     fn record_request(&mut self, watches: &[Watch]) -> BTreeSet<BrokerId> {
         let now = self.unix_time_ms();
         let roll = &mut *self.roll;
+        let followers = roll.select(|it| {
+            let is_first = !it.is_touched() && watches.iter().any(|watch| watch.node == it.id);
+            is_first && it.is_broker && roll.partitions_of(roll.latest_view(), it.id).is_empty()
+        });
         let previous_step = roll.nodes().iter().filter_map(|it| it.step).max();
         let view = roll.views.view().unwrap_or(&self.view);
         // An earlier command that has not stopped the node within the limit never will.
@@ -78,6 +82,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             node.requested_at_ms = Some(first);
             node.repeated_after_ms = now.abs_diff(first);
             node.step = Some(previous_step.unwrap_or_default().saturating_add(1));
+            node.led_nothing |= followers.contains(&node.id);
             node.failure = None;
             node.is_reachable |= watch.is_reachable;
             node.old_session = watch.session();

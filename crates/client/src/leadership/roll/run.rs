@@ -37,6 +37,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) has_tested_change: bool,
     /// Whether the preview of a starting node has found a new difference.
     pub(super) previews: BTreeMap<BrokerId, bool>,
+    /// The brokers that did not respond as the leader in a trial.
+    pub(super) silent_leaders: BTreeSet<BrokerId>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     /// The latest view that was no worse than the ones before it. Each action begins with it.
@@ -70,6 +72,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             traffic: BTreeMap::new(),
             has_tested_change: false,
             previews: BTreeMap::new(),
+            silent_leaders: BTreeSet::new(),
             new_addresses: BTreeMap::new(),
             file,
         };
@@ -238,6 +241,7 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
                 self.monitor.connect(self.roll, node);
             }
             self.monitor.inspect(node, view);
+            self.monitor.inspect_listener(node, view);
             lagging = lagging.or(lag.map(|lag| WaitReason::NotInSync.at(node.id, lag)));
         }
         // Only the restart of their leader can repair these partitions, so they are not compared.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Assessment, Finding, Hazard, PartitionId, RollNode, Unverified, View};
+use klamm_plan::{
+    Assessment, BrokerStatus, Finding, Hazard, PartitionId, RollNode, Unverified, View,
+};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
@@ -181,6 +183,13 @@ impl Roll<'_> {
         if let Some((node, detail)) = self.plan.obstacle(step, view, &self.view) {
             return Err(WaitReason::UnsafeStop.at(node, detail));
         }
+        if let Some(id) = self.lost_between_halves(step, view) {
+            let detail = format!(
+                "broker {id} no longer responds: {}",
+                view.brokers[&id].reason
+            );
+            return Err(WaitReason::UnsafeStop.at(id, detail));
+        }
         let first = first(step);
         let assessment = self.assess_stop(step, view);
         if let Some((_, finding)) = assessment.problems.first() {
@@ -198,6 +207,18 @@ impl Roll<'_> {
         }
         self.require_evidence(first, &assessment.unverified)?;
         Ok(assessment.unverified)
+    }
+
+    /// Returns an unreachable broker that may have to take over. An earlier half has recorded its
+    /// listeners, which rules out a firewall.
+    fn lost_between_halves(&self, step: &BTreeSet<BrokerId>, view: &View) -> Option<BrokerId> {
+        let mut others = view.brokers.keys().copied().filter(|id| !step.contains(id));
+        others.find(|&id| {
+            self.options.part != RollPart::Whole
+                && view.status(id) == Some(BrokerStatus::Unreachable)
+                && self.plan.listeners.of(id).is_some()
+                && !self.is_touched(id)
+        })
     }
 
     fn assess_stop(&self, step: &BTreeSet<BrokerId>, view: &View) -> Assessment {

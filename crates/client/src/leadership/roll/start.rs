@@ -34,7 +34,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         for node in &nodes {
             self.require_new_process(node).await?;
-            self.corroborate_external_restart(node);
+            self.corroborate_external_restart(node)?;
         }
         Ok(())
     }
@@ -81,14 +81,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         {
             match probe.poll().await {
                 Mark::Lost => break,
-                Mark::Found => {
-                    self.node_mut(id).enter(RollPhase::Stopping);
-                    let detail = match node.external {
-                        Some(_) => format!("broker {id} still runs its old process"),
-                        None => format!("broker {id} has returned with its old process"),
-                    };
-                    return Err(self.fail(id, StopCause::Restart, detail));
-                }
+                Mark::Found => return Err(self.reject_old_process(node)),
                 Mark::Unreachable | Mark::Unknown => {
                     let detail = format!("broker {id} does not serve Fetch requests");
                     self.retry(&mut poller, WaitReason::NotInSync.at(id, detail))
@@ -100,25 +93,38 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
+    fn reject_old_process(&mut self, node: &RollNode) -> LeadershipError {
+        let id = node.id;
+        self.node_mut(id).enter(RollPhase::Stopping);
+        let detail = match node.external {
+            Some(_) => format!("broker {id} still runs its old process"),
+            None => format!("broker {id} has returned with its old process"),
+        };
+        self.fail(id, StopCause::Restart, detail)
+    }
+
     /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
     /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
-    fn corroborate_external_restart(&mut self, node: &RollNode) {
-        let Some(before) = self.node_mut(node.id).external.take() else {
-            return;
+    fn corroborate_external_restart(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let Some(before) = &node.external else {
+            return Ok(());
         };
-        let has_left = node.is_down(&self.roll.view) || before.has_new_epochs(&self.view);
-        let reason = match node.old_session {
-            _ if before.was_down || self.previews.get(&node.id) == Some(&true) => return,
-            Some(_) if has_left => return,
-            Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
-            None => "klamm has no fetch session by which to recognize the old one",
-        };
-        let subject = format!("that node {} has a new process", node.id);
-        self.emit(RollEvent::Inconclusive(Unverified::new(
-            Some(node.id),
-            subject,
-            reason,
-        )));
+        let was_down = before.was_down || node.is_down(&self.roll.view);
+        if !was_down && before.has_old_epochs(&self.view) {
+            return Err(self.reject_old_process(node));
+        }
+        let has_changed = self.previews.get(&node.id) == Some(&true);
+        if !was_down && !has_changed && !before.has_new_epochs(&self.view) {
+            let subject = format!("that node {} has a new process", node.id);
+            let reason = match node.old_session {
+                Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
+                None => "klamm has no fetch session by which to recognize the old one",
+            };
+            let note = Unverified::new(Some(node.id), subject, reason);
+            self.emit(RollEvent::Inconclusive(note));
+        }
+        self.node_mut(node.id).external = None;
+        Ok(())
     }
 
     /// Starts the time for which clients may cache the old addresses of the restarted brokers.

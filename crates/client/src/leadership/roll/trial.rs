@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, Plan, RollPhase, Unverified, View};
+use klamm_plan::{PartitionId, Plan, RollNode, RollPhase, Unverified, View};
 use klamm_protocol::BrokerId;
 
 use super::execute::Setback;
@@ -38,6 +38,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if let Some(evidence) = self.roll.plan.missing_follower(id, &view) {
             return Err(Setback::Retry(evidence));
         }
+        if self.roll.is_drained_elsewhere(id) {
+            let subject = format!("that broker {id} works as a leader");
+            let reason = "it was drained outside this roll, so restore that drain and test it";
+            return Ok(self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?);
+        }
         // An idle partition takes long to test, and a bad change shows on the first broker.
         let tests_idle = !self.has_tested_change || self.node_mut(id).failure.is_some();
         let verdict = match self.prepare_trial(&view, id, tests_idle).await {
@@ -57,7 +62,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             Verdict::NotWritten(evidence) => {
                 return Err(self.fail(id, StopCause::NotWritten, evidence).into());
             }
-            Verdict::FollowerFailed(cause) | Verdict::NotLeading(cause) => {
+            // A deleted topic or a network fault explains this once. The broker has responded since.
+            Verdict::NotLeading(cause) if self.silent_leaders.contains(&id) => {
+                return Err(self.fail(id, StopCause::NodeFailed, cause).into());
+            }
+            Verdict::NotLeading(cause) => {
+                self.silent_leaders.insert(id);
+                return Err(Setback::Retry(cause));
+            }
+            Verdict::FollowerFailed(cause) => {
                 return Err(Setback::Retry(cause));
             }
         }
@@ -121,12 +134,27 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
+    /// Whether another plan has drained a broker since the roll stopped for its repair.
+    fn is_drained_elsewhere(&self, id: BrokerId) -> bool {
+        let is_suspect =
+            |it: &RollNode| !it.led_nothing && (it.failure.is_some() || it.is_repeated());
+        let view = self.latest_view();
+        let lists = view.cluster.partitions().map(|(.., it)| &it.replicas);
+        let mut lists = lists
+            .filter(|it| it.len() > 1 && it.contains(&id))
+            .peekable();
+        self.plan.node(id).is_some_and(is_suspect)
+            && lists.peek().is_some()
+            && lists.all(|it| it.ends_with(&[id]))
+            && self.partitions_of(view, id).is_empty()
+    }
+
     fn start_traffic_watch(&self, view: &View, id: BrokerId) -> TrafficWatch {
         TrafficWatch::start(self.admin, view, id, self.partitions_of(view, id))
     }
 
     /// Returns the partitions that broker `id` leads or is to lead.
-    fn partitions_of(&self, view: &View, id: BrokerId) -> Vec<TopicPartition> {
+    pub(super) fn partitions_of(&self, view: &View, id: BrokerId) -> Vec<TopicPartition> {
         let moves = self.plan.drain().into_iter().flat_map(Plan::moves);
         let drained: BTreeSet<PartitionId> = moves
             .filter(|it| it.original[0] == id)

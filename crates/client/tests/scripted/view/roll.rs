@@ -1,7 +1,8 @@
-//! The waits of a roll that continues after the restart of its only node.
+//! A roll that continues after the restart of its first node.
 
-use klamm_client::leadership::plan::{RollPhase, RollPlan};
-use klamm_client::leadership::{Roll, RollFile, RollOptions, StopCause, WaitReason};
+use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan};
+use klamm_client::leadership::{Roll, RollFile, RollOptions, RollPart, StopCause, WaitReason};
+use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::describe_quorum::Listener;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
@@ -9,42 +10,65 @@ use tokio::time::sleep;
 
 use super::*;
 
-const WAIT: Duration = Duration::from_secs(60);
+const WAIT: Duration = Duration::from_secs(100);
 
-/// Returns the plan, and why the roll has stopped. The client takes the cluster to be `scale` times
-/// as large.
-async fn resume<V>(
-    cluster: &Cluster,
-    node: i32,
-    scale: usize,
-    verify: impl Fn() -> V,
-) -> (RollPlan, Option<StopCause>)
-where
-    V: Future<Output = Result<(), String>>,
-{
-    for server in &cluster.brokers {
-        server.on(|_, _: ElectLeadersRequest| Reply::Answer(Default::default()));
+struct Fixture {
+    admin: Admin,
+    options: RollOptions,
+    plan: RollPlan,
+}
+
+impl Fixture {
+    /// A roll that has stopped after the old process of `node` ended.
+    async fn new(cluster: &Cluster, node: i32) -> Self {
+        for server in &cluster.brokers {
+            server.on(|_, _: ElectLeadersRequest| Reply::Answer(Default::default()));
+            server.on(|_, _: AlterPartitionReassignmentsRequest| Reply::Answer(Default::default()));
+        }
+        let mut options = RollOptions::default();
+        options.nodes.insert(BrokerId(node));
+        options.settle = Duration::ZERO;
+        options.wait = WAIT;
+        let mut plan = RollPlan::new(&view(cluster).await, &options.nodes, false, None).unwrap();
+        plan.nodes[0].enter(RollPhase::Starting);
+        let admin = cluster.admin().await;
+        Self {
+            admin,
+            options,
+            plan,
+        }
     }
-    let mut options = RollOptions::default();
-    options.nodes.insert(BrokerId(node));
-    options.settle = Duration::ZERO;
-    options.wait = WAIT;
-    let mut stored = RollPlan::new(&view(cluster).await, &options.nodes, false, None).unwrap();
-    stored.nodes[0].enter(RollPhase::Starting);
-    stored.nodes[0].is_reachable = !stored.nodes[0].is_broker;
 
-    let admin = cluster.admin().await.simulating_scale(scale);
-    let dir = tempfile::tempdir().unwrap();
-    let mut file = RollFile::open(dir.path().join("roll.json")).unwrap();
-    let mut roll = Roll::plan(&admin, options, |_| true, Some(&stored))
-        .await
-        .unwrap();
-    let restart = |_: &_| async { panic!("the node has restarted already") };
-    let result = roll
-        .run_verified(&mut file, restart, |_| verify(), |_| {})
-        .await;
-    assert_eq!(result.is_err(), roll.stop_cause().is_some(), "{result:?}");
-    (roll.current_plan().clone(), roll.stop_cause().cloned())
+    fn node(&mut self) -> &mut RollNode {
+        &mut self.plan.nodes[0]
+    }
+
+    /// Continues the roll, and returns why it has stopped.
+    async fn run(&mut self) -> Option<StopCause> {
+        self.run_verified(|| async { Ok(()) }).await
+    }
+
+    async fn run_verified<V>(&mut self, verify: impl Fn() -> V) -> Option<StopCause>
+    where
+        V: Future<Output = Result<(), String>>,
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = RollFile::open(dir.path().join("roll.json")).unwrap();
+        let roll = Roll::plan(
+            &self.admin,
+            self.options.clone(),
+            |_| true,
+            Some(&self.plan),
+        );
+        let mut roll = roll.await.unwrap();
+        let restart = |_: &_| async { panic!("no node may restart") };
+        let result = roll
+            .run_verified(&mut file, restart, |_| verify(), |_| {})
+            .await;
+        assert_eq!(result.is_err(), roll.stop_cause().is_some(), "{result:?}");
+        self.plan = roll.current_plan().clone();
+        roll.stop_cause().cloned()
+    }
 }
 
 /// A cluster whose broker 2 responds to ListGroups with `code` for `duration`.
@@ -56,6 +80,10 @@ fn with_coordinator(code: ErrorCode, duration: Duration) -> Cluster {
         set_logs(&cluster, id, &["t", "__consumer_offsets"]);
         cluster.broker(id).on(move |_, _: ListGroupsRequest| {
             let fails = id == 2 && started.elapsed() < duration;
+            // A busy coordinator may also drop requests.
+            if fails && (10..20).contains(&started.elapsed().as_secs()) {
+                return Reply::Close;
+            }
             Reply::Answer(ListGroupsResponse {
                 error_code: if fails { code.0 } else { 0 },
                 ..Default::default()
@@ -71,34 +99,36 @@ async fn step_waits_for_a_loading_coordinator() {
     for (load_time, expected) in [(WAIT / 2, None), (2 * WAIT, Some(expired))] {
         let started = Instant::now();
         let cluster = with_coordinator(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, load_time);
-        let (plan, cause) = resume(&cluster, 3, 1, || async { Ok(()) }).await;
-        assert_eq!(cause, expected);
+        let mut f = Fixture::new(&cluster, 3).await;
+        assert_eq!(f.run().await, expected);
         assert!(started.elapsed() >= load_time.min(WAIT));
         // A failure would drain the broker, and so start the load again.
-        assert_eq!(plan.nodes[0].failure, None);
+        assert_eq!(f.node().failure, None);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn unreadable_coordinator_is_missing_evidence() {
     let cluster = with_coordinator(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, WAIT);
-    let (plan, cause) = resume(&cluster, 3, 1, || async { Ok(()) }).await;
-    assert_eq!(cause, None);
+    let mut f = Fixture::new(&cluster, 3).await;
+    assert_eq!(f.run().await, None);
     let subject = "that broker 2 has loaded its consumer groups";
-    assert!(plan.unverified().any(|it| it.subject == subject));
+    assert!(f.plan.unverified().any(|it| it.subject == subject));
 }
 
 #[tokio::test(start_paused = true)]
 async fn fault_during_the_last_verification_stops_the_roll() {
     // On a large cluster, only a complete read shows a partition without a replica on broker 3.
     for (scale, duration) in [(1, 2 * SECOND), (100_000, Duration::ZERO)] {
-        let (cluster, _) = large::displaced(scale).await;
+        let (cluster, admin) = large::displaced(scale).await;
         let verify = || async {
             sleep(duration).await;
             large::set_isr(&cluster, 5, &[1]);
             Ok(())
         };
-        let (_, cause) = resume(&cluster, 3, scale, verify).await;
+        let mut f = Fixture::new(&cluster, 3).await;
+        f.admin = admin;
+        let cause = f.run_verified(verify).await;
         assert_eq!(
             cause,
             Some(StopCause::Expired(WaitReason::Degraded)),
@@ -121,6 +151,71 @@ async fn voter_with_a_closed_port_has_not_started() {
         ..Default::default()
     };
     set_quorum_with_endpoints(&cluster, &[], &[voter]);
-    let (_, cause) = resume(&cluster, 8, 1, || async { Ok(()) }).await;
-    assert_eq!(cause, Some(StopCause::Expired(WaitReason::NotInSync)));
+    let mut f = Fixture::new(&cluster, 8).await;
+    f.node().is_reachable = true;
+    assert_eq!(
+        f.run().await,
+        Some(StopCause::Expired(WaitReason::NotInSync))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn hidden_broker_is_drained_before_the_wait_expires() {
+    let unreachable: fn(&Cluster) = |it| it.network.remove(&broker(2));
+    let unlisted: fn(&Cluster) = |it| drop(it.metadata().brokers.remove(1));
+    for hide in [unreachable, unlisted] {
+        let cluster = healthy(&modern(), 1);
+        cluster.metadata().topics[0].partitions[0].replica_nodes = [2, 1].into_iter().collect();
+        let mut f = Fixture::new(&cluster, 2).await;
+        f.node().is_reachable = true;
+        hide(&cluster);
+        f.admin = cluster.admin().await;
+        assert_eq!(f.run().await, Some(StopCause::NodeFailed));
+        assert_eq!(f.plan.drained(), [BrokerId(2)].into());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_drain_of_a_failed_broker_is_missing_evidence() {
+    for led_nothing in [false, true] {
+        let cluster = healthy(&modern(), 1);
+        let mut f = Fixture::new(&cluster, 2).await;
+        f.node().fail("its test failed".to_owned());
+        f.node().led_nothing = led_nothing;
+        assert_eq!(f.run().await, None);
+        let is_named = f
+            .plan
+            .unverified()
+            .any(|it| it.reason.contains("drained outside"));
+        assert_eq!(is_named, !led_nothing);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn verified_follower_is_not_blamed_for_its_lag() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 2).await;
+    f.node().enter(RollPhase::Verified);
+    f.options.part = RollPart::Before(BrokerId(3));
+    large::set_isr(&cluster, 0, &[1]);
+    assert_eq!(
+        f.run().await,
+        Some(StopCause::Expired(WaitReason::NotInSync))
+    );
+    assert_eq!(f.node().failure, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_lost_between_halves_delays_the_next_stop() {
+    let cluster = healthy(&modern(), 1);
+    let mut f = Fixture::new(&cluster, 3).await;
+    f.node().enter(RollPhase::Verified);
+    f.plan.listeners.record(BrokerId(2), Default::default());
+    f.options.part = RollPart::Before(BrokerId(1));
+    cluster.network.swallow(&broker(2));
+    f.admin = cluster.admin().await;
+    assert_eq!(
+        f.run().await,
+        Some(StopCause::Expired(WaitReason::UnsafeStop))
+    );
 }
