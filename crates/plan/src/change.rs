@@ -50,6 +50,10 @@ pub enum ChangeKind {
     Overridden,
     /// The default of a setting that is not configured.
     Default,
+    /// A key in the file that only one of two releases knows. The other withholds its value.
+    Unrecognized,
+    /// A dynamic value, which can change at any time.
+    Dynamic,
 }
 
 /// Why a [`Change`] is probably a mistake.
@@ -101,10 +105,19 @@ impl NodeProfile {
 
 fn effective_change(key: &str, before: &NodeProfile, after: &NodeProfile) -> Option<Change> {
     const DEFAULT: Option<SettingSource> = Some(SettingSource::Default);
+    const FILE: Option<SettingSource> = Some(SettingSource::File);
+    let [old_file, new_file] = [before, after].map(|it| it.value_in(SettingSource::File, key));
     let kind = match (before.source(key), after.source(key)) {
         // Each release adds and removes dozens of keys.
         (None, DEFAULT) | (DEFAULT, None) => return None,
         (DEFAULT, DEFAULT) => ChangeKind::Default,
+        (FILE, FILE)
+            if before.release() != after.release()
+                && before.is_secret(key) != after.is_secret(key) =>
+        {
+            ChangeKind::Unrecognized
+        }
+        _ if old_file == new_file => ChangeKind::Dynamic,
         _ => ChangeKind::Setting,
     };
     let [old, new] = [before, after].map(|it| it.value(key).unwrap_or_default());
@@ -141,6 +154,13 @@ impl Change {
         }
     }
 
+    pub(crate) fn concerns_retention(&self) -> bool {
+        matches!(
+            &*self.key,
+            "log.retention.ms" | "log.retention.bytes" | "log.cleanup.policy"
+        )
+    }
+
     /// Whether `other` is this change on another node, which may have had another old value.
     pub fn is_like(&self, other: &Self) -> bool {
         (self.kind, &self.key) == (other.kind, &other.key)
@@ -155,6 +175,8 @@ impl fmt::Display for Change {
         let remark = match self.kind {
             ChangeKind::Overridden => " in the file, but a dynamic value overrides it",
             ChangeKind::Default => " (new default)",
+            ChangeKind::Unrecognized => " (only one of the releases knows this key)",
+            ChangeKind::Dynamic => " (dynamic value)",
             _ => "",
         };
         write!(f, "{key}: {before} -> {after}{remark}")

@@ -87,7 +87,10 @@ pub enum PlanError {
     /// A roll has expectations, but lacks the settings of this node, for this reason.
     #[error("cannot verify the expected change on node {0}: {1}")]
     Incomparable(BrokerId, String),
-    /// An earlier run has finished this node, which lacks a result that is now expected.
-    #[error("an earlier run has finished node {0}, but {1}")]
+    /// An earlier run has finished this node, which does not meet the current expectations.
+    #[error("an earlier run has finished node {0} with another change: {1}")]
     FinishedWithout(BrokerId, String),
+    /// This unfinished node was restarted with expectations, but the run has none.
+    #[error("node {0} was restarted with an expected change, which this run does not declare")]
+    Undeclared(BrokerId),
 }

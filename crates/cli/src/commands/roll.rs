@@ -281,8 +281,12 @@ async fn plan<'a>(
                         separately, without --expect";
             return Err(plan_problem(error).next(next));
         }
+        Err(LeadershipError::Plan(error @ PlanError::Undeclared(_))) => {
+            let next = "repeat the --expect flags, or pass --expect none for a revert";
+            return Err(Problem::misuse(error.to_string()).next(next));
+        }
         Err(LeadershipError::Plan(error @ PlanError::FinishedWithout(id, _))) => {
-            let next = format!("add node {id} to --again, or start a new roll with another --plan");
+            let next = format!("correct node {id} and add it to --again, or declare its change");
             return Err(plan_problem(error).next(next));
         }
         Err(LeadershipError::Plan(error)) => return Err(plan_problem(error)),

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use klamm_plan::{FormatError, Plan, RecoveryJournal, RollPlan};
+use klamm_plan::{BrokerId, FormatError, Plan, RecoveryJournal, RollPlan, RollState};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
@@ -54,6 +54,10 @@ pub enum PlanFileError {
     /// The content is not a valid plan.
     #[error("the file is damaged or is not a plan: {0}")]
     Invalid(String),
+    /// The file of a roll cannot be restored, because this unfinished broker has had a shorter
+    /// retention.
+    #[error("broker {0} has had a shorter retention, so electing it may delete records")]
+    EndangersRecords(BrokerId),
 }
 
 impl PlanFile {
@@ -69,7 +73,13 @@ impl PlanFile {
             Ok((roll.drain().ok_or_else(no_drain)?.clone(), Some(roll)))
         })?;
         let (plan, roll) = content.unzip();
-        let roll = roll.flatten();
+        let roll: Option<RollPlan> = roll.flatten();
+        let mut nodes = roll.iter().flat_map(|it| &it.nodes);
+        if let Some(node) =
+            nodes.find(|it| it.state != RollState::Finished && it.endangers_records())
+        {
+            return Err(PlanFileError::EndangersRecords(node.id));
+        }
         Ok(Self { file, plan, roll })
     }
 

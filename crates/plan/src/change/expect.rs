@@ -94,8 +94,14 @@ impl Expectations {
     }
 
     fn allows(&self, change: &Change) -> bool {
+        if change.kind == ChangeKind::Dynamic && change.hazard().is_none() {
+            return true;
+        }
         self.iter().any(|it| match (it, change.kind) {
-            (Expectation::Release(_), ChangeKind::Release | ChangeKind::Default) => true,
+            (
+                Expectation::Release(_),
+                ChangeKind::Release | ChangeKind::Default | ChangeKind::Unrecognized,
+            ) => true,
             (Expectation::Directory, ChangeKind::Directory) => true,
             _ => it.key().map(canonical_key) == Some(&change.key),
         })

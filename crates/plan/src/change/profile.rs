@@ -47,18 +47,22 @@ impl NodeProfile {
     ) -> Self {
         let mut profile = Self::default();
         for (source, key, value) in settings {
-            let value = value.filter(|it| !may_have_credentials(key, it));
-            if value.is_none() {
+            if value.is_none_or(|it| may_have_credentials(key, it)) {
                 profile.secret_keys.insert(key.to_owned());
             }
-            let withheld = if source == SettingSource::Default {
-                ""
-            } else {
-                SECRET
+            let value = match value {
+                Some(url) if may_have_credentials(key, url) => without_credentials(url),
+                Some(value) => value.to_owned(),
+                None if source == SettingSource::Default => String::new(),
+                None => SECRET.to_owned(),
             };
-            let values = profile.settings.entry(source).or_default();
-            values.insert(key.to_owned(), value.unwrap_or(withheld).to_owned());
+            profile
+                .settings
+                .entry(source)
+                .or_default()
+                .insert(key.to_owned(), value);
         }
+
         profile.settings.values_mut().for_each(convert_units);
         profile
     }
@@ -99,8 +103,15 @@ impl NodeProfile {
 }
 
 /// Kafka does not treat a URL as sensitive, even if it has a password or a token.
-fn may_have_credentials(key: &str, value: &str) -> bool {
+pub(super) fn may_have_credentials(key: &str, value: &str) -> bool {
     key.ends_with(".url") && value.contains(['@', '?'])
+}
+
+/// Keeps only the part between the user information and the query.
+fn without_credentials(url: &str) -> String {
+    let start = url.rfind('@').map_or(0, |at| at + 1);
+    let public = url.get(start..url.find('?').unwrap_or(url.len()));
+    format!("{} {SECRET}", public.unwrap_or_default())
 }
 
 fn convert_units(values: &mut BTreeMap<String, String>) {

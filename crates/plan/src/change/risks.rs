@@ -88,10 +88,13 @@ impl View {
                     < Some(&1)
         })?;
         let value = |it: &NodeProfile, source| it.value_in(source, MIN_ISR)?.parse::<usize>().ok();
-        let current = brokers
-            .values()
-            .filter_map(|it| value(it, it.source(MIN_ISR)?))
-            .min()?;
+        let values = Vec::from_iter(
+            brokers
+                .values()
+                .filter_map(|it| value(it, it.source(MIN_ISR)?)),
+        );
+        let current = *values.iter().max()?;
+
         let outcomes = Vec::from_iter(quorum.voters.iter().map(|id| {
             let in_file = nodes
                 .get(id)
@@ -108,11 +111,13 @@ impl View {
             ),
             _ => return None,
         };
-        let mut risk = risk(
-            FindingKind::FinalizingLowersMinIsr,
-            detail,
-            Correction::StoreMinIsr(current),
-        );
+        // Storing a value must change it on no broker.
+        let correction = match values == vec![current; self.brokers.len()] {
+            true => Correction::StoreMinIsr(current),
+            false => Correction::FinishRoll,
+        };
+        let mut risk = risk(FindingKind::FinalizingLowersMinIsr, detail, correction);
+
         risk.correction = risk.correction.filter(|_| self.is_settled());
         Some(risk)
     }
@@ -130,8 +135,10 @@ fn unfinished_upgrade(nodes: &Profiles<'_>) -> Option<MaintenanceRisk> {
     let (running, finalized) = nodes
         .values()
         .find_map(|it| it.release().zip(it.finalized_before()))?;
-    let detail =
-        format!("the brokers run release {running}, but metadata.version is that of {finalized}");
+    let detail = format!(
+        "release {running} runs on {}, but metadata.version is that of {finalized}",
+        named(&Vec::from_iter(nodes.keys().copied()))
+    );
     Some(risk(
         FindingKind::UnfinalizedUpgrade,
         detail,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use thiserror::Error;
 
+use super::profile::may_have_credentials;
 use super::value::{UNITS, canonical_key, canonical_value, is_same};
 use super::{Expectation, Expectations, NodeProfile};
 
@@ -31,11 +32,13 @@ pub enum ExpectationError {
     Misspelt(String, String),
     /// No node has this key.
     #[error(
-        "no node has the setting {0}; for a plugin's setting, give its whole key without a value"
+        "no node has the setting {0}; if the restart adds it, give its whole key without a value"
     )]
     Unknown(String),
     /// Kafka does not report the value of this key.
-    #[error("Kafka withholds the value of {0}; give the key without a value")]
+    #[error(
+        "klamm withholds the value of {0}, which may be a secret; give the key without a value"
+    )]
     Secret(String),
 }
 
@@ -49,27 +52,30 @@ impl Expectations {
         let mut known = BTreeSet::from_iter(profiles.iter().flat_map(|it| it.keys()));
         known.extend(UNITS.map(|it| it.0));
         known.extend(["none", "directory", "release"]);
-        let is_upgrade = self.iter().any(|it| matches!(it, Expectation::Release(_)));
         let mut new_keys = Vec::new();
         for expectation in self.iter() {
             let Some(key) = expectation.key() else {
                 continue;
             };
             let has_value = matches!(expectation, Expectation::Value(..));
-            if has_value && profiles.iter().any(|it| it.is_secret(key)) {
+            let is_url =
+                matches!(expectation, Expectation::Value(_, it) if may_have_credentials(key, it));
+            if is_url || has_value && profiles.iter().any(|it| it.is_secret(key)) {
                 return Err(ExpectationError::Secret(key.to_owned()));
             }
             if known.contains(key) {
                 continue;
             }
-            if !key.starts_with("listener.name.") {
+            let is_prefixed =
+                key.starts_with("listener.name.") && known.iter().any(|it| key.ends_with(it));
+            if !is_prefixed {
                 if let Some(similar) = most_similar(key, &known) {
                     return Err(ExpectationError::Misspelt(
                         key.to_owned(),
                         similar.to_owned(),
                     ));
                 }
-                if !key.contains('.') || has_value && !is_upgrade {
+                if !key.contains('.') || has_value {
                     return Err(ExpectationError::Unknown(key.to_owned()));
                 }
             }

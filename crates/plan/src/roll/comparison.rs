@@ -3,19 +3,21 @@
 use serde::{Deserialize, Serialize};
 
 use super::RollNode;
-use crate::{Change, Hazard, NodeProfile};
+use crate::{Change, ChangeKind, Hazard, NodeProfile};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a comparison object")]
 pub(super) struct Comparison {
     changes: Option<Vec<Change>>,
     may_lack_records: bool,
+    #[serde(default)]
+    is_declared: bool,
     incomplete_replicas: Vec<String>,
     baseline: Option<Box<NodeProfile>>,
 }
 
 impl RollNode {
-    /// Returns the node's profile from just before its first restart, if it could be read.
+    /// Returns the node's profile from before its first restart, if it could be read.
     pub fn baseline(&self) -> Option<&NodeProfile> {
         self.comparison.baseline.as_deref()
     }
@@ -42,11 +44,13 @@ impl RollNode {
 /// These methods are only for `klamm-client`.
 #[doc(hidden)]
 impl RollNode {
-    /// Records the current profile, or that it is unknown. Until the first restart, it becomes the
-    /// baseline.
+    /// Records the current profile, or that it is unknown. The first one before the first restart
+    /// becomes the baseline.
     pub fn record_profile(&mut self, profile: Option<&NodeProfile>) {
         if !self.is_touched() {
-            self.comparison.baseline = profile.cloned().map(Box::new);
+            if self.baseline().is_none() {
+                self.comparison.baseline = profile.cloned().map(Box::new);
+            }
             return;
         }
         let changes = profile
@@ -59,11 +63,44 @@ impl RollNode {
         self.comparison.changes = changes;
     }
 
-    /// Whether `profile` has other changes than the recorded ones.
+    /// Whether `profile` differs from the recorded changes in a way that needs a restart.
     pub fn has_new_changes(&self, profile: &NodeProfile) -> bool {
-        let recorded = self.changes().unwrap_or_default();
-        self.baseline()
-            .is_some_and(|it| profile.changes_since(it) != recorded)
+        let recorded = self.changes().unwrap_or_default().iter();
+        let needs_restart = |it: &&Change| it.kind != ChangeKind::Dynamic;
+        self.baseline().is_some_and(|it| {
+            profile
+                .changes_since(it)
+                .iter()
+                .filter(needs_restart)
+                .ne(recorded.filter(needs_restart))
+        })
+    }
+
+    /// Records that the node's restart has expectations, which a later run must not drop.
+    pub fn declare_change(&mut self) {
+        self.comparison.is_declared = true;
+    }
+
+    /// Whether [`Self::declare_change`] has been called.
+    pub fn has_declared_change(&self) -> bool {
+        self.comparison.is_declared
+    }
+
+    /// Whether an election of this broker may delete records, because of a shorter retention.
+    pub fn endangers_records(&self) -> bool {
+        self.may_lack_records() || self.hazards().any(|it| it.0 == Hazard::ShorterRetention)
+    }
+
+    /// Whether the broker has its original retention, but may have run with another that the roll
+    /// could not read.
+    pub fn may_have_had_other_retention(&self) -> bool {
+        self.is_broker
+            && (self.is_repeated() || self.failure.is_some())
+            && !self
+                .changes()
+                .unwrap_or_default()
+                .iter()
+                .any(Change::concerns_retention)
     }
 
     /// Whether a shorter retention has been reverted or corrected, and the broker's logs have not

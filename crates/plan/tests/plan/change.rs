@@ -103,6 +103,8 @@ fn declared_changes_pass() {
         ("none", "a.b=1", "a.b=1"),
         ("a.b=1", "a.b=1", "a.b=1"),
         ("a.b=", "a.b=1", ""),
+        ("none", "a.b=1", "a.b=1 node:a.b=2"),
+        ("release=4.4", "level=21 removed.key=1", "removed.key"),
         ("log.retention.hours=1", "", "log.retention.minutes=60"),
         (
             "log.retention.hours directory",
@@ -215,7 +217,8 @@ fn invalid_expectations_are_refused() {
         ("max.message.bytes=1", "did you mean message.max.bytes?"),
         ("relase=4.4", "did you mean release?"),
         ("everything", "no node has"),
-        ("no.such.key=1", "no node has"),
+        ("release=4.4 no.such.key=hunter2", "no node has"),
+        ("token.url=https://user:hunter2@host", "withholds"),
         ("none directory", "cannot be combined"),
         ("log.retention.hours=1 log.retention.ms=1", "two different"),
         ("ssl.key.password=hunter2", "withholds"),
@@ -237,7 +240,7 @@ fn invalid_expectations_are_refused() {
 #[test]
 fn credentials_in_a_url_are_withheld() {
     let profile = profile("token.url=https://user:hunter2@example.com");
-    assert_eq!(profile.value("token.url"), Some("(secret)"));
+    assert_eq!(profile.value("token.url"), Some("example.com (secret)"));
 }
 
 /// Returns the risks of brokers 1 and 2, and of controller 3 if it has a profile.
@@ -269,6 +272,7 @@ fn disagreements_are_risks() {
 
 #[test]
 fn lower_min_isr_is_predicted_before_finalizing() {
+    assert!(risks(&["finalized=21", "min.insync.replicas=2", ""])[1].contains("from 2 to 1"));
     for (broker, controller, warning) in [
         ("min.insync.replicas=2", Some(""), Some("from 2 to 1")),
         ("min.insync.replicas=2", None, Some("could not read")),

@@ -9,6 +9,7 @@ use klamm_protocol::BrokerId;
 use super::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::fault::BadChange;
+use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
 
@@ -35,6 +36,8 @@ pub(super) enum Evidence {
     Settings,
     /// Its directory id, which the model does not report.
     Directory,
+    /// Its logs have all retained records.
+    Records,
 }
 
 impl Checker {
@@ -58,7 +61,7 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
@@ -69,6 +72,7 @@ impl Evidence {
         Self::Listeners,
         Self::Settings,
         Self::Directory,
+        Self::Records,
     ];
 
     /// Whether the model has a reason why a command that began at `since` lacks this evidence.
@@ -98,6 +102,13 @@ impl Evidence {
                         || cluster.nodes.iter().any(|it| it.installed.is_some())
                 }
                 Self::Directory => true,
+                Self::Records => {
+                    cluster.was_disturbed_since(since)
+                        || cluster
+                            .report
+                            .count(Milestone::BadChange(BadChange::ShortensRetention))
+                            > 0
+                }
             }
     }
 
@@ -111,6 +122,7 @@ impl Evidence {
             Self::Reachability => &["the process of node"],
             Self::ControllerListener => &["the controller listener"],
             Self::Settings => &["what the restart changed"],
+            Self::Records => &["retained records"],
             Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],
             Self::Restart => &["the process of node", "has a new process"],

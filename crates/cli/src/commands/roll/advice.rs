@@ -150,7 +150,14 @@ impl Advisor<'_> {
                 format!("after reverting the change, restart only {}", named(nodes))
             }
             RollChoice::Recopy(id) => {
-                lines.push(command::klamm(&format!("check --stop {id}")));
+                let mut words = vec![format!("check --stop {id}")];
+                words.extend(
+                    self.args
+                        .exclude_topic
+                        .iter()
+                        .map(|it| flag("exclude-topic", &it.to_string())),
+                );
+                lines.push(command::klamm(&words.join(" ")));
                 format!(
                     "if that passes, stop broker {id}, move the directories of these partitions out of \
                      its log.dirs, start it, and continue"
@@ -267,7 +274,7 @@ fn describe_waiver(waiver: Waiver) -> Option<String> {
         }
         Waiver::Expect(expect) => {
             format!(
-                "if this is intended, replace the --expect flags with: {}",
+                "to accept this on every node, replace the --expect flags with: {}",
                 expect_flags(&expect).join(" ")
             )
         }

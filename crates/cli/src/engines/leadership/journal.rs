@@ -76,6 +76,8 @@ impl<'a> Journal<'a> {
 pub(crate) fn open_problem(path: &Path, error: &PlanFileError) -> Problem {
     let what = format!("failed to open plan {}", path.display());
     let problem = match error {
+        PlanFileError::EndangersRecords(_) => Problem::failure(what)
+            .next("continue or revert the roll, which checks the broker's logs first"),
         PlanFileError::Locked => {
             Problem::failure(what).next("wait for the other command to finish")
         }

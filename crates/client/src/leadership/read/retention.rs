@@ -39,13 +39,19 @@ pub(crate) async fn incomplete_replicas(
     let (mut incomplete, mut retentions) = (BTreeSet::new(), BTreeMap::new());
     for (leader, followed) in followed_partitions(&cluster, id) {
         // The follower is read first, because the leader's log start can only advance meanwhile.
-        let starts = log_starts(&broker, id, &followed).await?;
-        retentions.extend(read_retentions(&broker, &followed).await?);
+        let mut starts = log_starts(&broker, id, &followed).await?;
+        let earliest = list_offsets(admin, call(leader), &followed, |_| EARLIEST).await?;
+        starts.retain(|it, start| earliest.get(it) < Some(&*start));
+        if starts.is_empty() {
+            continue;
+        }
+        let shorter = Vec::from_iter(starts.keys().cloned());
+        retentions.extend(read_retentions(&broker, &shorter).await?);
         let since = |it: &TopicPartition| match retentions[&it.topic].millis {
             Some(millis) if millis < now_ms => now_ms - millis,
             _ => EARLIEST,
         };
-        let retained = list_offsets(admin, call(leader), &followed, since).await?;
+        let retained = list_offsets(admin, call(leader), &shorter, since).await?;
         for (partition, start) in starts {
             // The offset is -1 if all records have expired.
             if retained

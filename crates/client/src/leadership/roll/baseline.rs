@@ -6,17 +6,22 @@ use std::collections::BTreeSet;
 use klamm_plan::{Controllers, PlanError, RollNode, RollState, View};
 use klamm_protocol::BrokerId;
 
-use super::{Roll, RollPart, RollWait, WaitReason};
+use super::{Roll, RollOptions, RollPart, RollWait, WaitReason};
 use crate::leadership::read::profile::{Profiles, read_profiles};
 use crate::leadership::read::view::forwarder;
 
 impl Roll<'_> {
     /// Fails if an expectation is invalid, or if the roll could not prove it for every node.
-    /// Returns the expected keys that no node has yet.
-    pub(super) async fn validate_expectations(&self) -> Result<Vec<String>, PlanError> {
+    /// Records the baselines, because a node may also crash into the change before its step.
+    pub(super) async fn validate_expectations(&mut self) -> Result<(), PlanError> {
         let expect = &self.options.expect;
         if expect.is_empty() {
-            return Ok(Vec::new());
+            let declared = self.select(|it| {
+                it.has_declared_change() && it.is_touched() && it.state != RollState::Finished
+            });
+            return declared
+                .first()
+                .map_or(Ok(()), |&id| Err(PlanError::Undeclared(id)));
         }
         // A node that is down now is read before its step.
         let running = self.select(|it| it.absence(&self.view).is_none());
@@ -30,22 +35,44 @@ impl Roll<'_> {
         {
             let reason = match current.get(&node.id) {
                 Some(Err(reason)) if !node.is_touched() => reason,
+                // A revert must stay possible.
+                _ if node.is_repeated() && *expect == expect.reverted() => continue,
                 _ if node.is_touched() && node.baseline().is_none() => NO_BASELINE,
                 _ => continue,
             };
             return Err(PlanError::Incomparable(node.id, reason.to_owned()));
         }
         let new_keys = expect.validate(&profiles).map_err(PlanError::Expectation)?;
-        // An earlier run may have had other expectations. Half a step concerns only its own node.
-        let finished = self.plan.in_state(RollState::Finished);
-        for node in finished.filter(|_| self.options.part == RollPart::Whole) {
-            if let Some(Ok(profile)) = current.get(&node.id)
-                && let Err(mismatch) = expect.judge(profile, &[], node.is_broker)
-            {
-                return Err(PlanError::FinishedWithout(node.id, mismatch.to_string()));
+        self.require_finished_nodes_to_match(&current)?;
+        self.new_keys = new_keys;
+        for node in self.plan.nodes.iter_mut().filter(|it| !it.is_touched()) {
+            node.record_profile(current.get(&node.id).and_then(|it| it.as_ref().ok()));
+        }
+        Ok(())
+    }
+
+    /// An earlier run may have had other expectations, or none.
+    fn require_finished_nodes_to_match(&self, current: &Profiles) -> Result<(), PlanError> {
+        let RollOptions {
+            expect,
+            nodes,
+            part,
+            ..
+        } = &self.options;
+        let is_selected =
+            |id: &BrokerId| *part == RollPart::Whole && (nodes.is_empty() || nodes.contains(id));
+        for node in self
+            .plan
+            .in_state(RollState::Finished)
+            .filter(|it| is_selected(&it.id))
+        {
+            if let Some(Ok(profile)) = current.get(&node.id) {
+                let judged =
+                    expect.judge(profile, node.changes().unwrap_or_default(), node.is_broker);
+                judged.map_err(|it| PlanError::FinishedWithout(node.id, it.to_string()))?;
             }
         }
-        Ok(new_keys)
+        Ok(())
     }
 
     /// Records the profiles of the nodes that are about to stop. Before a repeated restart, this
@@ -57,6 +84,9 @@ impl Roll<'_> {
     ) -> Result<(), RollWait> {
         let profiles = self.read_profiles(view, step).await;
         for node in &mut self.plan.nodes {
+            if step.contains(&node.id) && !self.options.expect.is_empty() {
+                node.declare_change();
+            }
             match profiles.get(&node.id) {
                 Some(Ok(profile)) => node.record_profile(Some(profile)),
                 Some(Err(reason)) if !node.is_touched() && !self.options.expect.is_empty() => {
@@ -73,6 +103,7 @@ impl Roll<'_> {
             Controllers::Unknown | Controllers::Denied(_) => None,
             _ => match forwarder(self.admin).describe_quorum().await {
                 Ok(quorum) => Some(quorum),
+                Err(_) if self.options.expect.is_empty() => None,
                 Err(error) => {
                     return nodes
                         .iter()

@@ -26,16 +26,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     self.note_unverifiable(id, &profile);
                 }
                 Err(reason) => {
-                    self.node_mut(id).record_profile(None);
-                    let subject = format!("what the restart changed on node {id}");
-                    self.emit(RollEvent::Inconclusive(Unverified::new(
-                        Some(id),
-                        subject,
-                        reason,
-                    )));
+                    if self.previews.get(&id) != Some(&true) {
+                        self.node_mut(id).record_profile(None);
+                    }
+                    self.note(id, format!("what the restart changed on node {id}"), reason);
                 }
             }
-            if self.node_mut(id).may_lack_records() {
+            let responds = self.view.status(id) == Some(BrokerStatus::Responding);
+            let node = self.node_mut(id);
+            if node.may_lack_records() || responds && node.may_have_had_other_retention() {
                 self.require_complete_logs(id).await?;
             }
         }
@@ -66,11 +65,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
         for (id, profile) in self.roll.read_profiles(view, &nodes).await {
-            let is_new = profile
-                .as_ref()
-                .is_ok_and(|it| self.node_mut(id).has_new_changes(it));
+            let Ok(profile) = profile else { continue };
+            let is_new = self.node_mut(id).has_new_changes(&profile);
             self.previews.insert(id, is_new);
-            if let (true, Ok(profile)) = (is_new, profile) {
+            if is_new {
                 self.record(id, &profile)?;
                 self.judge(id, &profile)?;
             }
@@ -128,19 +126,35 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let baseline = self.roll.plan.node(id).and_then(RollNode::baseline);
         let subjects = baseline.map(|it| self.roll.options.expect.unverifiable(it, profile));
         for subject in subjects.unwrap_or_default() {
-            let subject = format!("the {subject} of node {id}");
-            let note = Unverified::new(Some(id), subject, "Kafka does not report it");
-            self.emit(RollEvent::Inconclusive(note));
+            self.note(
+                id,
+                format!("the {subject} of node {id}"),
+                "Kafka does not report it",
+            );
         }
+    }
+
+    fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
+        self.emit(RollEvent::Inconclusive(Unverified::new(
+            Some(id),
+            subject,
+            reason,
+        )));
     }
 
     /// Followers adopt their leader's log start, so an incomplete replica must not be elected.
     async fn require_complete_logs(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
         let mut poller = Poller::new(self.roll.options.wait);
+        let had_shorter_retention = self.node_mut(id).may_lack_records();
+        let subject = format!("that broker {id} has deleted no retained records");
         let incomplete = loop {
             let now_ms = self.unix_time_ms().cast_signed();
             match incomplete_replicas(self.roll.admin, id, now_ms).await {
                 Ok(partitions) => break partitions,
+                Err(error) if !had_shorter_retention => {
+                    self.note(id, subject, error);
+                    return Ok(());
+                }
                 Err(error) => {
                     let detail = format!("broker {id} may have deleted retained records: {error}");
                     self.retry_comparison(&mut poller, id, detail).await?;
@@ -150,10 +164,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let names = incomplete.iter().map(ToString::to_string).collect();
         self.node_mut(id).record_incomplete_replicas(names);
         if incomplete.is_empty() {
+            if had_shorter_retention {
+                let reason = "the partitions that it follows start early enough, but klamm cannot check \
+                              its other partitions, or detect compaction";
+                self.note(id, subject, reason);
+            }
             return Ok(());
         }
         let detail = format!(
-            "under the shorter retention, broker {id} has deleted records of {} of its partitions; \
+            "under a shorter retention, broker {id} has deleted records of {} of its partitions; \
              as their leader, it would delete them on the other replicas too",
             incomplete.len()
         );

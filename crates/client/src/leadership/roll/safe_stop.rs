@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{
-    Assessment, BrokerStatus, Finding, Hazard, PartitionId, RollNode, Unverified, View,
-};
+use klamm_plan::{Assessment, BrokerStatus, Finding, PartitionId, RollNode, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
@@ -26,6 +24,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
+        // The repair proceeds even if this drain is incomplete.
+        if self.node_mut(id).endangers_records()
+            && !self.roll.drained().contains(&id)
+            && let Err(Setback::Stop(error)) = self.drain(&[id].into()).await
+        {
+            return Err(error);
+        }
         self.roll.views.reset();
         let view = self.read(id, Topics::Checked).await?;
         let roll = &*self.roll;
@@ -92,6 +97,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         unverified.extend(self.roll.doubtful_successors(view, &step).await);
         unverified.extend(self.roll.doubtful_voters(&step).await);
         self.roll.require_evidence(first, &unverified)?;
+        self.roll.record_profiles(view, &step).await?;
         for &id in &step {
             let is_refusing = view.brokers.get(&id).is_some_and(|it| it.is_refusing);
             let mut partitions = view.cluster.partitions();
@@ -118,7 +124,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 .record_listeners(view, |id| step.contains(&id))
                 .await,
         );
-        self.roll.record_profiles(view, &step).await?;
         let view = match self.roll.views.is_large() {
             true => {
                 &self
@@ -156,13 +161,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
     fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
-        let mut hazards = step
-            .iter()
-            .filter_map(|&id| self.plan.node(id))
-            .flat_map(RollNode::hazards);
         self.options.drain
             || !self.options.expect.is_empty()
-            || hazards.any(|it| it.0 == Hazard::ShorterRetention)
+            || !self.select(RollNode::endangers_records).is_disjoint(step)
     }
 
     /// Returns the next step and the evidence that it lacks, if its nodes run and can stop now.

@@ -33,6 +33,19 @@ async fn unexpected_change_stops_before_the_election() {
     let plan = fs::read_to_string(c.dir.path().join("roll.json")).unwrap();
     assert!(plan.contains("(secret)") && !(plan + &text).contains("hunter2"));
 
+    let (dir, servers) = (c.dir.path().display(), c.servers());
+    let restore = format!("restore {dir}/roll.json --bootstrap-server {servers}");
+    for (bypass, cause) in [
+        (restore, "may delete records"),
+        (c.roll_line(""), "does not declare"),
+    ] {
+        let refused = klamm(&bypass).await;
+        assert!(
+            refused.stderr.contains(cause) && led().await == 0,
+            "{refused}"
+        );
+    }
+
     c.properties = "log.retention.minutes=43200";
     let revert = text
         .lines()
