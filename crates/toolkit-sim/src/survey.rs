@@ -23,7 +23,7 @@ pub enum Producers {
     ShortPauses,
     /// They write for 1 to 60 s, and pause for 1 to 5 minutes.
     LongPauses,
-    /// They end within the roll's first 100 s, which is about its duration.
+    /// They end within the roll's first 100 s.
     Ending,
 }
 

@@ -116,7 +116,7 @@ impl ElectionRules {
         }
         if self.is_paced && is_failing_trial(cluster, node) {
             findings.push(
-                finding("no follower fetches its first partition")
+                finding("a follower cannot fetch its first partition")
                     .aged(age(Duration::ZERO))
                     .witnessed_by(Evidence::Followers, [id])
                     .witnessed_by(Evidence::Liveness, [id]),
@@ -145,18 +145,20 @@ impl ElectionRules {
     }
 }
 
-/// Whether a broker that no follower can reach has received exactly one partition, a written one.
+/// Whether a broker that a follower cannot reach has received one partition, a written one.
 fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
     let led = cluster
         .partitions
         .values()
         .filter(|it| it.state.leader() == node.id && it.replicas.len() > 1);
-    match (
-        node.fault_since(Fault::FollowerCut),
-        &Vec::from_iter(led)[..],
-    ) {
+    let cut_at = node
+        .fault_since(Fault::FollowerCut)
+        .or(node.fault_since(Fault::LinkCut));
+    match (cut_at, &Vec::from_iter(led)[..]) {
         (Some(since), [trial]) => {
-            trial.traffic == Traffic::Steady && trial.leader_since > since.max(trial.created_at)
+            trial.traffic == Traffic::Steady
+                && cluster.is_stable(trial)
+                && trial.leader_since > since.max(trial.created_at)
         }
         _ => false,
     }

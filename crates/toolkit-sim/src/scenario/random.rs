@@ -164,6 +164,7 @@ impl Scenario {
         );
         let fault = match self.command {
             Command::Check => pick(rng, [Pause, FollowerCut, fault, fault]),
+            Command::Elect(_) => pick(rng, [ClosedPort, ReusedAddress, fault, fault, fault]),
             _ => fault,
         };
         let node = self
@@ -180,6 +181,9 @@ impl Scenario {
 
     /// Gives the broker that has returned a lasting fault, which shows only once it leads.
     fn break_returned_broker(&mut self, rng: &mut Rng) {
+        if let Command::Elect(elect) = &mut self.command {
+            elect.runs = 2;
+        }
         self.faults
             .extend(self.cluster.returned.map(|node| ScheduledFault {
                 fault: pick(rng, [Fault::FollowerCut, Fault::LinkCut]),
