@@ -356,6 +356,8 @@ fn unreachable_voter_is_named_before_another_stops() {
 fn broker_that_freezes_after_a_check_delays_the_stop() {
     for (drain, event, ticks) in [(false, "Restarting", 0..6), (true, "Draining", 4..12)] {
         let mut roll = scenario(RollSpec { drain, ..GOOD }, &[1], &[3]);
+        // A successor with one partition would need a trial, which the frozen follower prevents.
+        roll.cluster.topics[0].partitions = 6;
         // Each request then has a tick of its own.
         roll.cluster.round_trip = TICK;
         let checked = roll.pass(0).time_of(event).unwrap();
