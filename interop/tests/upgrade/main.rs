@@ -1,5 +1,5 @@
 //! Follows docs/guides/upgrading-kafka.md from Apache Kafka 3.9 to 4.4, under a transactional
-//! producer and a consumer group. The first attempt misses a node, and is reverted.
+//! producer and a consumer group. The first attempt misses a node, and is corrected or reverted.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 #![allow(clippy::print_stdout, reason = "the test reports its steps")]
@@ -17,7 +17,38 @@ const TOPIC: &str = "orders";
 const HOOK: &str =
     r#"echo "restart $KLAMM_NODE_ID"; until rm restarted 2>/dev/null; do sleep 0.1; done"#;
 
-fn upgrade_follows_the_guide() {
+const UPGRADE: &str = "--controllers --expect release=4.4";
+
+fn correct_and_finalize(cluster: &Cluster) {
+    let correction = format!("{UPGRADE} --again 2");
+    assert_eq!(
+        roll(cluster, &correction, |_| None),
+        (0, vec![2, 3, 101, 102, 103])
+    );
+    let report = check(
+        cluster,
+        ["4.4"; 3],
+        &["unfinalized_upgrade", "finalizing_lowers_min_isr"],
+    );
+    let store = "--alter --broker-defaults --add-config min.insync.replicas=2";
+    assert!(
+        report["risk_advice"].to_string().contains(store),
+        "{report}"
+    );
+    tool(cluster, "ConfigCommand", store);
+    check(cluster, ["4.4"; 3], &["unfinalized_upgrade"]);
+    tool(cluster, "FeatureCommand", "upgrade --release-version 4.4");
+    check(cluster, ["4.4"; 3], &[]);
+}
+
+fn revert(cluster: &Cluster) {
+    let (revert, old) = ("1,2 --again 1,2 --expect none", old_classpath());
+    assert_eq!(roll(cluster, revert, |_| Some(&old)), (0, vec![1, 2]));
+    check(cluster, ["3.9"; 3], &[]);
+}
+
+/// Runs an upgrade that misses node 2, and then `proceed`. Every record must be read once.
+fn after_stopped_upgrade(proceed: fn(&Cluster)) {
     let old = old_classpath();
     let cluster = &Spec::separate(3, 3)
         .classpath(&old)
@@ -33,9 +64,8 @@ fn upgrade_follows_the_guide() {
     let initial = wait_for_progress(cluster);
     check(cluster, ["3.9"; 3], &[]);
 
-    let upgrade = "--controllers --expect release=4.4";
     assert_eq!(
-        roll(cluster, upgrade, |id| (id == 2).then_some(&old)),
+        roll(cluster, UPGRADE, |id| (id == 2).then_some(&old)),
         (1, vec![1, 2])
     );
     assert!(cluster.all_partitions().iter().all(|it| it.leader != 2));
@@ -47,29 +77,7 @@ fn upgrade_follows_the_guide() {
     ];
     check(cluster, ["4.4", "3.9", "3.9"], &risks);
 
-    let revert = "1,2 --again 1,2 --expect none";
-    assert_eq!(roll(cluster, revert, |_| Some(&old)), (0, vec![1, 2]));
-    check(cluster, ["3.9"; 3], &[]);
-    fs::remove_file(cluster.dir().join("upgrade.json")).unwrap();
-
-    assert_eq!(
-        roll(cluster, upgrade, |_| None),
-        (0, vec![1, 2, 3, 101, 102, 103])
-    );
-    let report = check(
-        cluster,
-        ["4.4"; 3],
-        &["unfinalized_upgrade", "finalizing_lowers_min_isr"],
-    );
-    let store = "--alter --broker-defaults --add-config min.insync.replicas=2";
-    assert!(
-        report["risk_advice"].to_string().contains(store),
-        "{report}"
-    );
-    tool(cluster, "kafka.admin.ConfigCommand", store);
-    check(cluster, ["4.4"; 3], &["unfinalized_upgrade"]);
-    tool(cluster, "FeatureCommand", "upgrade --release-version 4.4");
-    check(cluster, ["4.4"; 3], &[]);
+    proceed(cluster);
 
     let audit = cluster.admin("transactions_stop", json!({}));
     println!("{audit}");
@@ -166,8 +174,11 @@ fn wait_for_progress(cluster: &Cluster) -> Value {
 }
 
 fn main() -> ExitCode {
-    let test = Test("upgrade_follows_the_guide", |()| {
-        upgrade_follows_the_guide()
-    });
-    klamm_harness::run("upgrade", &[test], || ())
+    let tests = [
+        Test("upgrade_is_finalized", |()| {
+            after_stopped_upgrade(correct_and_finalize)
+        }),
+        Test("upgrade_is_reverted", |()| after_stopped_upgrade(revert)),
+    ];
+    klamm_harness::run("upgrade", &tests, || ())
 }
