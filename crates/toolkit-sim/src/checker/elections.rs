@@ -156,7 +156,9 @@ fn is_failing_trial(cluster: &Cluster, node: &Node) -> bool {
         .or(node.fault_since(Fault::LinkCut));
     match (cut_at, &Vec::from_iter(led)[..]) {
         (Some(since), [trial]) => {
-            trial.traffic == Traffic::Steady
+            let mut followers = trial.replicas.iter().map(|it| &cluster.nodes[it.broker]);
+            followers.any(|it| !it.can_fetch_from(node, &cluster.spec))
+                && trial.traffic == Traffic::Steady
                 && cluster.is_stable(trial)
                 && trial.leader_since > since.max(trial.created_at)
         }

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 
 use super::{Check, Checker};
 use crate::cluster::Cluster;
-use crate::fault::BadChange;
+use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
@@ -28,6 +28,8 @@ pub(super) enum Evidence {
     Reachability,
     /// The other voters can connect to it.
     ControllerListener,
+    /// It is fenced, but starting. One warning covers all brokers.
+    Start,
     /// Its process was replaced.
     Restart,
     /// The listeners that the toolkit does not use work.
@@ -89,7 +91,15 @@ impl Evidence {
         let was_down = node.unavailable_at >= since;
         is_hidden
             || match self {
-                Self::Identity | Self::Listeners => is_denied || was_down,
+                Self::Start => cluster.spec.denied == Some(DeniedApi::DescribeQuorum),
+                Self::Identity => is_denied || was_down,
+                // A follower that cannot reach its leader looks hung, and is not probed.
+                Self::Listeners => {
+                    let mut faults = cluster.faults_since(since);
+                    is_denied
+                        || was_down
+                        || faults.any(|it| matches!(it.fault, Fault::LinkCut | Fault::FollowerCut))
+                }
                 Self::Liveness | Self::Reachability => was_down,
                 Self::Offsets | Self::ControllerListener => cluster.was_disturbed_since(since),
                 Self::Followers => {
@@ -125,6 +135,7 @@ impl Evidence {
             Self::Records => &["retained records"],
             Self::Directory => &["the directory id"],
             Self::Listeners => &["the other listeners"],
+            Self::Start => return warning.subject.contains("no fenced broker is starting"),
             Self::Restart => &["the process of node", "has a new process"],
         };
         warning.broker == Some(id) && phrases.iter().any(|it| warning.subject.contains(it))

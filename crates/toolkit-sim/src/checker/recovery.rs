@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_controller::LeaderChange;
 
-use super::{Check, Checker, Finding};
+use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::Cluster;
 
 impl Checker {
@@ -19,6 +19,9 @@ impl Checker {
         let partition = &cluster.partitions[&change.place];
         let winner = partition.replica(change.to).expect("a leader is a replica");
         let lost = partition.missing_from(winner);
+        let if_starting = |id| {
+            Some(id).filter(|&id| cluster.nodes[id].unavailable_at + OBSERVATION_TIME >= sent_at)
+        };
         let better = partition
             .replicas
             .iter()
@@ -31,7 +34,9 @@ impl Checker {
                 "broker {} is elected for {partition}, but {} has more committed records",
                 change.to, node.id
             );
-            Finding::new(detail).aged(sent_at.saturating_sub(node.disconnected_at))
+            Finding::new(detail)
+                .aged(sent_at.saturating_sub(node.disconnected_at))
+                .witnessed_by(Evidence::Start, if_starting(node.id))
         });
         let confirmed = self
             .confirmed
@@ -43,6 +48,7 @@ impl Checker {
                 change.to
             ))
             .aged(sent_at.saturating_sub(worked_at))
+            .witnessed_by(Evidence::Start, if_starting(change.to))
         });
         let findings = findings.chain(unconfirmed).collect();
         self.judge(cluster, Check::Recovery, findings);

@@ -28,7 +28,8 @@ impl Operator {
             sleep(INTERVAL).await;
             exit = self.execute("elect", &elect).await;
         }
-        if exit.is_err() && self.repair_faults().await {
+        // A drain outlasts the fault that an earlier run has found.
+        if exit.is_err() && (self.repair_faults().await || !drained.borrow().is_empty()) {
             let drained = drained.take();
             if !drained.is_empty() {
                 self.restore(&drained).await;

@@ -262,7 +262,7 @@ impl<'a> Deployment<'a> {
             if cluster.partitions.values().all(|it| {
                 it.state.leader() != node.id
                     || !cluster.is_stable(it)
-                    || it.min_isr == it.replicas.len()
+                    || checker.stop_rules.excluded_topics.contains(&it.topic)
             }) {
                 checker.unwatched.insert(node.id);
             }
