@@ -135,3 +135,15 @@ tests:
           - exp_labels: { severity: warning, bootstrap: "k1:9092", kind: reassignment }
             exp_annotations:
               summary: "Reassignments on k1:9092 have run for a day. Run klamm reassignments to see their progress."
+  - interval: 1m
+    input_series:
+      - series: klamm_check_unreachable_leaderships{bootstrap="k1:9092"}
+        values: 0x4 3x5
+    alert_rule_test:
+      - { alertname: KafkaLeaderUnreachable, eval_time: 6m }
+      - alertname: KafkaLeaderUnreachable
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, bootstrap: "k1:9092" }
+            exp_annotations:
+              summary: "Leaders of k1:9092 are unreachable. Run klamm check to see which."

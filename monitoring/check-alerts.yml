@@ -15,6 +15,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Clients or failovers fail on {{ $labels.bootstrap }} ({{ $labels.kind }}). Run klamm check for the next step."
+      - alert: KafkaLeaderUnreachable
+        # The check passes, because a firewall could affect only its own host.
+        expr: klamm_check_unreachable_leaderships > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Leaders of {{ $labels.bootstrap }} are unreachable. Run klamm check to see which."
       - alert: KafkaDegraded
         # A restart causes these problems too.
         expr: klamm_check_problems{severity="warning"} > 0

@@ -107,8 +107,17 @@ impl Plan {
         }
     }
 
-    /// Returns one plan that restores both this drain, which must have begun, and the `previous`
-    /// drain of any brokers. This method is only for `klamm-client`.
+    /// Returns the brokers that were drained because they failed as leaders. A paced restore returns
+    /// their leadership only after a successful trial.
+    pub fn failed_leaders(&self) -> BTreeSet<BrokerId> {
+        match self.needs_trial {
+            true => self.drained(),
+            false => BTreeSet::new(),
+        }
+    }
+
+    /// Returns one plan that restores both this drain of a failed leader, which must have begun, and
+    /// the `previous` drain of any brokers. This method is only for `klamm-client`.
     #[doc(hidden)]
     pub fn merged_with(
         &self,
@@ -116,6 +125,7 @@ impl Plan {
         cluster: &Cluster,
     ) -> Result<Self, PlanError> {
         let mut merged = self.clone();
+        merged.needs_trial = true;
         let Some(mut previous) = previous.cloned() else {
             return Ok(merged);
         };

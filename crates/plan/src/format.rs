@@ -44,6 +44,8 @@ struct Document {
     cluster_id: String,
     operation: String,
     drained_brokers: Vec<i32>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    needs_trial: bool,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -76,6 +78,7 @@ impl Plan {
                 Operation::Drain(brokers) => numbers(brokers),
                 _ => Vec::new(),
             },
+            needs_trial: self.needs_trial,
             state: self.state,
             partitions: self.moves.iter().map(Entry::new).collect(),
         };
@@ -139,6 +142,7 @@ impl Document {
         Ok(Plan {
             cluster_id: self.cluster_id,
             operation,
+            needs_trial: self.needs_trial,
             state: self.state,
             moves,
         })

@@ -23,6 +23,7 @@ pub struct Plan {
     pub(crate) operation: Operation,
     pub(crate) state: State,
     pub(crate) moves: Vec<Move>,
+    pub(crate) needs_trial: bool,
 }
 
 /// The purpose of a [`Plan`].
@@ -143,6 +144,7 @@ impl Plan {
             operation,
             state: State::Planned,
             moves,
+            needs_trial: false,
         }
     }
 
@@ -235,6 +237,7 @@ impl Plan {
             moves.insert(key(old), merged);
         }
         self.moves = moves.into_values().collect();
+        self.needs_trial |= previous.needs_trial;
         self.state = State::Applying;
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(crate) struct ConnectionArgs {
     )]
     pub(crate) bootstrap_controller: Option<String>,
 
-    /// Client properties file, in the format of Apache Kafka's tools.
+    /// Client properties file, in the format of Apache Kafka's tools or of kcat.
     ///
     /// Holds the TLS and SASL settings (docs/guides/client-security.md). Defaults to
     /// $KLAMM_COMMAND_CONFIG.

@@ -9,10 +9,10 @@ use crate::ui::output::Output;
 /// What a command does about missing evidence.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct StrictArgs {
-    /// Fail if anything could not be verified.
+    /// Fail at any "not verified" warning.
     ///
     /// By default, evidence that a permission, a firewall or a broker's version rules out only
-    /// causes a "not verified" warning.
+    /// causes that warning. A note, such as one about idle partitions, never fails a command.
     #[arg(long)]
     pub(crate) strict: bool,
 }

@@ -319,6 +319,14 @@ fn removal(view: &View, id: BrokerId, stop: &str, suspects: &str) -> String {
     } else {
         format!("{only}, and 'klamm check --stop {id}' finds more problems, so check {suspects}")
     };
+    let mut led = (view.cluster.partitions()).filter(|(.., it)| it.leader == Some(id));
+    let serves_no_follower = view
+        .brokers
+        .get(&id)
+        .is_some_and(|it| it.serves_no_follower);
+    if serves_no_follower && led.all(|(.., it)| it.isr == [id]) {
+        return format!("a drain cannot move its leadership; {then}");
+    }
     let condition = match view.brokers.get(&id).is_some_and(|it| it.is_unconfirmed) {
         true => {
             "check any proxy or firewall between klamm and the broker; only if it does not \

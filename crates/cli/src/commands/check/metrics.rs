@@ -68,6 +68,11 @@ impl Metrics<'_> {
             report.unverified.len(),
         );
         self.gauge(
+            "klamm_check_unreachable_leaderships",
+            "Partitions whose leader the check could not connect to.",
+            report.unreachable_leaderships(),
+        );
+        self.gauge(
             "klamm_check_topic_configs",
             "1 if the topics' min ISRs were read, 0 if the brokers' default is assumed.",
             u8::from(!report.assumes_default_min_isr),

@@ -71,6 +71,12 @@ struct BrokerRow {
 }
 
 impl Report {
+    pub(super) fn unreachable_leaderships(&self) -> usize {
+        let state = klamm_plan::BrokerStatus::Unreachable.name();
+        let rows = self.brokers.iter().filter(|it| it.state == state);
+        rows.map(|it| it.leaders).sum()
+    }
+
     pub(super) fn new(outcome: &CheckOutcome, stop: &[BrokerId]) -> Self {
         let CheckOutcome {
             view, assessment, ..

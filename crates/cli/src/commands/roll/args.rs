@@ -144,6 +144,8 @@ pub(crate) struct RollArgs {
     wait: Duration,
 
     /// How long the cluster must be stable after each restart, and after leadership has returned.
+    ///
+    /// Below 10s, the roll does not stop for a broker that rejects the producers.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     settle: Duration,
 

@@ -7,7 +7,7 @@ use klamm_plan::View;
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
-use crate::ReplicaOffsetKind::{HighWatermark, LogEnd};
+use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
 use crate::leadership::observe;
 use crate::leadership::read::view::{Brokers, forwarder};
 use crate::{Admin, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
@@ -83,7 +83,16 @@ impl Replica {
         &self,
         names: &[TopicPartition],
     ) -> BTreeMap<TopicPartition, ReplicaOffset> {
-        let offsets = (self.admin).replica_offsets(self.id, names, LogEnd, READ_TIMEOUT);
+        self.offsets(names, LogEnd).await
+    }
+
+    /// Returns those offsets that could be read.
+    pub(super) async fn offsets(
+        &self,
+        names: &[TopicPartition],
+        kind: ReplicaOffsetKind,
+    ) -> BTreeMap<TopicPartition, ReplicaOffset> {
+        let offsets = (self.admin).replica_offsets(self.id, names, kind, READ_TIMEOUT);
         let results = offsets.await.into_iter().flatten();
         results
             .filter_map(|(name, it)| Some((name, it.ok()?)))

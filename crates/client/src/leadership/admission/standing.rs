@@ -5,7 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::View;
 
-use crate::BrokerId;
+use super::sample::Replica;
+use crate::ReplicaOffsetKind::HighWatermark;
+use crate::{Admin, BrokerId, TopicPartition};
+
+/// The most partitions of one broker that are searched for a committed record.
+const SEARCHED_PARTITIONS: usize = 100;
 
 /// Returns the brokers that need no trial, because they lead a partition with a follower in its
 /// ISR. A single partition may be that of a failed trial, so it must have no [`missing_follower`].
@@ -17,6 +22,29 @@ pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTree
         _ => true,
     });
     counts.into_keys().collect()
+}
+
+/// Whether broker `id` is to lead a partition with records, while its only proof is new partitions
+/// that have committed none. The controller creates those with a full ISR, before any fetch.
+pub(crate) async fn has_only_new_partitions(
+    admin: &Admin,
+    view: &View,
+    id: BrokerId,
+    incoming: &[TopicPartition],
+) -> bool {
+    let partitions = view.cluster.partitions();
+    let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
+    let new = led.take(SEARCHED_PARTITIONS).map(|(name, _, it)| {
+        let is_new = it.leader_epoch.is_some_and(|epoch| epoch.0 == 0);
+        is_new.then(|| TopicPartition::new(name.clone(), it.index))
+    });
+    let new: Option<Vec<_>> = new.collect();
+    let Some((new, broker)) = new.zip(Replica::new(admin, view, id)) else {
+        return false;
+    };
+    let committed = broker.offsets(&new, HighWatermark).await;
+    committed.values().all(|it| it.offset.0 == 0)
+        && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
 }
 
 /// Returns the leaders that are alone in all their ISRs, each with a [`missing_follower`]. Offsets

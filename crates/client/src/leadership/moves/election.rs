@@ -122,7 +122,7 @@ impl<'a> Election<'a> {
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let drained = self.drained().into_iter().filter(|_| options.pace);
-        let detail = "the plan file has a drain of it that has not been restored";
+        let detail = "an earlier run has drained it, and that plan has not been restored";
         self.admissions = drained
             .map(|id| Admission::new(id, AdmissionResult::Drained, detail))
             .collect();

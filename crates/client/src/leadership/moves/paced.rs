@@ -28,7 +28,6 @@ use super::health::Gate;
 use super::pacing::{Pacing, ROUND_TIME, RoundSize};
 use super::request::{Outcome, elect};
 use crate::leadership::admission::Trial;
-use crate::leadership::admission::standing::proven_leaders;
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
@@ -55,6 +54,11 @@ pub(super) trait PacedWork: Work {
 
     /// The decisions of this run, which survive its cancellation.
     fn admissions(&mut self) -> &mut Vec<Admission>;
+
+    /// Whether `broker` has failed an earlier run's trial, so that only a passed one admits it.
+    fn has_failed(&self, _broker: BrokerId) -> bool {
+        false
+    }
 
     /// Records that `change` is not made.
     fn skip(&mut self, change: &Self::Change, obstacle: Obstacle);
@@ -121,7 +125,9 @@ pub(super) async fn run_paced<W: PacedWork>(
             )
             .await?;
         if std::mem::take(&mut is_first_read) {
-            pacer.begin(work, &gate, changes);
+            pacer.admit_proven(work, &gate, changes).await;
+            let paced = changes.iter().filter(|it| work.must_wait(it));
+            pacer.round_size = RoundSize::first(paced.count());
         }
         pacer.adapt(&reading, started.elapsed());
         pacer.verify_leaders(&reading.view)?;
@@ -206,17 +212,6 @@ impl<N: FnMut(Event)> Pacer<N> {
             cluster_size: 0,
             wave_size: 0,
         }
-    }
-
-    /// Uses the first view. Later ones show leaderships that this run has granted without a trial.
-    fn begin<W: PacedWork>(&mut self, work: &mut W, gate: &Gate, changes: &[&W::Change]) {
-        let mut proven = proven_leaders(work.view(), &gate.ignored());
-        for refused in work.admissions() {
-            proven.remove(&refused.broker);
-        }
-        self.admitted.extend(proven);
-        let paced = changes.iter().filter(|it| work.must_wait(it));
-        self.round_size = RoundSize::first(paced.count());
     }
 
     /// Elects the preferred leaders that `view` shows for `partitions`. The confirmed leaders and

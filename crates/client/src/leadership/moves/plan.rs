@@ -572,6 +572,10 @@ impl PacedWork for Executor<'_> {
         &mut self.view
     }
 
+    fn has_failed(&self, broker: BrokerId) -> bool {
+        self.plan.failed_leaders().contains(&broker)
+    }
+
     fn admissions(&mut self) -> &mut Vec<Admission> {
         &mut self.admissions
     }

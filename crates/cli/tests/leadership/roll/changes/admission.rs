@@ -1,5 +1,6 @@
 //! Paced commands after broker 1 has returned, outside a roll, with a closed inter-broker port.
 
+use klamm_client::ReplicaOffsetKind::LogEnd;
 use klamm_client::TopicPartition;
 
 use super::*;
@@ -130,4 +131,36 @@ async fn interrupted_election_leaves_the_broker_drained() {
     };
     let ((), failed_writes) = under_load(config(&servers), 3, commands).await;
     assert!(failed_writes.is_empty(), "{failed_writes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_partitions_excuse_no_broken_leader() {
+    let mut c = Campaign::start(0, Change::ClosedPort, PROPERTIES).await;
+    let (admin, servers) = (c.create_topic().await, c.servers());
+    c.restart_first(&admin, Change::ClosedPort).await;
+    let topic = [NewTopic::new("new", 3, 3)];
+    admin
+        .create_topics(&topic, Default::default())
+        .await
+        .unwrap();
+    let elect = format!("{ELECT} --plan elect.json --bootstrap-server {servers}");
+    let election = async {
+        let names = [0, 1, 2].map(|index| TopicPartition::new("t", index));
+        eventually("records on broker 1", async || {
+            let timeout = Duration::from_secs(5);
+            let ends = admin.replica_offsets(BrokerId(1), &names, LogEnd, timeout);
+            let mut ends = ends.await.ok()?.into_values();
+            ends.all(|it| it.is_ok_and(|it| it.offset.0 > 0))
+                .then_some(())
+        })
+        .await;
+        c.expect(&elect, 1, "the broker stays drained").await
+    };
+    let (text, failed_writes) = under_load(config(&servers), 3, election).await;
+    assert!(failed_writes.is_empty(), "{failed_writes:?}");
+
+    let restore = text.lines().last().unwrap();
+    c.expect(restore, 1, "it has failed a trial").await;
+    let leaders = usable_cluster(&admin).await.leader_counts();
+    assert_eq!(leaders[&BrokerId(1)], 0);
 }

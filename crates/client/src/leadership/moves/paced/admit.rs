@@ -9,7 +9,9 @@ use klamm_plan::Obstacle;
 use super::take_back::{PacedSupervisor, Stranded, reread};
 use super::{PacedWork, Pacer};
 use crate::client::Route;
-use crate::leadership::admission::standing::missing_follower;
+use crate::leadership::admission::standing::{
+    has_only_new_partitions, missing_follower, proven_leaders,
+};
 use crate::leadership::admission::{Traffic, Trial, Verdict, choose_partition};
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::find;
@@ -21,6 +23,33 @@ use crate::{BrokerId, TopicPartition};
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
 impl<N: FnMut(Event)> Pacer<N> {
+    /// Admits the brokers that need no trial. This uses the first view, because later ones show
+    /// leaderships that this run has granted without a trial.
+    pub(super) async fn admit_proven<W: PacedWork>(
+        &mut self,
+        work: &mut W,
+        gate: &Gate,
+        changes: &[&W::Change],
+    ) {
+        let mut proven = &proven_leaders(work.view(), &gate.ignored()) - &self.admitted;
+        proven.retain(|&id| !work.has_failed(id));
+        for refused in work.admissions() {
+            proven.remove(&refused.broker);
+        }
+        let mut incoming = BTreeMap::<_, Vec<_>>::new();
+        for change in changes.iter().filter(|it| work.must_wait(it)) {
+            if let Some(id) = work.new_leader(change).filter(|id| proven.contains(id)) {
+                incoming.entry(id).or_default().push(name_of::<W>(change));
+            }
+        }
+        for (id, names) in incoming {
+            if has_only_new_partitions(work.admin(), work.view(), id, &names).await {
+                proven.remove(&id);
+            }
+        }
+        self.admitted.extend(proven);
+    }
+
     /// Returns a broker that `wave` would elect, and that has not been admitted.
     pub(super) fn find_untested<W: PacedWork>(
         &self,
@@ -80,12 +109,10 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<Option<Admission>, LeadershipError> {
+        let has_failed = work.has_failed(broker);
         let untested = |reason| {
-            Ok(Some(Admission::new(
-                broker,
-                AdmissionResult::Untested,
-                reason,
-            )))
+            let (result, detail) = without_result(has_failed, reason);
+            Ok(Some(Admission::new(broker, result, detail)))
         };
         let own: BTreeMap<_, _> = (remaining.iter())
             .filter(|it| electable_leader(work, it) == Some(broker))
@@ -153,7 +180,12 @@ impl<N: FnMut(Event)> Pacer<N> {
             taken_back: None,
         };
         let verdict = trial.run(Duration::ZERO, &mut supervisor).await;
-        let is_undecided = matches!(verdict, Verdict::FollowerFailed(_) | Verdict::NotLeading(_));
+        let has_failed = supervisor.work.has_failed(broker);
+        let is_undecided = match verdict {
+            Verdict::FollowerFailed(_) | Verdict::NotLeading(_) => true,
+            Verdict::Untested(_) => has_failed,
+            _ => false,
+        };
         if is_undecided && supervisor.taken_back.is_none() {
             let latest = reread(supervisor.work.admin(), trial, Route::Avoiding(broker)).await?;
             let Some(partition) = latest.as_ref().and_then(|it| find(it, name)) else {
@@ -169,7 +201,7 @@ impl<N: FnMut(Event)> Pacer<N> {
                 AdmissionResult::Passed,
                 format!("its followers replicate {name}"),
             ),
-            Verdict::Untested(reason) => (AdmissionResult::Untested, reason.to_owned()),
+            Verdict::Untested(reason) => without_result(has_failed, reason),
             Verdict::NotReplicating(evidence) | Verdict::NotWritten(evidence) => {
                 (AdmissionResult::Failed, evidence)
             }
@@ -189,6 +221,18 @@ impl<N: FnMut(Event)> Pacer<N> {
         work.admissions().pop();
         Ok(Some(admission))
     }
+}
+
+/// Decides about a broker that could not be tested for `reason`.
+fn without_result(has_failed: bool, reason: &str) -> (AdmissionResult, String) {
+    if !has_failed {
+        return (AdmissionResult::Untested, reason.to_owned());
+    }
+    let detail = format!(
+        "it has failed a trial, and cannot pass another, because {reason}; an unpaced restore \
+         needs no trial"
+    );
+    (AdmissionResult::Deferred, detail)
 }
 
 /// Removes the paced elections of `broker` from `remaining`.
