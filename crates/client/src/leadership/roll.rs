@@ -228,7 +228,7 @@ impl<'a> Roll<'a> {
     /// error ends the roll. Dropping the future cancels the run; a later roll with the same `file`
     /// then continues it.
     ///
-    /// A running broker that fails a check is drained, until a later run has checked it again.
+    /// A broker that fails a check is drained, until a later run has checked it again.
     /// [`Self::advice`] lists the ways to continue.
     pub async fn run<F>(
         &mut self,

@@ -398,3 +398,11 @@ fn rerun_does_not_finish_a_leader_that_has_lost_one_follower() {
     let report = roll.pass(0);
     assert!(report.time_of("klamm succeeds") > report.time_of("--again"));
 }
+
+#[test]
+fn failed_broker_is_drained_while_it_is_down() {
+    let change = Some(BadChange::FailsToStart);
+    let report = scenario(RollSpec { change, ..GOOD }, &[1], &[3]).pass(0);
+    let demoted = report.time_of("t0-0 (leader 2, replicas [2, 3, 1]");
+    assert!(demoted.unwrap() <= report.time_of("klamm fails").unwrap());
+}

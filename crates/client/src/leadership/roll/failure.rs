@@ -1,4 +1,4 @@
-//! The one rule for failure: a running broker that fails any check is drained.
+//! The one rule for failure: a broker that fails any check is drained.
 //!
 //! The drain is part of the roll's plan, so a later run restores it only after the same checks. It
 //! also keeps scheduled elections and Kafka's automatic rebalancer from electing the broker.
@@ -132,7 +132,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     async fn evacuate(
         &mut self,
         node: BrokerId,
-        mut brokers: BTreeSet<BrokerId>,
+        brokers: BTreeSet<BrokerId>,
         is_urgent: bool,
     ) -> Result<Option<String>, LeadershipError> {
         let evidence = if is_urgent {
@@ -141,8 +141,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ViewOptions::default()
         };
         let view = read_view(self.roll.admin, evidence).await?.for_moves();
-        let unlisted = view.cluster.unlisted_brokers();
-        brokers.retain(|id| view.brokers.contains_key(id) || unlisted.contains(id));
+        // This includes a broker that is down, because its service manager may start it again.
+        let brokers = &brokers & &view.cluster.broker_ids();
         if brokers.is_empty() {
             return Ok(None);
         }
