@@ -232,6 +232,8 @@ impl Plan {
                     return Err(PlanError::Reordered(partition));
                 }
                 (Err(obstacle), Some(new)) if obstacle.is_obsolete() => new,
+                // This move is neither needed nor restorable, and would fail every repetition.
+                (Err(Obstacle::Reassigned), None) if !self.is_unrelated(old, cluster) => continue,
                 (Err(_), _) => old.clone(),
             };
             moves.insert(key(old), merged);

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use klamm_plan::{BalanceOptions, BrokerId, Cluster, Goal, Partition, PlanError, balance};
+use klamm_plan::{BalanceOptions, BrokerId, Cluster, Goal, Partition, PlanError, State, balance};
 
 use crate::{apply, cluster, degraded, healthy, ids, partitions, restore};
 
@@ -224,4 +224,17 @@ fn undoing_a_repeated_leader_balance_restores_the_state_before_the_first_run() {
             "seed {seed}: reapplying the plan must give the balanced state"
         );
     }
+}
+
+#[test]
+fn repeated_balance_completes_after_a_reassignment() {
+    let before = cluster(3, &[&[1, 2], &[1, 2]]);
+    let mut first = balance(&before, &BalanceOptions::default()).unwrap();
+    let mut now = apply(&mut first, &before);
+    let moved = now.partition_mut("t", first.moves()[0].partition).unwrap();
+    (moved.replicas, moved.isr) = (ids(&[2, 3]), ids(&[2, 3]));
+    let mut second = balance(&now, &BalanceOptions::default()).unwrap();
+    second.supersede(&first, &now).unwrap();
+    assert_eq!(apply(&mut second, &now), now);
+    assert_eq!(second.state(), State::Applied);
 }
