@@ -1,4 +1,5 @@
 mod admissions;
+mod drains;
 mod roll_admission;
 mod roll_settings;
 mod rolls;

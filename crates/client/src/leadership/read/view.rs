@@ -236,7 +236,9 @@ async fn read_brokers<'a>(
         let mut findings = replication::check(brokers, &view, scope, reads_lists).await;
         (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
         let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
-        if !findings.faults.is_empty() || !rejected.is_empty() {
+        // A reorder from older metadata would revert a reassignment that completed during the wait.
+        let is_outdated = findings.has_waited && !options.health;
+        if is_outdated || !findings.faults.is_empty() || !rejected.is_empty() {
             // The metadata may have changed while the faults were established.
             reader.faults.extend(findings.faults);
             let before = std::mem::replace(&mut view, reader.read().await?);

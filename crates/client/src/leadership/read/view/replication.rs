@@ -43,6 +43,8 @@ pub(super) struct Findings {
     /// The in-sync replicas that did not exist, or that lead but had an earlier leader epoch.
     pub(super) unapplied: Replicas,
     pub(super) unverified: Vec<Unverified>,
+    /// Whether the check has waited longer than [`MAX_DELAY`] for a follower.
+    pub(super) has_waited: bool,
 }
 
 type EndOffset = Result<ReplicaOffset, PartitionError>;
@@ -76,6 +78,7 @@ pub(super) async fn check(
     while !links.behind.is_empty() && poller.tick().await {
         let behind = Vec::from_iter(links.replicas().map(|(link, it)| (link, &it.partition)));
         let is_late = started.elapsed() > MAX_DELAY;
+        findings.has_waited = is_late;
         let sample = read_links(&mut sampler, &behind).await;
         links.update(is_late, |broker, id| {
             sample.get(&id.topic, id.partition.0, broker)
