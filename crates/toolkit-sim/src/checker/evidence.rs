@@ -28,6 +28,8 @@ pub(super) enum Evidence {
     Reachability,
     /// The other voters can connect to it.
     ControllerListener,
+    /// It can vote while other voters are stopped.
+    Vote,
     /// It is fenced, but starting. One warning covers all brokers.
     Start,
     /// Its process was replaced.
@@ -63,13 +65,14 @@ impl Checker {
 }
 
 impl Evidence {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Liveness,
         Self::Identity,
         Self::Offsets,
         Self::Followers,
         Self::Reachability,
         Self::ControllerListener,
+        Self::Vote,
         Self::Restart,
         Self::Listeners,
         Self::Settings,
@@ -101,7 +104,9 @@ impl Evidence {
                         || faults.any(|it| matches!(it.fault, Fault::LinkCut | Fault::FollowerCut))
                 }
                 Self::Liveness | Self::Reachability => was_down,
-                Self::Offsets | Self::ControllerListener => cluster.was_disturbed_since(since),
+                Self::Offsets | Self::ControllerListener | Self::Vote => {
+                    cluster.was_disturbed_since(since)
+                }
                 Self::Followers => {
                     cluster.was_harmed_since(since) || !has_trial_partition(cluster, id)
                 }
@@ -131,6 +136,7 @@ impl Evidence {
             Self::Followers => &["followers can fetch"],
             Self::Reachability => &["the process of node"],
             Self::ControllerListener => &["the controller listener"],
+            Self::Vote => &["can vote"],
             Self::Settings => &["what the restart changed"],
             Self::Records => &["retained records"],
             Self::Directory => &["the directory id"],

@@ -22,12 +22,38 @@ impl Cluster {
         let mut target = partition.assignment.to_wire();
         let last = target.last_mut().expect("the partition has replicas");
         *last = self.spec.broker_after(BrokerId(*last), 1).0;
+        let (topic, index) = (partition.topic.clone(), partition.index);
+        self.reassign(&topic, index, &target);
+    }
+
+    /// Replaces a partition's running reassignment with one that lists `first` first. Returns false
+    /// if there is none.
+    pub(crate) fn replace_reassignment(
+        &mut self,
+        topic: &str,
+        index: i32,
+        first: BrokerId,
+    ) -> bool {
+        let mut running = self
+            .partitions
+            .values()
+            .filter(|it| it.state.is_reassigning());
+        let Some(partition) = running.find(|it| it.topic == topic && it.index == index) else {
+            return false;
+        };
+        let mut target = partition.state.replicas().to_wire();
+        target.sort_by_key(|&id| id != first.0);
+        self.reassign(topic, index, &target);
+        true
+    }
+
+    fn reassign(&mut self, topic: &str, index: i32, target: &[i32]) {
         let request = AlterPartitionReassignmentsRequest {
             topics: vec![ReassignableTopic {
-                name: partition.topic.as_str().into(),
+                name: topic.into(),
                 partitions: vec![ReassignablePartition {
-                    partition_index: partition.index,
-                    replicas: Some(target),
+                    partition_index: index,
+                    replicas: Some(target.into()),
                     ..Default::default()
                 }],
                 ..Default::default()

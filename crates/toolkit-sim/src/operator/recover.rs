@@ -1,9 +1,12 @@
 //! `klamm recover`.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_client::Admin;
+use klamm_client::leadership::plan::{PartitionId, RecoveryObstacle};
 use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
+use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
 use super::{Exit, Operator, RECOVERY_TIME};
@@ -12,10 +15,14 @@ use crate::report::Milestone;
 
 const PROMPT_TIME: Duration = Duration::from_secs(15);
 
+/// The best replica of each partition that the latest recovery has skipped for its reassignment.
+type Reassigning = RefCell<BTreeMap<PartitionId, BrokerId>>;
+
 impl Operator {
     /// Once the other faults have ended, a recovery must succeed without the lost broker.
     pub(super) async fn recover(&self) {
-        let recover = async |admin: &Admin| self.recover_partitions(admin).await;
+        let reassigning = Reassigning::default();
+        let recover = async |admin: &Admin| self.recover_partitions(admin, &reassigning).await;
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
             self.world.check(|checker, cluster| {
@@ -29,7 +36,20 @@ impl Operator {
             self.reach(Milestone::Continuation);
             exit = self.execute("recover", &recover).await;
         }
+        if exit.is_err() && self.replace_reassignments(&reassigning) {
+            sleep(RECOVERY_TIME).await;
+            exit = self.execute("recover", &recover).await;
+        }
         self.require("recover", exit);
+    }
+
+    /// Lists the best replicas first, as the command advises. Returns whether that advice applies.
+    fn replace_reassignments(&self, reassigning: &Reassigning) -> bool {
+        let (skipped, cluster) = (reassigning.take(), &mut self.world.lock().cluster);
+        !skipped.is_empty()
+            && skipped
+                .iter()
+                .all(|((topic, index), &best)| cluster.replace_reassignment(topic, *index, best))
     }
 
     /// Accepts the planned leaders. The operator may take longer than a session timeout to do so.
@@ -54,12 +74,19 @@ impl Operator {
         }
     }
 
-    async fn recover_partitions(&self, admin: &Admin) -> Exit {
+    async fn recover_partitions(&self, admin: &Admin, reassigning: &Reassigning) -> Exit {
         let journal = JournalFile::open(&self.plan_file)?;
         let view = Recovery::read_view(admin).await?;
         let is_selected = |topic: &str, _| self.is_replicated(topic);
         let mut recovery =
             Recovery::plan(admin, view, is_selected, Default::default(), journal).await?;
+        reassigning.take();
+        for (id, partition) in recovery.partitions() {
+            if partition.plan.election == Err(RecoveryObstacle::Reassigning) {
+                let best = partition.plan.ranking()[0];
+                reassigning.borrow_mut().insert(id.clone(), best);
+            }
+        }
         self.confirm(&recovery).await;
         let mut options = WaveOptions::default();
         options.strict = self.scenario.strict;

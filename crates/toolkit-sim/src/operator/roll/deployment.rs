@@ -42,6 +42,8 @@ struct History {
     /// The nodes for which a restart command has had a working host.
     located: BTreeSet<BrokerId>,
     restart_calls: usize,
+    /// The node whose restart command did nothing, until a later command is run for it.
+    missed: Option<BrokerId>,
     /// The advice of the last run that got past planning.
     advice: Option<RollAdvice>,
     drained: BTreeSet<BrokerId>,
@@ -223,6 +225,11 @@ impl<'a> Deployment<'a> {
         history.run.is_planned = true;
         history.advice = Some(roll.advice());
         history.drained = roll.drained();
+        // A paused node looks stopped, so only a later run may find that it was not restarted.
+        history.run.has_failed_command |= roll.stop_cause() == Some(&StopCause::Restart)
+            && history
+                .missed
+                .is_some_and(|id| roll.advice().failed.contains(&id));
         let step = &history.run.last_step;
         let has_failed = !roll.advice().failed.is_disjoint(step)
             && roll.stop_cause() != Some(&StopCause::Restart);
@@ -315,6 +322,7 @@ impl<'a> Deployment<'a> {
         history.restart_calls += 1;
         let failure = spec.failure.filter(|it| it.0 == call).map(|it| it.1);
         if matches!(failure, None | Some(CommandFailure::Reboot)) {
+            history.missed.take_if(|it| *it == id);
             history.replaced.entry(id).or_insert_with(|| {
                 history
                     .run
@@ -333,6 +341,8 @@ impl<'a> Deployment<'a> {
             let change = spec.change.filter(|_| call > 0 || !spec.spares_first);
             cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
+        } else {
+            history.missed = Some(id);
         }
         let Some(failure) = failure else {
             return Ok(());
