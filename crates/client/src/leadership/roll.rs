@@ -141,7 +141,7 @@ impl<'a> Roll<'a> {
         };
         roll.locate_nodes(&checked).await?;
         roll.record_listeners(&checked, |_| true).await;
-        roll.record_voter_listeners().await?;
+        roll.record_voter_listeners(|_| true).await?;
         roll.validate_expectations().await?;
         Ok(roll)
     }

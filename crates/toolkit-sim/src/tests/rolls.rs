@@ -406,3 +406,14 @@ fn failed_broker_is_drained_while_it_is_down() {
     let demoted = report.time_of("t0-0 (leader 2, replicas [2, 3, 1]");
     assert!(demoted.unwrap() <= report.time_of("klamm fails").unwrap());
 }
+
+#[test]
+fn listener_of_a_recovered_voter_is_compared() {
+    let change = Some(BadChange::ClosesControllerPort);
+    let mut roll = scenario(RollSpec { change, ..GOOD }, &[2], &[3]);
+    roll.cluster.is_combined = true;
+    roll.inject(Fault::Crash, 2, START - Duration::from_secs(15), 20);
+    let report = roll.pass(0);
+    assert_eq!(report.time_of("could not connect to it before"), None);
+    assert!(report.time_of("klamm has drained it").is_some());
+}

@@ -94,6 +94,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let located = self.roll.locate_nodes(view).await;
         located.map_err(|error| WaitReason::Unreadable.at(first, error))?;
         let (step, mut unverified) = self.roll.safe_step(view)?;
+        let recorded = self.roll.record_recovered_voters(&step).await;
+        recorded.map_err(|error| WaitReason::Unreadable.at(first, error))?;
         unverified.extend(self.roll.doubtful_successors(view, &step).await);
         unverified.extend(self.roll.doubtful_voters(&step).await);
         self.roll.require_evidence(first, &unverified)?;

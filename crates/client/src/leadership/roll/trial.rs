@@ -50,7 +50,10 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             Err(reason) => Verdict::Untested(reason),
         };
         match verdict {
-            Verdict::Passed => self.has_tested_change = true,
+            Verdict::Passed => {
+                self.require_followers_back(id).await?;
+                self.has_tested_change = true;
+            }
             Verdict::Untested(reason) => {
                 let subject = format!("that followers can fetch from broker {id}");
                 let note = Unverified::new(Some(id), subject, reason);
@@ -72,6 +75,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             Verdict::FollowerFailed(cause) => {
                 return Err(Setback::Retry(cause));
+            }
+        }
+        Ok(())
+    }
+
+    /// A trial tests only the in-sync followers, but an earlier failure of broker `id` may have
+    /// removed from the ISR the very follower that cannot fetch from it.
+    async fn require_followers_back(&mut self, id: BrokerId) -> Result<(), Setback> {
+        if self.roll.plan.node(id).is_some_and(is_suspect) {
+            self.settle(id, Duration::ZERO).await?;
+            if let Some(evidence) = self.roll.plan.missing_follower(id, &self.view) {
+                return Err(Setback::Retry(evidence));
             }
         }
         Ok(())
@@ -136,14 +151,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// Whether another plan has drained a broker since the roll stopped for its repair.
     fn is_drained_elsewhere(&self, id: BrokerId) -> bool {
-        let is_suspect =
-            |it: &RollNode| !it.led_nothing && (it.failure.is_some() || it.is_repeated());
         let view = self.latest_view();
         let lists = view.cluster.partitions().map(|(.., it)| &it.replicas);
         let mut lists = lists
             .filter(|it| it.len() > 1 && it.contains(&id))
             .peekable();
-        self.plan.node(id).is_some_and(is_suspect)
+        self.plan
+            .node(id)
+            .is_some_and(|it| !it.led_nothing && is_suspect(it))
             && lists.peek().is_some()
             && lists.all(|it| it.ends_with(&[id]))
             && self.partitions_of(view, id).is_empty()
@@ -166,6 +181,11 @@ impl Roll<'_> {
         });
         Vec::from_iter(own.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)))
     }
+}
+
+/// Whether a node has failed, or has needed another restart.
+fn is_suspect(node: &RollNode) -> bool {
+    node.failure.is_some() || node.is_repeated()
 }
 
 struct RollSupervisor<'s, R> {

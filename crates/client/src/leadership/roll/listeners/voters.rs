@@ -38,12 +38,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 }
 
 impl Roll<'_> {
-    /// Records the responding controller listeners of the voters that have not restarted.
-    pub(crate) async fn record_voter_listeners(&mut self) -> Result<(), ClientError> {
+    /// Records the responding controller listeners of the selected voters that have not restarted.
+    pub(crate) async fn record_voter_listeners(
+        &mut self,
+        is_selected: impl Fn(BrokerId) -> bool,
+    ) -> Result<(), ClientError> {
         let voters = self.nodes().iter().filter(|it| {
             it.is_controller && !it.is_touched() && self.plan.voter_listeners.of(it.id).is_none()
         });
-        let voters = BTreeSet::from_iter(voters.map(|it| it.id));
+        let voters = BTreeSet::from_iter(voters.map(|it| it.id).filter(|&id| is_selected(id)));
         if voters.is_empty() {
             return Ok(());
         }
@@ -54,6 +57,17 @@ impl Roll<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Records the listeners of the voters in `step` that were down or faulty when the run began.
+    pub(crate) async fn record_recovered_voters(
+        &mut self,
+        step: &BTreeSet<BrokerId>,
+    ) -> Result<(), ClientError> {
+        let mut recovered = self.select(|it| it.is_down(&self.view));
+        recovered.extend(self.view.faulty_brokers().map(|(id, _)| id));
+        self.record_voter_listeners(|id| step.contains(&id) && recovered.contains(&id))
+            .await
     }
 
     /// Calls [`unreachable_voters`], unless that would only wait for a firewall again.
