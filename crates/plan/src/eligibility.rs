@@ -175,11 +175,7 @@ impl Evidence<'_> {
         let is_reached = partition
             .leader
             .is_some_and(|id| self.is_reached(id) && !partition.offline.contains(&id));
-        let has_bad_address = self
-            .0
-            .get(&broker)
-            .is_some_and(BrokerState::has_bad_address);
-        if has_bad_address && is_reached {
+        if self.has_bad_address(broker) && is_reached {
             return Err(Obstacle::BadAddress(broker));
         }
         match self.lag(topic, partition, broker) {
@@ -199,7 +195,13 @@ impl Evidence<'_> {
         replicas.get(&(topic.clone(), partition.index)).copied()
     }
 
-    fn has_working_leader(self, partition: &Partition) -> bool {
+    pub(crate) fn has_bad_address(self, broker: BrokerId) -> bool {
+        self.0
+            .get(&broker)
+            .is_some_and(BrokerState::has_bad_address)
+    }
+
+    pub(crate) fn has_working_leader(self, partition: &Partition) -> bool {
         let works = |id| {
             !matches!(
                 self.leader_status(id),

@@ -165,8 +165,10 @@ pub(crate) fn prefer_eligible(
 ) {
     let evidence = cluster.evidence();
     let rank = |&id: &BrokerId| {
-        let has_bad_address =
-            evidence.may_lead(topic, partition, id) == Err(Obstacle::BadAddress(id));
+        // Any broker may replace a failed leader, but one with a working address is still better.
+        let has_bad_address = evidence.may_lead(topic, partition, id)
+            == Err(Obstacle::BadAddress(id))
+            || evidence.has_bad_address(id) && !evidence.has_working_leader(partition);
         // A broker that lags on other partitions is likely to lag on this one next.
         let is_suspect = partition.leader != Some(id) && cluster.lagging.contains(&id);
         (
