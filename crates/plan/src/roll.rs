@@ -141,6 +141,11 @@ impl RollPlan {
             .iter_mut()
             .find(|it| it.id == id && it.is_touched());
         let node = node.ok_or(PlanError::NotRestarted(id))?;
+        // An untested correction may be bad too, so its node must again precede the others.
+        if node.is_repeated() && (RollPhase::Starting..RollPhase::Leading).contains(&node.phase()) {
+            let cause = "the checks after its last restart did not finish";
+            node.failure.get_or_insert_with(|| cause.to_owned());
+        }
         node.enter(RollPhase::Waiting);
         node.purpose = purpose;
         node.spent_ms = 0;
