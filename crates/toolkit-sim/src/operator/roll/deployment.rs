@@ -42,8 +42,8 @@ struct History {
     /// The nodes for which a restart command has had a working host.
     located: BTreeSet<BrokerId>,
     restart_calls: usize,
-    /// The node whose restart command did nothing, until a later command is run for it.
-    missed: Option<BrokerId>,
+    /// The incarnation of each running node whose latest restart command did nothing.
+    missed: BTreeMap<BrokerId, u32>,
     /// The advice of the last run that got past planning.
     advice: Option<RollAdvice>,
     drained: BTreeSet<BrokerId>,
@@ -229,7 +229,8 @@ impl<'a> Deployment<'a> {
         history.run.has_failed_command |= roll.stop_cause() == Some(&StopCause::Restart)
             && history
                 .missed
-                .is_some_and(|id| roll.advice().failed.contains(&id));
+                .keys()
+                .any(|id| roll.advice().failed.contains(id));
         let step = &history.run.last_step;
         let has_failed = !roll.advice().failed.is_disjoint(step)
             && roll.stop_cause() != Some(&StopCause::Restart);
@@ -249,7 +250,10 @@ impl<'a> Deployment<'a> {
             RollPart::After(id) => [id].into(),
             _ => return,
         };
-        checker.check_rolled(cluster, nodes, &history.replaced);
+        // A crash can replace the process that a failed command has missed.
+        let mut replaced = history.missed.clone();
+        replaced.extend(&history.replaced);
+        checker.check_rolled(cluster, nodes, &replaced);
         checker.check_no_bad_change(cluster, &scenario.nodes);
         for (&id, &restarted_at) in &history.run.restarted_at {
             checker.check_no_crash(cluster, id, restarted_at);
@@ -322,7 +326,7 @@ impl<'a> Deployment<'a> {
         history.restart_calls += 1;
         let failure = spec.failure.filter(|it| it.0 == call).map(|it| it.1);
         if matches!(failure, None | Some(CommandFailure::Reboot)) {
-            history.missed.take_if(|it| *it == id);
+            history.missed.remove(&id);
             history.replaced.entry(id).or_insert_with(|| {
                 history
                     .run
@@ -341,8 +345,8 @@ impl<'a> Deployment<'a> {
             let change = spec.change.filter(|_| call > 0 || !spec.spares_first);
             cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
-        } else {
-            history.missed = Some(id);
+        } else if !cluster.nodes[id].is_down() {
+            history.missed.insert(id, cluster.nodes[id].incarnation);
         }
         let Some(failure) = failure else {
             return Ok(());
