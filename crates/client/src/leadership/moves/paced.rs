@@ -188,6 +188,8 @@ pub(super) struct Pacer<N> {
     leaders: BTreeSet<BrokerId>,
     /// The brokers that need no further trial.
     admitted: BTreeSet<BrokerId>,
+    /// Whether the last round's request was abandoned.
+    has_timed_out: bool,
     last_read_time: Duration,
     /// The most partitions that a view had.
     cluster_size: usize,
@@ -208,6 +210,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
             admitted,
+            has_timed_out: false,
             last_read_time: Duration::ZERO,
             cluster_size: 0,
             wave_size: 0,
@@ -251,7 +254,20 @@ impl<N: FnMut(Event)> Pacer<N> {
             }
             round.sort();
             let (started, requested) = (Instant::now(), round.len());
-            elect(&forwarder, ElectionType::Preferred, &round, false, outcomes).await?;
+            // The hung forwarder may be a new leader, so a view must precede the retry. A second
+            // timeout in a row is left to the client's retries, so that the run always ends.
+            let is_retry = std::mem::take(&mut self.has_timed_out);
+            let request = elect(&forwarder, ElectionType::Preferred, &round, false, outcomes);
+            tokio::select! {
+                biased;
+                () = sleep(timeout), if !is_retry => self.has_timed_out = true,
+                result = request => result?,
+            }
+            if self.has_timed_out {
+                let leaders = round.iter().filter_map(|id| preferred_leader(view, id));
+                self.leaders.extend(leaders);
+                return Ok(queues.into_values().flatten().chain(round).collect());
+            }
             needs_view = started.elapsed() >= timeout;
             round.retain(|id| outcomes.get(id) == Some(&Outcome::Changed));
             if !round.is_empty() {
