@@ -129,8 +129,11 @@ impl Cluster {
             self.nodes[id].recovered_at = self.now;
         }
         // The model has one name for each broker. A corrected host would get new connections.
+        let is_scheduled = self
+            .faults_since(self.now)
+            .any(|it| it.node == id && it.fault == fault);
         if fault == Fault::ReusedAddress
-            && self.nodes[id].is_restarting
+            && (self.nodes[id].is_restarting || !is_scheduled)
             && self.spec.access != Access::Tunnel
         {
             self.nodes[self.spec.broker_after(id, 1)].disconnect(Disconnect::Close);
