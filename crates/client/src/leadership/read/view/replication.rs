@@ -68,7 +68,7 @@ pub(super) async fn check(
             findings.unverified.push(not_verified(id, reason));
         }
     }
-    let mut links = find_behind(&mut sampler, view, scope, &mut findings).await;
+    let (mut links, first) = find_behind(&mut sampler, view, scope, &mut findings).await;
     let (started, timeout) = (Instant::now(), sampler.brokers.timeout);
     let forwarder = sampler.brokers.forwarder();
     findings.throttled =
@@ -99,7 +99,8 @@ pub(super) async fn check(
     let throttled =
         throttles::mark(&forwarder, &mut links, topic_configs, |it| it.is_in_sync).await;
     findings.throttled.extend(throttled);
-    findings.faults = links.blame(timeout);
+    let serving = find_serving(&mut sampler, view, &first, &links.stalled_on_one_link()).await;
+    findings.faults = links.blame(timeout, &serving);
 
     let unreadable = links.replicas().filter_map(|(link, replica)| {
         let (partition, error) = (&replica.partition, replica.end.as_ref().err()?);
@@ -149,6 +150,31 @@ async fn read_links(sampler: &mut Sampler<'_>, links: &[(Link, &TopicPartition)]
     sampler.read(&replicas).await
 }
 
+/// Returns the `leaders` whose followers have fetched records that were written after `first`.
+async fn find_serving(
+    sampler: &mut Sampler<'_>,
+    view: &View,
+    first: &Sample,
+    leaders: &BTreeSet<BrokerId>,
+) -> BTreeSet<BrokerId> {
+    let mut earlier = BTreeMap::new();
+    for (name, _, partition) in view.cluster.partitions() {
+        if let Some(leader) = partition.leader.filter(|id| leaders.contains(id))
+            && let Some(Ok(end)) = first.get(name, partition.index, leader)
+        {
+            let followers = partition.isr.iter().filter(|&&id| id != leader);
+            earlier
+                .extend(followers.map(|&id| ((name, partition.index, id), (leader, end.offset))));
+        }
+    }
+    let replicas = Vec::from_iter(earlier.keys().copied());
+    let latest = sampler.read(&replicas).await;
+    earlier.retain(|&(name, index, id), (_, offset)| {
+        matches!(latest.get(name, index, id), Some(Ok(end)) if end.offset > *offset)
+    });
+    earlier.into_values().map(|(leader, _)| leader).collect()
+}
+
 async fn find_behind(
     sampler: &mut Sampler<'_>,
     view: &View,
@@ -156,7 +182,7 @@ async fn find_behind(
     Findings {
         lags, unapplied, ..
     }: &mut Findings,
-) -> Links {
+) -> (Links, Sample) {
     let led = (scope.select(&view.cluster).into_iter())
         .filter_map(|(name, partition)| Some((name, partition.leader?, partition)));
     let led: Vec<_> = led.collect();
@@ -222,7 +248,7 @@ async fn find_behind(
             }
         }
     }
-    links
+    (links, sample)
 }
 
 fn not_verified(id: BrokerId, reason: impl ToString) -> Unverified {

@@ -145,7 +145,12 @@ impl Links {
     }
 
     /// Returns the brokers that are at fault for the replicas that are behind after `waited`.
-    pub(super) fn blame(&self, waited: Duration) -> BTreeMap<BrokerId, BrokerState> {
+    /// The `serving` brokers have worked as leaders during that time.
+    pub(super) fn blame(
+        &self,
+        waited: Duration,
+        serving: &BTreeSet<BrokerId>,
+    ) -> BTreeMap<BrokerId, BrokerState> {
         let (stalls, waited) = (self.stalls(), klamm_net::seconds(waited));
         let mut faults = BTreeMap::new();
         for &leader in &stalls.hung_leaders {
@@ -174,13 +179,23 @@ impl Links {
                      leader, broker {leader}, was at {target}"
                 );
                 let mut state = BrokerState::new(BrokerStatus::Hung, reason);
-                let is_proven = stalls.by_follower.get(&follower) > Some(&1) || self.serves(leader);
+                // If both brokers serve other followers, only the link between them may be broken.
+                let is_proven = stalls.by_follower.get(&follower) > Some(&1)
+                    || self.serves(leader) && !serving.contains(&follower);
                 state.suspect = (!is_proven).then_some(leader);
                 state
             };
             faults.insert(follower, state);
         }
         faults
+    }
+
+    /// Returns the followers that stand still behind exactly one leader, which serves others.
+    pub(super) fn stalled_on_one_link(&self) -> BTreeSet<BrokerId> {
+        let counts = self.stalls().by_follower;
+        let links = self.behind.keys().filter(|it| self.serves(it.leader));
+        let followers = links.map(|it| it.follower);
+        followers.filter(|id| counts.get(id) == Some(&1)).collect()
     }
 
     fn stalls(&self) -> Stalls {
