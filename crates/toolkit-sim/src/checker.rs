@@ -80,7 +80,8 @@ pub(crate) struct Checker {
     pub(crate) stop_rules: StopRules,
     /// The unclean leaders that the operator has accepted, by topic and partition.
     pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
-    /// The nodes that another tool has restarted while they led nothing, which no epoch can show.
+    /// The nodes whose restart cannot be proven: their port was closed, so they had no fetch session,
+    /// or another tool restarted them while they led nothing, which no epoch can show.
     pub(crate) unwatched: BTreeSet<BrokerId>,
     /// When the latest command began, before any interruption.
     pub(crate) started_at: Duration,

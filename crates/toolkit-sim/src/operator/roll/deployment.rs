@@ -317,6 +317,9 @@ impl<'a> Deployment<'a> {
         if (self.spec.drain || self.spec.expects) && cluster.nodes[id].is_serving() {
             checker.check_drained_for_stop(cluster, id);
         }
+        if !cluster.nodes[id].is_listening() {
+            checker.unwatched.insert(id);
+        }
         checker.check_stop(cluster, &[id].into());
     }
 
