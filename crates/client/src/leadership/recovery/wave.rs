@@ -132,7 +132,19 @@ impl Recovery<'_> {
         }
         let partitions: Vec<_> = offline.iter().map(topic_partition).collect();
         let (unclean, mut outcomes) = (ElectionType::Unclean, BTreeMap::new());
-        let result = elect(self.admin, unclean, &partitions, false, &mut outcomes).await;
+        // A request that has timed out is not repeated: the planned leader may have been fenced
+        // since, and a worse replica would win.
+        let client = self.admin.client.configured(|config| {
+            config.default_api_timeout = config.default_api_timeout.min(config.request_timeout);
+        });
+        let result = elect(
+            &Admin { client },
+            unclean,
+            &partitions,
+            false,
+            &mut outcomes,
+        )
+        .await;
         for (id, partition) in offline.iter().zip(&partitions) {
             self.partition_mut(id).outcome = match outcomes.remove(partition) {
                 Some(Outcome::Failed(error)) => RecoveryOutcome::Failed(error),
