@@ -52,6 +52,15 @@ impl Report {
     }
 }
 
+/// Each of these seeds has found a fault in the toolkit that the default seeds do not reach.
+#[test]
+fn regression_seeds_pass() {
+    for seed in [1831, 2943, 3161, 3472, 3805, 4789] {
+        let report = crate::run(seed);
+        assert!(report.violations.is_empty(), "seed {seed}: {report}");
+    }
+}
+
 #[test]
 fn seeds_pass_and_cover_every_fault() {
     let report = run_all(0..400, |_| {});
