@@ -13,6 +13,8 @@ use crate::scale::cluster::{Cluster, DEFAULT_BACKOFF_MS, HOST, SharedCluster};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+/// The number of settings that Apache Kafka 4.4.0 describes for a broker.
+const BROKER_KEYS: usize = 314;
 
 /// Kafka's `ConfigSource`.
 #[derive(Clone, Copy)]
@@ -23,7 +25,7 @@ enum Source {
 }
 
 struct Config {
-    key: &'static str,
+    key: SmallString,
     value: SmallString,
     source: Source,
 }
@@ -39,7 +41,7 @@ impl Handler for DescribeConfigsRequest {
             let keys = resource.configuration_keys.unwrap_or_default();
             let found = match resource.resource_type {
                 BROKER if name.is_empty() => Ok(&of_cluster[..]),
-                _ if keys.is_empty() => return Err("describing all keys is not modelled".into()),
+                TOPIC if keys.is_empty() => return Err("all topic keys are not modelled".into()),
                 BROKER if name.parse() == Ok(broker) => Ok(&of_broker[..]),
                 BROKER => Err(ErrorCode::INVALID_REQUEST),
                 TOPIC if cluster.topic(&name).is_some() => Ok(&of_topic[..]),
@@ -51,6 +53,13 @@ impl Handler for DescribeConfigsRequest {
             let requested = found.unwrap_or_default().iter().filter(is_requested);
             let mut configs = Vec::with_capacity(keys.len());
             configs.extend(requested.map(|it| it.describe(self.include_synonyms)));
+            if keys.is_empty() && !name.is_empty() && found.is_ok() {
+                let fillers = (configs.len()..BROKER_KEYS).map(|index| {
+                    let key = format!("unmodelled.broker.setting.{index}");
+                    Config::new(&key, "60000", Source::Default).describe(self.include_synonyms)
+                });
+                configs.extend(fillers);
+            }
             results.push(DescribeConfigsResult {
                 error_code: error_code(&found),
                 resource_type: resource.resource_type,
@@ -67,9 +76,9 @@ impl Handler for DescribeConfigsRequest {
 }
 
 impl Config {
-    fn new(key: &'static str, value: &str, source: Source) -> Self {
+    fn new(key: &str, value: &str, source: Source) -> Self {
         Self {
-            key,
+            key: key.into(),
             value: value.into(),
             source,
         }
@@ -78,13 +87,13 @@ impl Config {
     /// The only synonym is the value in effect.
     fn describe(&self, include_synonyms: bool) -> DescribeConfigsResourceResult {
         let synonym = include_synonyms.then(|| DescribeConfigsSynonym {
-            name: self.key.into(),
+            name: self.key.clone(),
             value: Some(self.value.clone()),
             source: self.source as i8,
             ..Default::default()
         });
         DescribeConfigsResourceResult {
-            name: self.key.into(),
+            name: self.key.clone(),
             value: Some(self.value.clone()),
             config_source: self.source as i8,
             synonyms: synonym.into_iter().collect(),
