@@ -48,8 +48,7 @@ impl Handler for DescribeConfigsRequest {
                 TOPIC => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
                 other => return Err(format!("resource type {other} is not modelled").into()),
             };
-            let is_requested =
-                |it: &&Config| keys.is_empty() || keys.iter().any(|key| *key == it.key);
+            let is_requested = |it: &&Config| keys.is_empty() || keys.contains(&it.key);
             let requested = found.unwrap_or_default().iter().filter(is_requested);
             let mut configs = Vec::with_capacity(keys.len());
             configs.extend(requested.map(|it| it.describe(self.include_synonyms)));
