@@ -49,7 +49,7 @@ mod weights;
 
 use std::time::Duration;
 
-use klamm_plan::{Finding, PlanError, Unverified};
+use klamm_plan::{Finding, PartitionId, PlanError, Unverified};
 use thiserror::Error;
 
 pub use admission::{Admission, AdmissionResult};
@@ -86,7 +86,7 @@ pub use roll::{
 };
 pub use weights::{weigh_by_rate, weigh_by_size};
 
-use crate::{BrokerId, ClientError, ElectLeadersError};
+use crate::{BrokerId, ClientError, ElectLeadersError, TopicPartition};
 
 /// Why reading a cluster or executing a plan failed.
 #[derive(Debug, Error)]
@@ -152,4 +152,8 @@ impl LeadershipError {
             cause: cause.to_string(),
         }
     }
+}
+
+fn topic_partition((topic, index): &PartitionId) -> TopicPartition {
+    TopicPartition::new(topic.clone(), *index)
 }

@@ -27,11 +27,9 @@ pub use report::ReassignReport;
 use super::read::view::evidence_timeout;
 use super::{
     LeadershipError, Poller, ReassignmentJournalFile, ViewOptions, read_min_isr, read_view,
+    topic_partition,
 };
-use crate::{
-    Admin, BrokerId, ClientError, ConfigResource, ItemError, MAX_ELECTIONS_PER_REQUEST,
-    TopicPartition,
-};
+use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, MAX_ELECTIONS_PER_REQUEST};
 
 /// The minimum time between two views during the copy, and the pause after an error.
 const VIEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -305,8 +303,4 @@ impl<'a> Reassigner<'a> {
             .filter(|it| !self.rejected.contains_key(&it.partition))
             .any(|it| matches!(it.state(&self.view), ReassignmentState::Failed(_)))
     }
-}
-
-fn topic_partition((name, index): &PartitionId) -> TopicPartition {
-    TopicPartition::new(name.clone(), *index)
 }

@@ -27,8 +27,9 @@ use super::moves::reorder::Rejections;
 use super::read::view::find_starting;
 use super::{
     Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
+    topic_partition,
 };
-use crate::{Admin, PartitionError, TopicPartition, TopicSelection};
+use crate::{Admin, PartitionError, TopicSelection};
 
 /// The recovery of a set of offline partitions.
 ///
@@ -342,8 +343,4 @@ fn find_all<'a>(
 ) -> impl Iterator<Item = (&'a PartitionId, &'a Partition)> + Clone {
     ids.iter()
         .filter_map(|id| Some((id, cluster.partition(&id.0, id.1)?)))
-}
-
-fn topic_partition((topic, index): &PartitionId) -> TopicPartition {
-    TopicPartition::new(topic.clone(), *index)
 }

@@ -16,7 +16,7 @@ use crate::leadership::admission::{Traffic, Trial, Verdict, choose_partition};
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::find;
 use crate::leadership::moves::health::Gate;
-use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError};
+use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError, topic_partition};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle.
@@ -261,6 +261,5 @@ fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<Broker
 }
 
 fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
-    let (topic, index) = W::partition(change);
-    TopicPartition::new(topic, index)
+    topic_partition(&W::partition(change))
 }
