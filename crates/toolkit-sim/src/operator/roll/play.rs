@@ -48,7 +48,7 @@ impl Operator {
         self.finish_roll(deployment).await
     }
 
-    /// Goes on to the node after an `unfinished` one, which the toolkit must refuse.
+    /// Continues with the node after an `unfinished` one, which the toolkit must refuse.
     async fn skip_ahead(&self, deployment: &mut Deployment<'_>, unfinished: BrokerId) -> Exit {
         let Some(&next) = self.scenario.nodes.iter().find(|&&id| id > unfinished) else {
             return Ok(());
