@@ -86,7 +86,7 @@ pub use roll::{
 };
 pub use weights::{weigh_by_rate, weigh_by_size};
 
-use crate::{BrokerId, ClientError, ElectLeadersError, TopicPartition};
+use crate::{Admin, BrokerId, ClientError, ElectLeadersError, ElectionType, TopicPartition};
 
 /// Why reading a cluster or executing a plan failed.
 #[derive(Debug, Error)]
@@ -152,6 +152,12 @@ impl LeadershipError {
             cause: cause.to_string(),
         }
     }
+}
+
+/// Fails unless the user has ALTER on the cluster, which an election of no partitions tests.
+async fn require_alter(admin: &Admin) -> Result<(), LeadershipError> {
+    let mut election = Election::new(admin, ElectionType::Preferred);
+    election.run(&[], Default::default(), |_| {}).await
 }
 
 fn topic_partition((topic, index): &PartitionId) -> TopicPartition {

@@ -65,7 +65,7 @@ pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
 pub use reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentJournal, ReassignmentPlan, ReassignmentState,
-    TemporaryConfig,
+    TemporaryConfig, UnrecordedMinIsr,
 };
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 pub use execution::{ReassignmentPlan, ReassignmentState};
-pub use journal::ReassignmentJournal;
+pub use journal::{ReassignmentJournal, UnrecordedMinIsr};
 
 use crate::{Partition, PartitionId, Reassignment, View};
 

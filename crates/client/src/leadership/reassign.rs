@@ -1,6 +1,6 @@
 //! Executes reassignments under a throttle, and restores the configs that they needed.
 //!
-//! 1. Validate the targets, and have the cluster validate the config changes.
+//! 1. Validate the targets, and have the cluster validate the permissions and the config changes.
 //! 2. Store the original configs in the journal.
 //! 3. Set the throttles and min ISRs, and wait until the brokers report them.
 //! 4. Start the reassignments.
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use klamm_plan::{
     ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentState, TemporaryConfig, View,
+    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr, View,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ pub use report::ReassignReport;
 use super::read::view::evidence_timeout;
 use super::{
     LeadershipError, Poller, ReassignmentJournalFile, ViewOptions, read_min_isr, read_view,
-    topic_partition,
+    require_alter, topic_partition,
 };
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, MAX_ELECTIONS_PER_REQUEST};
 
@@ -66,6 +66,7 @@ pub struct Reassigner<'a> {
     /// The prepared config changes, and the journal to store before them.
     changes: Option<(ConfigUpdates, ReassignmentJournal)>,
     foreign_rates: ConfigValues,
+    unrecorded: Vec<UnrecordedMinIsr>,
     /// The controller's error for each reassignment that it did not start.
     rejected: BTreeMap<PartitionId, String>,
     restored: ConfigUpdates,
@@ -111,6 +112,7 @@ impl<'a> Reassigner<'a> {
             plan: ReassignmentPlan::default(),
             changes: None,
             foreign_rates: ConfigValues::new(),
+            unrecorded: Vec::new(),
             rejected: BTreeMap::new(),
             restored: ConfigUpdates::new(),
         })
@@ -139,16 +141,21 @@ impl<'a> Reassigner<'a> {
         let plan = ReassignmentPlan::new(&self.view, targets).map_err(ReassignError::Refused)?;
 
         configs::require_visible_rates(self.admin).await?;
+        if !plan.pending.is_empty() {
+            require_alter(self.admin).await?;
+        }
         self.throttle = throttle.unwrap_or(self.throttle);
         journal.throttle = Some(self.throttle);
         let needed = plan.configs(&self.view, self.throttle);
-        let names = Vec::from_iter(needed.keys().cloned());
-        let mut current = configs::read(self.admin, &self.view, &names).await?;
+        let mut names = plan.inspected_configs();
+        names.extend(needed.keys().cloned());
+        let mut current = configs::read(self.admin, &self.view, &Vec::from_iter(names)).await?;
+        self.unrecorded = journal.unrecorded_min_isrs(&plan, &current);
         let updates = journal.record(&self.view.cluster, &needed, &current);
         configs::validate(self.admin, &updates).await?;
         let own = BTreeSet::from_iter(journal.configs());
         current.retain(|config, value| {
-            let is_own = own.contains(config) && *value == needed[config];
+            let is_own = own.contains(config) && needed.get(config) == Some(value);
             config.broker().is_some() && !is_own && !updates.contains_key(config)
         });
         self.plan = plan;

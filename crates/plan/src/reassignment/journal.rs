@@ -4,12 +4,18 @@
 //! later run can restore it, whichever step was interrupted and whichever file that run executes.
 //!
 //! klamm takes back only what it wrote: its own items of a list, and a value that is still its own.
+//!
+//! A topic's list of throttled leaders keeps its last items while its min ISR is lowered. That is
+//! the only trace in the cluster, and `unrecorded` looks for it in a run that lacks this journal.
+
+mod unrecorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+pub use self::unrecorded::UnrecordedMinIsr;
 use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 use crate::{Cluster, FormatError, PartitionId, PlanError, View};
 
@@ -121,7 +127,14 @@ impl ReassignmentJournal {
         if let Some(min_isr) = entry.min_isr {
             return min_isr_obstacle(view, topic, min_isr);
         }
-        (entry.items_in_use(view, config) == entry.written).then(|| IN_USE.to_owned())
+        let in_use = entry.items_in_use(view, config);
+        if !in_use.is_empty() {
+            return (in_use == entry.written).then(|| IN_USE.to_owned());
+        }
+        let min_isr = TemporaryConfig::MinIsr(topic.to_owned());
+        let is_trace = matches!(config, TemporaryConfig::LeaderReplicas(_))
+            && self.obstacle(view, &min_isr).is_some();
+        is_trace.then(|| "the topic's min ISR is still lowered".to_owned())
     }
 
     /// Removes `configs` from the journal, and returns the updates that restore them. The journal
@@ -213,10 +226,7 @@ impl Entry {
     /// Returns the written items of a list whose partitions are still being reassigned.
     fn items_in_use(&self, view: &View, config: &TemporaryConfig) -> BTreeSet<String> {
         let partition = |item: &str| -> Option<PartitionId> {
-            Some((
-                config.topic()?.into(),
-                item.split_once(':')?.0.parse().ok()?,
-            ))
+            Some((config.topic()?.into(), partition_of(item)?))
         };
         let mut items = self.written.clone();
         items.retain(|item| partition(item).is_some_and(|id| view.reassignments.contains_key(&id)));
@@ -263,6 +273,11 @@ fn topic_id(cluster: &Cluster, config: &TemporaryConfig) -> Option<String> {
 fn items(value: Option<&String>) -> BTreeSet<String> {
     let items = value.iter().flat_map(|it| it.split(',')).map(str::trim);
     items.filter(|it| !it.is_empty()).map(Into::into).collect()
+}
+
+/// Parses the partition index of a list's item.
+fn partition_of(item: &str) -> Option<i32> {
+    item.split_once(':')?.0.parse().ok()
 }
 
 fn join(items: BTreeSet<String>) -> String {

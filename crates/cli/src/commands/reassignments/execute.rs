@@ -3,35 +3,37 @@
 mod preview;
 mod status;
 mod summary;
+mod unrecorded;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::Admin;
 use klamm_client::leadership::{
     LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
 };
-use klamm_plan::{ReassignmentState, TemporaryConfig};
+use klamm_client::{Admin, ElectLeadersError, ErrorCode};
+use klamm_plan::ReassignmentState;
 
 use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
 use super::generate::refusal;
 use super::volume::Volume;
-use super::{MAX_NAMED, ReassignmentsArgs, by_cause, journal};
+use super::{ReassignmentsArgs, by_cause, journal};
 use crate::connect::{block_on, broker_target, read_problem};
 use crate::engines::leadership::conclude;
-use crate::ui::command;
 use crate::ui::duration::Shown;
 use crate::ui::errors::Problem;
-use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::{abridged, plural};
+use crate::ui::table::plural;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
+const DENIED: [ErrorCode; 2] = [
+    ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+];
 const NOT_STARTED: &str = "no reassignment was started";
 const UNFINISHED: &str =
     "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
@@ -63,7 +65,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             return summary.show(args.output, out).map(|()| Exit::Done);
         }
 
-        let unjournaled = unjournaled_min_isrs(&file, &reassigner);
+        let lowered = unrecorded::problem(&file, path, &reassigner);
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
         let executed = interrupt.race(async {
             let mut status = Status::new(out);
@@ -77,8 +79,8 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             .map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?
             .map_err(execution_problem)?;
         let report = reassigner.report();
-        let omission = if !unjournaled.is_empty() {
-            Some(unjournaled_problem(unjournaled, path))
+        let omission = if lowered.is_some() {
+            lowered
         } else if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
             let what = "the file has no partitions, but reassignments are still running";
@@ -89,42 +91,12 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         summary.add_results(&report, report.is_complete() && omission.is_none());
         let shown = summary.show(args.output, out);
         journal::warn_of_unrestored(&report, out);
-        let result = verdict(&report, wait, args.strict.strict);
-        conclude(
-            result.and_then(|exit| omission.map_or(Ok(exit), Err)),
-            shown,
-            out,
-        )
+        let result = require_reassigned(&report, wait).and_then(|()| match omission {
+            Some(problem) => Err(problem),
+            None => require_restored(&report, args.strict.strict),
+        });
+        conclude(result.map(|()| Exit::Done), shown, out)
     })
-}
-
-/// Returns the topics whose min ISR was lowered for this file, but not with this journal.
-fn unjournaled_min_isrs(file: &File, prepared: &Reassigner<'_>) -> Vec<String> {
-    let journaled = prepared.report().unrestored;
-    let planned = BTreeSet::from_iter(prepared.plan().assignments().map(|it| &*it.partition.0));
-    let lowered = file.min_isr_overrides.iter().filter(|it| {
-        planned.contains(it.topic.as_str())
-            && prepared.view().cluster.topics[it.topic.as_str()].min_isr == it.temporary
-            && !journaled.contains_key(&TemporaryConfig::MinIsr(it.topic.clone()))
-    });
-    lowered.map(|it| it.topic.clone()).collect()
-}
-
-fn unjournaled_problem(topics: Vec<String>, file: &Path) -> Problem {
-    let topics = abridged(topics, MAX_NAMED);
-    let args = format!(
-        "reassignments --restore-min-isr {}",
-        quoted(&file.to_string_lossy())
-    );
-    Problem::failure(format!("min.insync.replicas of {topics} is still lowered"))
-        .because(
-            "it has changed since the file was generated, and this journal has no record of it",
-        )
-        .next(format!(
-            "repeat this command with the first run's journal. If that is lost, look for throttles \
-             with 'klamm check', and run: {}",
-            command::klamm(&args)
-        ))
 }
 
 /// Prepares the run, shows what it will do, and has the user confirm any new reassignment.
@@ -145,6 +117,8 @@ async fn confirm<'a>(
             }
             return Err(preparation_problem(error));
         }
+        args.strict
+            .enforce(unrecorded::unverified(&reassigner).as_slice(), out)?;
         Volume::new(reassigner.view(), &reassigner.plan().pending).require_space(NOT_STARTED)?;
         Ok(reassigner)
     };
@@ -188,11 +162,23 @@ fn preparation_problem(error: ReassignError) -> Problem {
         ReassignError::Refused(obstacles) => {
             refusal(NOT_STARTED, &obstacles, "or generate the file again")
         }
+        ReassignError::Leadership(LeadershipError::Election(
+            ElectLeadersError::NotAuthorized { code, .. },
+        )) => Problem::failure(NOT_STARTED)
+            .because(format!("this user may not reassign partitions: {code}"))
+            .next("grant ALTER on the cluster"),
         ReassignError::Leadership(error) => read_problem(error),
-        error => Problem::failure(NOT_STARTED).because(error.to_string()).next(
-            "check that this user has ALTER_CONFIGS on the cluster and the topics; if a value is \
-             too long, split the topic's partitions over several files",
-        ),
+        error => {
+            let next = match &error {
+                ReassignError::Config(_, it) if DENIED.contains(&it.code) => {
+                    "grant ALTER_CONFIGS on the cluster and the topics"
+                }
+                _ => "if a value is too long, split the topic's partitions over several files",
+            };
+            Problem::failure(NOT_STARTED)
+                .because(error.to_string())
+                .next(next)
+        }
     }
 }
 
@@ -213,10 +199,14 @@ fn execution_problem(error: ReassignError) -> Problem {
         .next(next)
 }
 
-fn verdict(report: &ReassignReport, wait: Duration, strict: bool) -> Result<Exit, Problem> {
+fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {
     if report.is_complete() && (!strict || report.unrestored.is_empty()) {
-        return Ok(Exit::Done);
+        return Ok(());
     }
+    Err(journal::unrestored_problem())
+}
+
+fn require_reassigned(report: &ReassignReport, wait: Duration) -> Result<(), Problem> {
     let running = format!("still running after {}", Shown(wait));
     let partitions = report.partitions.iter();
     let causes = by_cause(partitions.filter_map(|((name, index), state)| {
@@ -228,10 +218,12 @@ fn verdict(report: &ReassignReport, wait: Duration, strict: bool) -> Result<Exit
         Some((format!("{name}-{index}"), cause))
     }));
     if causes.is_empty() {
-        return Err(journal::unrestored_problem());
+        return Ok(());
     }
     let next = match report.unrestored.is_empty() {
-        true => "no changed config remains; run 'klamm check', and then repeat this command",
+        true => {
+            "the journal has no config to restore; run 'klamm check', and then repeat this command"
+        }
         false => CONTINUE,
     };
     Err(Problem::failure("not all partitions were reassigned")

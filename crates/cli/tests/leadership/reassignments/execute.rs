@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ApiKey;
 use klamm_protocol::records::{BatchBuilder, NewRecord};
 use klamm_server::ClientFault;
@@ -358,5 +359,51 @@ async fn cancel_fails_if_the_min_isr_stays_lowered() {
         .await;
     f.kill(3).await;
     f.expect(CANCEL, 1, "t-1 is offline").await;
-    assert_eq!(f.own_configs().await, format!("topic t: {MIN_ISR}=1\n"));
+    assert_eq!(
+        f.own_configs().await,
+        format!("topic t: leader.replication.throttled.replicas=0:1\ntopic t: {MIN_ISR}=1\n")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_journal_fails_a_file_without_the_originals() {
+    let mut f = Fixture::with_slow_copy().await;
+    let file = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,2,3]}]}"#;
+    fs::write(f.expand("@file"), file).unwrap();
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        .await;
+    f.cluster.heal_all();
+    let elsewhere = EXECUTE.replace("@journal", "@lost");
+    f.expect(&elsewhere, 1, "of t may still be lowered").await;
+    f.expect(
+        &format!("{elsewhere} --output json"),
+        1,
+        r#""complete":false"#,
+    )
+    .await;
+
+    f.run(EXECUTE).await;
+    f.assert_finished(&[1, 2, 3], "").await;
+    f.run(&format!("{elsewhere} --strict")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_acl_changes_nothing() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let properties = [
+        ("authorizer.class.name", authorizer),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    for (operation, advice) in [
+        (Operation::Alter, "grant ALTER on"),
+        (Operation::AlterConfigs, "grant ALTER_CONFIGS on"),
+    ] {
+        let f = Fixture::with(&[&[1]], &properties).await;
+        f.generate(RAISE).await;
+        f.deny(ResourceType::Cluster, "kafka-cluster", operation)
+            .await;
+        f.expect(&format!("{EXECUTE} --dry-run"), 1, advice).await;
+        f.expect(EXECUTE, 1, advice).await;
+        f.assert_finished(&[1], "").await;
+    }
 }

@@ -15,7 +15,7 @@ use crate::{
     ConfigSource, DescribeConfigsOptions, ErrorCode,
 };
 
-/// The configs in one request. Apache Kafka's controller allows 10,000 records.
+/// The most resources in one request. Apache Kafka's controller allows 10,000 records.
 const BATCH_SIZE: usize = 1_000;
 
 /// The DescribeConfigs version of Kafka 2.6. Earlier brokers hide their rates (KAFKA-9625).
@@ -136,25 +136,24 @@ pub(crate) async fn describe(
     Ok(values)
 }
 
-/// A rejected resource does not hold up the others.
+/// The configs of one resource change atomically. A rejected resource does not hold up the others.
 async fn alter(
     admin: &Admin,
     updates: &ConfigUpdates,
     options: AlterConfigsOptions,
 ) -> Result<(), ReassignError> {
+    let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (config, value) in updates {
+        let set = value.as_deref().map(|it| ConfigOperation::Set(it.into()));
+        let change = ConfigChange {
+            name: config.key().into(),
+            operation: set.unwrap_or(ConfigOperation::Delete),
+        };
+        changes.entry(resource(config)).or_default().push(change);
+    }
     let mut outcome = Ok(());
-    for batch in Vec::from_iter(updates).chunks(BATCH_SIZE) {
-        let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (config, value) in batch {
-            let set = value.as_deref().map(|it| ConfigOperation::Set(it.into()));
-            changes
-                .entry(resource(config))
-                .or_default()
-                .push(ConfigChange {
-                    name: config.key().into(),
-                    operation: set.unwrap_or(ConfigOperation::Delete),
-                });
-        }
+    for batch in Vec::from_iter(changes).chunks(BATCH_SIZE) {
+        let changes = batch.iter().cloned().collect();
         for (resource, result) in admin
             .incremental_alter_configs(&changes, options.clone())
             .await?

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::{ConfigUpdates, PartitionId, ReassignmentState, TemporaryConfig};
+use klamm_plan::{
+    ConfigUpdates, PartitionId, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
+};
 
 use super::Reassigner;
 
@@ -20,6 +22,8 @@ pub struct ReassignReport {
     pub restored: ConfigUpdates,
     /// The configs that remain in the journal, each with the reason.
     pub unrestored: BTreeMap<TemporaryConfig, String>,
+    /// The min ISRs that a run with another journal may have lowered.
+    pub unrecorded: Vec<UnrecordedMinIsr>,
 }
 
 impl ReassignReport {
@@ -36,6 +40,7 @@ impl ReassignReport {
     pub fn is_complete(&self) -> bool {
         self.completed() == self.partitions.len()
             && !self.unrestored.keys().any(TemporaryConfig::is_min_isr)
+            && !self.unrecorded.iter().any(|it| it.looks_lowered)
     }
 }
 
@@ -45,6 +50,7 @@ impl Reassigner<'_> {
     pub fn report(&self) -> ReassignReport {
         let mut report = ReassignReport {
             restored: self.restored.clone(),
+            unrecorded: self.unrecorded.clone(),
             ..Default::default()
         };
         for assignment in self.plan.assignments() {

@@ -54,6 +54,9 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
         "min.insync.replicas is lowered during the copy, because writes with acks=all would fail",
         lowered.collect(),
     );
+    if !plan.min_isrs.is_empty() {
+        out.note("this command restores it after the copy; if it is interrupted, repeat it");
+    }
     let shrinking = plan.pending.iter().filter_map(|it| {
         let (name, index) = &it.partition;
         let now = view.cluster.partition(name, *index)?;

@@ -6,6 +6,7 @@ use klamm_client::leadership::{ReassignReport, Reassigner};
 use klamm_plan::{Assignment, ReassignmentState, TemporaryConfig};
 use serde::Serialize;
 
+use super::unrecorded;
 use crate::commands::reassignments::journal::restored;
 use crate::commands::reassignments::report::list;
 use crate::ui::errors::Problem;
@@ -53,12 +54,14 @@ impl Summary {
         let pending = plan.pending.iter().map(|it| Row::new(it, "pending"));
         let started = plan.started.iter().map(|it| Row::new(it, "started"));
         let min_isrs = plan.min_isrs.iter();
+        let unrecorded = unrecorded::unverified(reassigner);
+        let unverified = view.unverified.iter().chain(&unrecorded);
         Self {
             cluster_id: view.cluster.id.clone(),
             dry_run: true,
             partitions: pending.chain(started).collect(),
             lowered_min_isr: min_isrs.map(|(name, &it)| (name.to_string(), it)).collect(),
-            unverified: view.unverified.iter().map(ToString::to_string).collect(),
+            unverified: unverified.map(ToString::to_string).collect(),
             last_line: "dry run: nothing was changed".to_owned(),
             ..Default::default()
         }
