@@ -7,8 +7,8 @@ use crate::scenario::{Command, START, Scenario};
 use crate::simulate;
 
 #[test]
-fn drain_keeps_a_reassignment_that_ends_during_a_long_read() {
-    for seconds in 7..10 {
+fn drain_keeps_a_reassignment_that_ends_during_a_read() {
+    for seconds in 5..10 {
         let mut drain = Scenario::new(Command::DrainAndRestore, &[2], &[3]);
         drain.cluster.brokers = 4;
         let start = START - Duration::from_secs(5);

@@ -373,11 +373,50 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// A view lists the reassignments after it has read the metadata. One that completed in between
+    /// leaves its interim replicas in the view, not all in sync, and a reorder would add them back.
+    async fn reread_replicas(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
+        let mut doubtful = batch.to_vec();
+        doubtful.retain(|change| {
+            let partition = self.view.cluster.partition(&change.topic, change.partition);
+            partition.is_some_and(|it| it.reported_isr.len() < it.replicas.len())
+                && matches!(self.step(change), Step::Change { reorder: true, .. })
+        });
+        if doubtful.is_empty() {
+            return Ok(());
+        }
+        let seen = self.read_topics(&doubtful).await?;
+        for Move {
+            topic, partition, ..
+        } in doubtful
+        {
+            if let Some(new) = seen.partition(topic, *partition)
+                && let Some(old) = self.view.cluster.partition_mut(topic, *partition)
+                && BTreeSet::from_iter(&old.replicas) != BTreeSet::from_iter(&new.replicas)
+            {
+                old.clone_from(new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads one broker's metadata of the topics that `changes` concern.
+    async fn read_topics(&self, changes: &[&Move]) -> Result<Cluster, LeadershipError> {
+        // A broker is often drained because it is slow.
+        let route = self
+            .drained()
+            .pop_first()
+            .map_or(Route::Discovery, Route::Avoiding);
+        let names = BTreeSet::from_iter(changes.iter().map(|change| change.topic.clone()));
+        read_metadata(self.admin, route, &TopicSelection::named(names)).await
+    }
+
     /// Reorders the replicas of `batch`, and returns the partitions that then need an election.
     async fn reorder(
         &mut self,
         batch: &[&Move],
     ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
+        self.reread_replicas(batch).await?;
         let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
         for change in batch {
             if let Some((reorder, elect)) = self.next_change(change) {
@@ -439,22 +478,13 @@ impl<'a> Executor<'a> {
     ) -> Result<(), LeadershipError> {
         let timeout = self.admin.deadline(None).total();
         let mut poller = Poller::new(timeout);
-        // A broker is often drained because it is slow.
-        let route = self
-            .drained()
-            .pop_first()
-            .map_or(Route::Discovery, Route::Avoiding);
         let mut unconfirmed = batch.to_vec();
         unconfirmed.retain(|change| self.was_accepted(&id(change)));
         while !unconfirmed.is_empty() {
             if !poller.tick().await {
                 return Err(LeadershipError::Unconfirmed(timeout));
             }
-            let names: BTreeSet<_> = unconfirmed
-                .iter()
-                .map(|change| change.topic.clone())
-                .collect();
-            let seen = read_metadata(self.admin, route, &TopicSelection::named(names)).await?;
+            let seen = self.read_topics(&unconfirmed).await?;
             unconfirmed.retain(|change| {
                 if let Some(new) = seen.partition(&change.topic, change.partition)
                     && let Some(old) = self
