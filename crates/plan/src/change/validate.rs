@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::profile::may_have_credentials;
 use super::value::{UNITS, canonical_key, canonical_value, is_same};
-use super::{Expectation, Expectations, NodeProfile};
+use super::{Expectation, Expectations, NodeProfile, SettingSource};
 
 /// The most edits by which a misspelt key differs from the right one.
 const MAX_EDITS: usize = 3;
@@ -40,6 +40,9 @@ pub enum ExpectationError {
         "klamm withholds the value of {0}, which may be a secret; give the key without a value"
     )]
     Secret(String),
+    /// Kafka's default of this key is of the described type, but the expected value is not.
+    #[error("the value of {0} must be {1}")]
+    WrongType(String, &'static str),
 }
 
 impl Expectations {
@@ -62,6 +65,9 @@ impl Expectations {
                 matches!(expectation, Expectation::Value(_, it) if may_have_credentials(key, it));
             if is_url || has_value && profiles.iter().any(|it| it.is_secret(key)) {
                 return Err(ExpectationError::Secret(key.to_owned()));
+            }
+            if let Expectation::Value(_, value) = expectation {
+                require_type(key, value, profiles)?;
             }
             if known.contains(key) {
                 continue;
@@ -104,6 +110,28 @@ impl Expectations {
             }
         }
         Ok(())
+    }
+}
+
+/// Only the default shows the type: a rack or a name in the file may look like a number.
+fn require_type(key: &str, value: &str, profiles: &[&NodeProfile]) -> Result<(), ExpectationError> {
+    let default =
+        |it: &&NodeProfile| type_of(it.value_in(SettingSource::Default, canonical_key(key))?);
+    match profiles.iter().find_map(default) {
+        Some(required) if type_of(value) != Some(required) => {
+            Err(ExpectationError::WrongType(key.to_owned(), required))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn type_of(value: &str) -> Option<&'static str> {
+    if value.parse::<f64>().is_ok() {
+        Some("a number without a unit")
+    } else if value.to_lowercase().parse::<bool>().is_ok() {
+        Some("true or false")
+    } else {
+        None
     }
 }
 

@@ -321,3 +321,19 @@ fn reverted_retention_blocks_other_stops_until_the_logs_are_complete() {
         );
     }
 }
+
+#[test]
+fn expected_value_needs_the_type_of_its_default() {
+    let profile = profile("default:a.flag=true default:a.ratio=1 broker.rack=1");
+    for (expected, is_valid) in [
+        ("message.max.bytes=4MB", false),
+        ("message.max.bytes=", false),
+        ("log.retention.hours=7d", false),
+        ("a.flag=1", false),
+        ("a.flag=FALSE a.ratio=0.5 broker.rack=east", true),
+        ("log.retention.ms=-1 log.cleanup.policy=compact", true),
+    ] {
+        let result = expect(expected).validate(&[&profile]);
+        assert_eq!(result.is_ok(), is_valid, "{expected}");
+    }
+}
