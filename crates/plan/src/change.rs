@@ -154,6 +154,12 @@ impl Change {
         }
     }
 
+    pub(crate) fn enables_compaction(&self) -> bool {
+        self.key == "log.cleanup.policy"
+            && self.after.contains("compact")
+            && !self.before.contains("compact")
+    }
+
     pub(crate) fn concerns_retention(&self) -> bool {
         matches!(
             &*self.key,

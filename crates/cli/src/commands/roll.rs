@@ -8,6 +8,7 @@ mod report;
 mod shell;
 mod status;
 mod terminal;
+mod warnings;
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use klamm_client::Admin;
 use klamm_client::leadership::{
     LeadershipError, Pacing, Poller, Roll, RollFile, RollPart, StopCause,
 };
-use klamm_plan::{BrokerStatus, Controllers, PlanError, RollNode, RollState};
+use klamm_plan::{BrokerStatus, PlanError, RollNode, RollState};
 
 use advice::{Advisor, consequence, extent};
 pub(crate) use args::RollArgs;
@@ -27,7 +28,7 @@ use shell::Shell;
 
 use crate::connect::{Target, block_on, broker_target, read_problem};
 use crate::engines::leadership::{
-    conclude, execution_problem, note_backoff, open_problem, save_problem, warn_if_unmatched,
+    conclude, execution_problem, note_backoff, open_problem, save_problem,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -297,33 +298,6 @@ async fn plan<'a>(
         }
         Err(error) => return Err(read_problem(error)),
     };
-    for node in roll
-        .nodes()
-        .iter()
-        .filter(|it| it.state != RollState::Pending)
-    {
-        if let (id, Some(failure)) = (node.id, &node.failure) {
-            out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
-        }
-    }
-    for key in roll.new_keys() {
-        out.warn(&format!("no node has the expected setting {key} yet"));
-    }
-    let listeners = roll.listeners();
-    for name in &args.exclude_listener {
-        if !listeners.iter().any(|it| it.eq_ignore_ascii_case(name)) {
-            out.warn(&format!(
-                "--exclude-listener {name} matches no listener from before the roll"
-            ));
-        }
-    }
-    let pending = roll.nodes().iter().filter(|it| !it.is_touched());
-    for absence in pending.filter_map(|node| node.absence(roll.view())) {
-        out.warn(&format!("{absence}; the roll waits until it runs"));
-    }
-    warn_if_unmatched(roll.view(), &args.exclude_topic, out);
-    if args.controllers && roll.view().controllers == Controllers::Unknown {
-        out.warn("--controllers has no effect: the cluster has no KRaft quorum");
-    }
+    warnings::print(args, &roll, out);
     Ok(roll)
 }

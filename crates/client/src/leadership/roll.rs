@@ -39,9 +39,9 @@ pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::read::view::forwarder;
 use super::{
-    Election, LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view,
+    LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view, require_alter,
 };
-use crate::{Admin, ClientError, ElectionType, ServerAddress, TopicSelection};
+use crate::{Admin, ClientError, ServerAddress, TopicSelection};
 
 /// Why a restart did not succeed. Either kind ends the roll.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,7 +120,12 @@ impl<'a> Roll<'a> {
             let cause = "DescribeQuorum is denied, so only brokers can be restarted";
             return Err(LeadershipError::unreadable("the controller quorum", cause));
         }
-        let plan = options.plan(&view, stored)?;
+        let mut plan = options.plan(&view, stored)?;
+        let recopied = plan
+            .nodes
+            .iter_mut()
+            .filter(|it| options.recopied.contains(&it.id));
+        recopied.for_each(RollNode::confirm_recopy);
         let mut checked = view.clone();
         checked.retain_topics(&is_checked);
         plan.verify_feasible(&checked)?;
@@ -264,8 +269,7 @@ impl<'a> Roll<'a> {
         let is_open = |node: &RollNode| node.state != RollState::Finished;
         if self.nodes().iter().any(|it| is_open(it) && it.is_broker) {
             // A user that may not return leadership must not find that out after a restart.
-            let mut election = Election::new(self.admin, ElectionType::Preferred);
-            election.run(&[], Default::default(), |_| {}).await?;
+            require_alter(self.admin).await?;
         }
         let mut run = Run::new(self, file, notify);
         let mut result = run.run_phases(&mut restart, &mut verify).await;

@@ -11,6 +11,8 @@ pub(super) struct Comparison {
     changes: Option<Vec<Change>>,
     may_lack_records: bool,
     #[serde(default)]
+    may_be_compacted: bool,
+    #[serde(default)]
     is_declared: bool,
     incomplete_replicas: Vec<String>,
     baseline: Option<Box<NodeProfile>>,
@@ -34,8 +36,8 @@ impl RollNode {
         hazards.filter(|it| self.is_broker || it.0 != Hazard::ShorterRetention)
     }
 
-    /// Returns the partitions, as `topic-index`, of which the broker has deleted records that it is
-    /// now configured to retain. Electing it would delete them on the other replicas too.
+    /// Returns the partitions, as `topic-index`, of which the broker has deleted, or may have
+    /// compacted, records that it is now configured to retain. Electing it would lose them.
     pub fn incomplete_replicas(&self) -> &[String] {
         &self.comparison.incomplete_replicas
     }
@@ -56,10 +58,13 @@ impl RollNode {
         let changes = profile
             .zip(self.baseline())
             .map(|(new, old)| new.changes_since(old));
-        let has_undone_retention = self.hazards().any(|(hazard, change)| {
+        let undone = self.hazards().filter(|&(hazard, change)| {
             hazard == Hazard::ShorterRetention && changes.iter().flatten().all(|it| it != change)
         });
-        self.comparison.may_lack_records |= has_undone_retention;
+        for change in Vec::from_iter(undone.map(|it| it.1.clone())) {
+            self.comparison.may_lack_records = true;
+            self.comparison.may_be_compacted |= change.enables_compaction();
+        }
         self.comparison.changes = changes;
     }
 
@@ -91,11 +96,9 @@ impl RollNode {
         self.may_lack_records() || self.hazards().any(|it| it.0 == Hazard::ShorterRetention)
     }
 
-    /// Whether the broker has its original retention, but may have run with another that the roll
-    /// could not read.
-    pub fn may_have_had_other_retention(&self) -> bool {
+    /// Whether the node is a broker whose retention is not known to have changed.
+    pub fn has_original_retention(&self) -> bool {
         self.is_broker
-            && (self.is_repeated() || self.failure.is_some())
             && !self
                 .changes()
                 .unwrap_or_default()
@@ -109,9 +112,22 @@ impl RollNode {
         self.comparison.may_lack_records
     }
 
+    /// Whether that retention included compaction, whose effect no offset shows.
+    pub fn may_be_compacted(&self) -> bool {
+        self.comparison.may_be_compacted
+    }
+
+    /// Accepts the caller's claim that the broker has copied its listed replicas again.
+    pub fn confirm_recopy(&mut self) {
+        if !self.incomplete_replicas().is_empty() {
+            self.comparison.may_be_compacted = false;
+        }
+    }
+
     /// Records the result of comparing the broker's logs with their leaders'.
     pub fn record_incomplete_replicas(&mut self, partitions: Vec<String>) {
         self.comparison.may_lack_records = !partitions.is_empty();
+        self.comparison.may_be_compacted &= !partitions.is_empty();
         self.comparison.incomplete_replicas = partitions;
     }
 }

@@ -145,7 +145,7 @@ fn partly_working_leader_stops_a_roll() {
             ..RollSpec::GOOD
         };
         let report = Scenario::new(Command::Roll(spec), &[1, 2], &[3]).pass(0);
-        for event in [cause, "klamm has drained it"] {
+        for event in [cause, "klamm has drained broker 1"] {
             assert!(report.time_of(event).is_some(), "{:#?}", report.trace);
         }
         assert_eq!(report.time_of("node 2 exits"), None);

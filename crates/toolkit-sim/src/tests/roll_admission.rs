@@ -19,7 +19,7 @@ fn broker_that_rejects_writes_stays_drained() {
         ..DEFAULT
     };
     let report = Scenario::new(Command::Roll(spec), &[1, 2], &[3]).pass(0);
-    let cause = "has received no record for 60 s; klamm has drained it";
+    let cause = "has received no record for 60 s; klamm has drained broker 1";
     assert!(report.time_of(cause).is_some());
     assert_eq!(report.time_of("Restarted(BrokerId(2))"), None);
     // This warning is only for a broker that accepts records without replicating them.

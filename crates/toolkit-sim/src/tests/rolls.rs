@@ -356,8 +356,6 @@ fn unreachable_voter_is_named_before_another_stops() {
 fn broker_that_freezes_after_a_check_delays_the_stop() {
     for (drain, event, ticks) in [(false, "Restarting", 0..6), (true, "Draining", 4..12)] {
         let mut roll = scenario(RollSpec { drain, ..GOOD }, &[1], &[3]);
-        // A successor with one partition would need a trial, which the frozen follower prevents.
-        roll.cluster.topics[0].partitions = 6;
         // Each request then has a tick of its own.
         roll.cluster.round_trip = TICK;
         let checked = roll.pass(0).time_of(event).unwrap();
@@ -415,5 +413,5 @@ fn listener_of_a_recovered_voter_is_compared() {
     roll.inject(Fault::Crash, 2, START - Duration::from_secs(15), 20);
     let report = roll.pass(0);
     assert_eq!(report.time_of("could not connect to it before"), None);
-    assert!(report.time_of("klamm has drained it").is_some());
+    assert!(report.time_of("klamm has drained broker 2").is_some());
 }

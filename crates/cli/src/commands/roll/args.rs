@@ -103,6 +103,13 @@ pub(crate) struct RollArgs {
     #[arg(long, requires = "again")]
     verify_each: bool,
 
+    /// Confirm that these brokers have copied their incomplete replicas again.
+    ///
+    /// klamm checks their log starts anyway, but cannot tell whether a log was compacted.
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = node_id)]
+    #[arg(requires = "plan", conflicts_with_all = ["status", "before", "again"])]
+    pub(super) recopied: Vec<BrokerId>,
+
     /// Only prepare the restart of this node, which another tool then performs.
     ///
     /// Exit status 0 means that the node can be restarted now. Pass the same flags to --after.
@@ -207,6 +214,7 @@ impl RollArgs {
         let mut options = RollOptions::default();
         options.nodes.extend(&self.nodes);
         options.again.extend(&self.again);
+        options.recopied.extend(&self.recopied);
         options
             .excluded_listeners
             .extend(self.exclude_listener.clone());
@@ -257,6 +265,7 @@ impl RollArgs {
         words.extend(options.controllers.then(|| "--controllers".to_owned()));
         words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
         words.extend(options.verify_each.then(|| "--verify-each".to_owned()));
+        words.extend(options.recopied.iter().map(|id| format!("--recopied {id}")));
         words.extend(expect_flags(&options.expect));
         words.extend(self.common_flags());
         command::klamm(&format!("roll {}", words.join(" ")))
@@ -266,6 +275,7 @@ impl RollArgs {
     pub(super) fn command_for_part(&self, part: RollPart) -> String {
         let mut options = self.options();
         options.part = part;
+        options.recopied.clear();
         self.command_for(&options)
     }
 

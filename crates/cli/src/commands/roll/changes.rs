@@ -69,7 +69,10 @@ pub(super) fn hazards(plan: &RollPlan) -> Option<String> {
 
 fn describe(nodes: &BTreeSet<BrokerId>, changes: &[Change]) -> Vec<String> {
     if changes.is_empty() {
-        return vec![format!("{UNCHANGED} on {}", named(nodes))];
+        return vec![format!(
+            "{UNCHANGED} on {}, compared with before the roll",
+            named(nodes)
+        )];
     }
     let mut lines = vec![format!("changed on {}:", named(nodes))];
     lines.extend(

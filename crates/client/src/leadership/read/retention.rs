@@ -3,6 +3,8 @@
 //! A later log start proves nothing by itself, because each replica rolls and deletes its own
 //! segments. A replica is incomplete only if neither its time limit nor its size limit would have
 //! let it delete a record that the leader has.
+//!
+//! Compaction leaves both ends of a log in place, so every replica that it could reach is suspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,25 +12,29 @@ use klamm_plan::Cluster;
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::view::{evidence_timeout, pinned};
+use crate::ReplicaOffsetKind::{LogEnd, LogStart};
 use crate::call::{Call, Effect};
 use crate::client::Route;
 use crate::leadership::weights::{Samples, list_offsets, log_sizes};
 use crate::leadership::{LeadershipError, observe};
 use crate::{
-    Admin, ConfigEntry, ConfigResource, DescribeConfigsOptions, ReplicaOffsetKind, TopicPartition,
-    TopicSelection,
+    Admin, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions, ReplicaOffsetKind,
+    TopicPartition, TopicSelection,
 };
 
-const KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+const POLICY: &str = "cleanup.policy";
+const KEYS: [&str; 3] = [POLICY, "retention.ms", "retention.bytes"];
 
 /// The ListOffsets timestamp that stands for the log start.
 const EARLIEST: i64 = -2;
 
-/// Returns the partitions that broker `id` follows, and of which it lacks retained records.
+/// Returns the partitions that broker `id` follows, and of which it lacks retained records. If it
+/// `has_compacted` by default, this adds its [`compactable`] partitions.
 pub(crate) async fn incomplete_replicas(
     admin: &Admin,
     id: BrokerId,
     now_ms: i64,
+    has_compacted: bool,
 ) -> Result<BTreeSet<TopicPartition>, LeadershipError> {
     let cluster = observe(admin, &TopicSelection::All).await?;
     let address = cluster.addresses.get(&id).and_then(|it| it.parse().ok());
@@ -39,9 +45,9 @@ pub(crate) async fn incomplete_replicas(
     let (mut incomplete, mut retentions) = (BTreeSet::new(), BTreeMap::new());
     for (leader, followed) in followed_partitions(&cluster, id) {
         // The follower is read first, because the leader's log start can only advance meanwhile.
-        let mut starts = log_starts(&broker, id, &followed).await?;
+        let mut starts = offsets(&broker, id, &followed, LogStart).await?;
         let earliest = list_offsets(admin, call(leader), &followed, |_| EARLIEST).await?;
-        starts.retain(|it, start| earliest.get(it) < Some(&*start));
+        starts.retain(|it, start| earliest.get(it).unwrap_or(&0) < start);
         if starts.is_empty() {
             continue;
         }
@@ -65,16 +71,44 @@ pub(crate) async fn incomplete_replicas(
     let limit = |it: &TopicPartition| retentions[&it.topic].bytes;
     if incomplete.iter().any(|it| limit(it).is_some()) {
         // Retention by size never takes a log below its limit.
-        let sizes = log_sizes(broker, call(id), incomplete.iter().cloned().collect()).await?;
+        let sizes = log_sizes(
+            broker.clone(),
+            call(id),
+            incomplete.iter().cloned().collect(),
+        )
+        .await?;
         incomplete.retain(|it| limit(it).is_none_or(|limit| sizes.get(it) < Some(&limit)));
     }
+    if has_compacted {
+        incomplete.extend(compactable(&broker, id, &cluster).await?);
+    }
     Ok(incomplete)
+}
+
+/// Returns the replicated partitions of broker `id` that have records, and inherit its policy.
+async fn compactable(
+    broker: &Admin,
+    id: BrokerId,
+    cluster: &Cluster,
+) -> Result<Vec<TopicPartition>, LeadershipError> {
+    let hosted = (cluster.partitions())
+        .filter(|(.., it)| it.replicas.len() > 1 && it.replicas.contains(&id));
+    let mut partitions =
+        Vec::from_iter(hosted.map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)));
+    let retentions = read_retentions(broker, &partitions).await?;
+    partitions.retain(|it| retentions[&it.topic].inherits_no_compaction);
+    let starts = offsets(broker, id, &partitions, LogStart).await?;
+    let ends = offsets(broker, id, &partitions, LogEnd).await?;
+    partitions.retain(|it| starts.get(it) != ends.get(it));
+    Ok(partitions)
 }
 
 /// A topic's limits, as one broker applies them.
 struct Retention {
     millis: Option<i64>,
     bytes: Option<i64>,
+    /// Whether only the broker's default policy keeps the topic from being compacted.
+    inherits_no_compaction: bool,
 }
 
 impl Retention {
@@ -82,7 +116,10 @@ impl Retention {
         let [policy, millis, bytes] = KEYS.map(|key| configs.get(key)?.value.as_deref());
         let deletes = policy.is_some_and(|it| it.contains("delete"));
         let limit = |value: Option<&str>| value?.parse().ok().filter(|&it| deletes && it >= 0);
+        let compacts = policy.is_some_and(|it| it.contains("compact"));
+        let source = configs.get(POLICY).map(|it| it.source);
         Self {
+            inherits_no_compaction: !compacts && source != Some(ConfigSource::DynamicTopic),
             millis: limit(millis),
             bytes: limit(bytes),
         }
@@ -106,24 +143,24 @@ fn followed_partitions(cluster: &Cluster, id: BrokerId) -> BTreeMap<BrokerId, Ve
     followed
 }
 
-async fn log_starts(
+async fn offsets(
     broker: &Admin,
     id: BrokerId,
     partitions: &[TopicPartition],
+    kind: ReplicaOffsetKind,
 ) -> Result<Samples, LeadershipError> {
     let timeout = broker.deadline(None).total();
-    let starts = broker.replica_offsets(id, partitions, ReplicaOffsetKind::LogStart, timeout);
-    let starts = starts
-        .await?
-        .into_iter()
-        .map(|(partition, start)| match start {
-            Ok(start) => Ok((partition, start.offset.0)),
-            Err(error) => Err(LeadershipError::unreadable(
-                format!("the log start of {partition}"),
-                error,
-            )),
-        });
-    starts.collect()
+    let results = broker
+        .replica_offsets(id, partitions, kind, timeout)
+        .await?;
+    let offsets = results.into_iter().map(|(partition, result)| match result {
+        Ok(it) => Ok((partition, it.offset.0)),
+        Err(error) => Err(LeadershipError::unreadable(
+            format!("the offsets of {partition}"),
+            error,
+        )),
+    });
+    offsets.collect()
 }
 
 async fn read_retentions(

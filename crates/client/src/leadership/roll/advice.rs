@@ -58,10 +58,12 @@ impl RollChoice {
         let mut options = RollOptions {
             again: BTreeSet::new(),
             verify_each: false,
+            recopied: BTreeSet::new(),
             ..stopped.clone()
         };
         match self {
-            Self::Continue | Self::Recopy(_) => {}
+            Self::Continue => {}
+            Self::Recopy(id) => options.recopied = [*id].into(),
             Self::Correct(nodes) if stopped.part != RollPart::Whole => {
                 options.part = RollPart::Before(*nodes.first()?);
             }

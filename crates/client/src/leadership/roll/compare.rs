@@ -32,9 +32,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     self.note(id, format!("what the restart changed on node {id}"), reason);
                 }
             }
-            let responds = self.view.status(id) == Some(BrokerStatus::Responding);
-            let node = self.node_mut(id);
-            if node.may_lack_records() || responds && node.may_have_had_other_retention() {
+            if self.needs_log_check(id) {
                 self.require_complete_logs(id).await?;
             }
         }
@@ -142,14 +140,28 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         )));
     }
 
+    /// A broker that has been repaired may have run with a retention that no run has read.
+    fn needs_log_check(&self, id: BrokerId) -> bool {
+        let node = self
+            .roll
+            .plan
+            .node(id)
+            .expect("a step has only planned nodes");
+        let may_be_repaired =
+            node.is_repeated() || node.failure.is_some() || self.unwatched.contains(&id);
+        let responds = self.view.status(id) == Some(BrokerStatus::Responding);
+        node.may_lack_records() || may_be_repaired && responds && node.has_original_retention()
+    }
+
     /// Followers adopt their leader's log start, so an incomplete replica must not be elected.
     async fn require_complete_logs(&mut self, id: BrokerId) -> Result<(), LeadershipError> {
         let mut poller = Poller::new(self.roll.options.wait);
         let had_shorter_retention = self.node_mut(id).may_lack_records();
+        let has_compacted = self.node_mut(id).may_be_compacted();
         let subject = format!("that broker {id} has deleted no retained records");
         let incomplete = loop {
             let now_ms = self.unix_time_ms().cast_signed();
-            match incomplete_replicas(self.roll.admin, id, now_ms).await {
+            match incomplete_replicas(self.roll.admin, id, now_ms, has_compacted).await {
                 Ok(partitions) => break partitions,
                 Err(error) if !had_shorter_retention => {
                     self.note(id, subject, error);
@@ -171,11 +183,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             return Ok(());
         }
-        let detail = format!(
-            "under a shorter retention, broker {id} has deleted records of {} of its partitions; \
-             as their leader, it would delete them on the other replicas too",
-            incomplete.len()
-        );
+        let count = incomplete.len();
+        let detail = match has_compacted {
+            true => format!(
+                "under another cleanup policy, broker {id} may have compacted {count} of its \
+                 partitions; as their leader, it would not serve the removed records"
+            ),
+            false => format!(
+                "under a shorter retention, broker {id} has deleted records of {count} of its \
+                 partitions; as their leader, it would delete them on the other replicas too"
+            ),
+        };
         Err(self.fail(id, StopCause::IncompleteReplicas, detail))
     }
 

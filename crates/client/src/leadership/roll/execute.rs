@@ -67,7 +67,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
+        let mut tested = Vec::new();
         let run = executor.run(options, |event| match event {
+            Event::Trial { broker } => tested.push(broker),
             Event::Paced { done, total, .. } if done > 0 => {
                 self.emit(RollEvent::Electing { done, total })
             }
@@ -75,18 +77,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         });
         let result = Box::pin(run).await;
         let execution = executor.finish();
-        // A later error can hide a failed trial.
-        let mut admissions = execution.admissions.iter();
-        let result = match admissions.find(|it| it.result == AdmissionResult::Failed) {
-            Some(refusal) => Err(LeadershipError::NotAdmitted(refusal.clone())),
-            None => result,
-        };
+        // A later error can hide a trial's result. A refusal without a trial has stalled no
+        // partition, so it is retried like any other error.
+        let refusals = (execution.admissions.iter())
+            .filter(|it| !it.is_admitted() && tested.contains(&it.broker));
+        if let Some(refusal) = refusals.min_by_key(|it| it.result != AdmissionResult::Failed) {
+            let node = drained.unwrap_or(refusal.broker);
+            return Err(self.refuse_successor(node, refusal).into());
+        }
         match result {
             Ok(()) => self.require_complete(execution, drained.is_some()),
-            Err(LeadershipError::NotAdmitted(refusal)) => {
-                let node = drained.unwrap_or(refusal.broker);
-                Err(self.refuse_successor(node, &refusal).into())
-            }
             Err(error @ LeadershipError::NotServing { broker, .. })
                 if self.roll.is_touched(broker) =>
             {

@@ -107,9 +107,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let step_of = |it: &RollNode| it.step.ok_or(it.requested_at_ms);
         let steps = failed.filter_map(|(&id, _)| self.roll.plan.node(id).map(step_of));
         let steps = BTreeSet::from_iter(steps);
-        let brokers = self.roll.select(|it| {
+        let mut brokers = self.roll.select(|it| {
             it.is_broker && it.state == RollState::Restarted && steps.contains(&step_of(it))
         });
+        if self.failed.get(&node) == Some(&StopCause::IncompleteReplicas) {
+            // The broker must not copy its replicas from a leader that has the same change.
+            brokers.extend(
+                self.roll
+                    .select(|it| it.is_repeat_pending() && it.endangers_records()),
+            );
+        }
         if brokers.is_empty() {
             return None;
         }
@@ -158,8 +165,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         executor.run(options, |_| {}).await?;
         let led = executor.finish().view.leaderships(&[node].into());
         let mut outcome = match led.len() {
-            0 => "klamm has drained it".to_owned(),
-            count => format!("after a drain, it still leads {count} of its partitions"),
+            0 => format!("klamm has drained broker {node}"),
+            count => format!("after a drain, broker {node} still leads {count} of its partitions"),
         };
         if let Some((name, index)) = led.iter().find_map(|it| kept.get(&it.partition)) {
             outcome += &format!("; {name}-{index} needs it as the leader to keep its min ISR");

@@ -34,6 +34,9 @@ pub struct RollOptions {
     pub again: BTreeSet<BrokerId>,
     /// Whether the run is a correction, even if it selects only the nodes of [`Self::again`].
     pub verify_each: bool,
+    /// The brokers that have copied their [incomplete replicas](klamm_plan::RollNode::incomplete_replicas)
+    /// again. Only a broker that may have compacted them needs this, because no offset shows it.
+    pub recopied: BTreeSet<BrokerId>,
     /// The part of the roll to run. Half a step replaces the selection of nodes.
     pub part: RollPart,
     /// The names of the listeners whose faults and changes are accepted.
@@ -79,6 +82,7 @@ impl Default for RollOptions {
             pace: true,
             again: BTreeSet::new(),
             verify_each: false,
+            recopied: BTreeSet::new(),
             part: RollPart::Whole,
             excluded_listeners: BTreeSet::new(),
             drain: false,

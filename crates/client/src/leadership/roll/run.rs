@@ -37,6 +37,8 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) has_tested_change: bool,
     /// Whether the preview of a starting node has found a new difference.
     pub(super) previews: BTreeMap<BrokerId, bool>,
+    /// The nodes that an interrupted run has restarted, but not compared.
+    pub(super) unwatched: BTreeSet<BrokerId>,
     /// The brokers that did not respond as the leader in a trial.
     pub(super) silent_leaders: BTreeSet<BrokerId>,
     /// When each new address of a restarted broker was first seen.
@@ -63,6 +65,8 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
         let mut run = Self {
             view: roll.view.clone(),
             down: roll.select(|it| it.is_down(&roll.view)),
+            unwatched: roll
+                .select(|it| it.is_touched() && it.external.is_none() && it.changes().is_none()),
             failed: BTreeMap::new(),
             advanced_at: Instant::now(),
             roll,

@@ -97,7 +97,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let id = node.id;
         self.node_mut(id).enter(RollPhase::Stopping);
         let detail = match node.external {
-            Some(_) => format!("broker {id} still runs its old process"),
+            Some(_) => format!("broker {id} still runs its old process, so it has not restarted"),
             None => format!("broker {id} has returned with its old process"),
         };
         self.fail(id, StopCause::Restart, detail)

@@ -1,6 +1,31 @@
 //! Rolls that change the brokers' settings.
 
+use klamm_client::ReplicaOffsetKind::LogStart;
+use klamm_client::TopicPartition;
+use klamm_protocol::records::{BatchBuilder, NewRecord};
+use klamm_testkit::Client;
+
 use super::*;
+use crate::leadership::recover::produce_request;
+
+/// Writes a record to t-0, whose timestamp is `ahead_ms` in the future.
+async fn write_record(admin: &Admin, ahead_ms: i64) {
+    let record = NewRecord {
+        timestamp: jiff::Timestamp::now().as_millisecond() + ahead_ms,
+        ..Default::default()
+    };
+    let mut batch = BatchBuilder::new(Default::default());
+    batch.append(&record).unwrap();
+    let request = produce_request(batch);
+    let cluster = usable_cluster(admin).await;
+    let leader = cluster.partition("t", 0).unwrap().leader.unwrap();
+    let leader = Client::connect(&cluster.addresses[&leader].parse().unwrap()).await;
+    eventually("the write", async || {
+        let response = leader.call_version(9, &request).await;
+        response.responses[0].partition_responses[0].error_code == 0
+    })
+    .await;
+}
 
 impl Campaign {
     fn roll_line(&self, args: &str) -> String {
@@ -84,4 +109,87 @@ async fn shorter_retention_is_confirmed_once() {
 
     let check = klamm(&format!("check --bootstrap-server {}", c.servers())).await;
     assert!(check.stdout.contains("(720 h) on node 3"), "{check}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reverted_compaction_needs_a_confirmed_copy() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    let led = async || usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+    write_record(&admin, 0).await;
+    let line = format!("klamm {}", c.roll_line("1 --expect none"));
+    c.properties = "log.cleanup.policy=compact";
+    let (code, mut text, _) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!(code, Some(1), "{text}");
+
+    c.properties = "";
+    for line in [format!("{line} --again 1"), line] {
+        let code;
+        (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
+        assert_eq!((code, led().await), (Some(1), 0), "{text}");
+        assert!(text.contains("incomplete on broker 1: t-0\n"), "{text}");
+    }
+    let (code, text, _) = c
+        .roll(&admin, text.lines().last().unwrap(), Change::None, 1)
+        .await;
+    assert_eq!((code, led().await), (Some(0), 1), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unwatched_restart_gets_a_log_check() {
+    let original = "log.roll.ms=1";
+    let mut c = Campaign::start(0, Change::None, original).await;
+    let admin = c.create_topic().await;
+    write_record(&admin, 0).await;
+    // This segment survives. klamm's broker would copy an empty log again by itself.
+    write_record(&admin, 1_800_000).await;
+    let line = c.roll_line("1 --expect none");
+    let mut roll = crate::support::start_with_env(&line, c.dir.path(), &[]);
+    let request = eventually("a restart", async || Request::next(c.dir.path())).await;
+    roll.kill().await.unwrap();
+    request.exit(0);
+
+    for properties in [
+        "log.retention.ms=1\nlog.retention.check.interval.ms=20",
+        original,
+    ] {
+        c.properties = properties;
+        c.stop_node(1, Signal::TERM).await;
+        c.start_node(1);
+        eventually("the deletion", async || {
+            let partition = [TopicPartition::new("t", 0)];
+            let timeout = Duration::from_secs(1);
+            let starts = admin
+                .replica_offsets(BrokerId(1), &partition, LogStart, timeout)
+                .await;
+            starts.is_ok_and(|it| it.values().flatten().any(|start| start.offset.0 > 0))
+        })
+        .await;
+    }
+    let (code, text, _) = c
+        .roll(&admin, &format!("klamm {line}"), Change::None, 1)
+        .await;
+    let led = usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
+    assert_eq!((code, led), (Some(1), 0), "{text}");
+    assert!(text.contains("incomplete on broker 1: t-0\n"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compacted_broker_copies_from_an_intact_leader() {
+    let mut c = Campaign::start(0, Change::None, "").await;
+    let admin = c.create_topic().await;
+    write_record(&admin, 0).await;
+    for (args, properties, status) in [
+        ("1,2", "log.cleanup.policy=compact", 0),
+        ("1,2 --again 1,2", "", 1),
+    ] {
+        c.properties = properties;
+        let line = format!("klamm {}", c.roll_line(args));
+        let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
+        assert_eq!(code, Some(status), "{text}");
+    }
+    assert_eq!(
+        usable_cluster(&admin).await.leader_counts()[&BrokerId(3)],
+        3
+    );
 }

@@ -1,0 +1,74 @@
+//! What the operator should know about a planned roll before it begins.
+
+use klamm_client::leadership::{Roll, RollOptions};
+use klamm_plan::{Controllers, RollState};
+
+use super::advice::named;
+use super::args::RollArgs;
+use crate::engines::leadership::warn_if_unmatched;
+use crate::ui::duration::Shown;
+use crate::ui::output::Output;
+
+pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
+    for node in roll
+        .nodes()
+        .iter()
+        .filter(|it| it.state != RollState::Pending)
+    {
+        if let (id, Some(failure)) = (node.id, &node.failure) {
+            out.warn(&format!("an earlier run stopped at node {id}: {failure}"));
+        }
+    }
+    for key in roll.new_keys() {
+        out.warn(&format!("no node has the expected setting {key} yet"));
+    }
+    let listeners = roll.listeners();
+    for name in &args.exclude_listener {
+        if !listeners.iter().any(|it| it.eq_ignore_ascii_case(name)) {
+            out.warn(&format!(
+                "--exclude-listener {name} matches no listener from before the roll"
+            ));
+        }
+    }
+    let pending = roll.nodes().iter().filter(|it| !it.is_touched());
+    for absence in pending.filter_map(|node| node.absence(roll.view())) {
+        out.warn(&format!("{absence}; the roll waits until it runs"));
+    }
+    warn_if_unmatched(roll.view(), &args.exclude_topic, out);
+    if args.controllers && roll.view().controllers == Controllers::Unknown {
+        out.warn("--controllers has no effect: the cluster has no KRaft quorum");
+    }
+    for &id in &args.recopied {
+        let node = roll.current_plan().node(id);
+        if node.is_none_or(|it| it.incomplete_replicas().is_empty()) {
+            out.warn(&format!(
+                "--recopied {id} has no effect: the plan lists no incomplete replica of that node"
+            ));
+        }
+    }
+    let full_settle = RollOptions::default().settle;
+    if args.options().settle < full_settle {
+        out.note(&format!(
+            "with --settle below {}, the roll does not stop for a broker that rejects the producers",
+            Shown(full_settle)
+        ));
+    }
+    if args.dry_run
+        && let Some(warning) = first_wait(args, roll)
+    {
+        out.warn(&warning);
+    }
+}
+
+/// Describes the first step that could not stop now. A real run reports its waits as they occur.
+fn first_wait(args: &RollArgs, roll: &Roll<'_>) -> Option<String> {
+    let mut view = roll.view().clone();
+    view.retain_topics(|topic| args.is_checked(topic));
+    roll.forecast().iter().find_map(|step| {
+        let (_, finding) = view.check_stop(step).problems.into_iter().next()?;
+        Some(format!(
+            "{} cannot stop now, so the roll may wait: {finding}",
+            named(step)
+        ))
+    })
+}
