@@ -86,6 +86,13 @@ impl Advisor<'_> {
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
         commands.extend(advice.choices.iter().flat_map(|it| self.lines(it)));
+        for RollNode { id, .. } in roll.nodes().iter().filter(|it| it.may_be_compacted()) {
+            if advice.choices.contains(&RollChoice::Recopy(*id)) {
+                commands.push(format!(
+                    "# after the copy, add --recopied {id} to that command; klamm cannot verify it"
+                ));
+            }
+        }
         let mut causes = vec![cause.to_owned()];
         causes.extend(roll.nodes().iter().filter_map(list_incomplete));
         causes.extend(roll.stop_cause().and_then(hint));

@@ -265,7 +265,6 @@ impl RollArgs {
         words.extend(options.controllers.then(|| "--controllers".to_owned()));
         words.extend((!again.is_empty()).then(|| format!("--again {}", id_list(again))));
         words.extend(options.verify_each.then(|| "--verify-each".to_owned()));
-        words.extend(options.recopied.iter().map(|id| format!("--recopied {id}")));
         words.extend(expect_flags(&options.expect));
         words.extend(self.common_flags());
         command::klamm(&format!("roll {}", words.join(" ")))
@@ -275,11 +274,11 @@ impl RollArgs {
     pub(super) fn command_for_part(&self, part: RollPart) -> String {
         let mut options = self.options();
         options.part = part;
-        options.recopied.clear();
         self.command_for(&options)
     }
 
-    /// Omits `--yes` and `--output`, because a person runs the command.
+    /// Omits `--yes` and `--output`, because a person runs the command. Omits `--recopied`, so that
+    /// a pasted command never confirms a copy.
     fn common_flags(&self) -> Vec<String> {
         let defaults = RollOptions::default();
         let changed = |value, default| (value != default).then(|| Shown(value).to_string());

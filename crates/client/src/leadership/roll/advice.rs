@@ -33,7 +33,8 @@ pub enum RollChoice {
     /// [`PlanFile`](crate::leadership::PlanFile).
     Restore,
     /// After stopping this broker, deleting its [incomplete replicas](RollNode::incomplete_replicas)
-    /// and starting it: wait until it has copied them, and continue.
+    /// and starting it: wait until it has copied them, and continue. After compaction, the caller
+    /// must also set [`RollOptions::recopied`].
     Recopy(BrokerId),
 }
 
@@ -62,8 +63,7 @@ impl RollChoice {
             ..stopped.clone()
         };
         match self {
-            Self::Continue => {}
-            Self::Recopy(id) => options.recopied = [*id].into(),
+            Self::Continue | Self::Recopy(_) => {}
             Self::Correct(nodes) if stopped.part != RollPart::Whole => {
                 options.part = RollPart::Before(*nodes.first()?);
             }

@@ -117,21 +117,27 @@ async fn reverted_compaction_needs_a_confirmed_copy() {
     let admin = c.create_topic().await;
     let led = async || usable_cluster(&admin).await.leader_counts()[&BrokerId(1)];
     write_record(&admin, 0).await;
-    let line = format!("klamm {}", c.roll_line("1 --expect none"));
+    let mut line = format!("klamm {}", c.roll_line("1 --expect none"));
     c.properties = "log.cleanup.policy=compact";
-    let (code, mut text, _) = c.roll(&admin, &line, Change::None, 1).await;
+    let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
     assert_eq!(code, Some(1), "{text}");
 
     c.properties = "";
-    for line in [format!("{line} --again 1"), line] {
-        let code;
-        (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
+    line += " --again 1";
+    // Neither the revert nor the command that it prints may elect the broker.
+    for _ in 0..2 {
+        let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
         assert_eq!((code, led().await), (Some(1), 0), "{text}");
         assert!(text.contains("incomplete on broker 1: t-0\n"), "{text}");
+        assert!(text.contains("add --recopied 1"), "{text}");
+        line = text
+            .lines()
+            .rfind(|it| it.contains("klamm roll"))
+            .unwrap()
+            .to_owned();
     }
-    let (code, text, _) = c
-        .roll(&admin, text.lines().last().unwrap(), Change::None, 1)
-        .await;
+    line += " --recopied 1";
+    let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
     assert_eq!((code, led().await), (Some(0), 1), "{text}");
 }
 
