@@ -147,10 +147,10 @@ impl<'a> Reassigner<'a> {
         self.throttle = throttle.unwrap_or(self.throttle);
         journal.throttle = Some(self.throttle);
         let needed = plan.configs(&self.view, self.throttle);
-        let mut names = plan.inspected_configs();
+        let mut names = journal.inspected_configs(&self.view, &plan);
         names.extend(needed.keys().cloned());
         let mut current = configs::read(self.admin, &self.view, &Vec::from_iter(names)).await?;
-        self.unrecorded = journal.unrecorded_min_isrs(&plan, &current);
+        self.unrecorded = journal.unrecorded_min_isrs(&current);
         let updates = journal.record(&self.view.cluster, &needed, &current);
         configs::validate(self.admin, &updates).await?;
         let own = BTreeSet::from_iter(journal.configs());

@@ -223,7 +223,6 @@ fn finished_partition_leaves_the_throttled_list() {
 #[test]
 fn lowered_min_isr_keeps_its_trace() {
     let mut view = view(&[&[1], &[1, 4]]);
-    let plan = plan(&view).unwrap();
     let (mut journal, mut values) = recorded(&view);
     for (isr, is_lowered) in [(&[][..], true), (&[1], true), (&[1, 4], false)] {
         set_isr(&mut view, 1, isr);
@@ -231,8 +230,8 @@ fn lowered_min_isr_keeps_its_trace() {
         due.retain(|config| journal.obstacle(&view, config).is_none());
         let updates = journal.restore(&view, &due, &values);
         update(&mut values, updates, || true);
-        assert_eq!(journal.unrecorded_min_isrs(&plan, &values), []);
-        let found = ReassignmentJournal::default().unrecorded_min_isrs(&plan, &values);
+        assert_eq!(journal.unrecorded_min_isrs(&values), []);
+        let found = ReassignmentJournal::default().unrecorded_min_isrs(&values);
         assert_eq!(found.iter().any(|it| it.looks_lowered), is_lowered);
     }
     assert!(values.is_empty());
@@ -240,7 +239,6 @@ fn lowered_min_isr_keeps_its_trace() {
 
 #[test]
 fn foreign_throttle_alone_is_no_lowered_min_isr() {
-    let plan = plan(&view(&[&[1, 2, 3]])).unwrap();
     for (list, min_isr, looks_lowered) in [
         ("", Some("1"), None),
         ("0:1", None, None),
@@ -251,7 +249,7 @@ fn foreign_throttle_alone_is_no_lowered_min_isr() {
     ] {
         let mut values = ConfigValues::from([(LeaderReplicas("t".into()), list.into())]);
         values.extend(min_isr.map(|it| (MinIsr("t".into()), it.into())));
-        let found = ReassignmentJournal::default().unrecorded_min_isrs(&plan, &values);
+        let found = ReassignmentJournal::default().unrecorded_min_isrs(&values);
         assert_eq!(
             found.first().map(|it| it.looks_lowered),
             looks_lowered,

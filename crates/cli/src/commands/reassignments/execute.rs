@@ -79,14 +79,12 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             .map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?
             .map_err(execution_problem)?;
         let report = reassigner.report();
-        let omission = if lowered.is_some() {
-            lowered
-        } else if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
+        let omission = if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
             let what = "the file has no partitions, but reassignments are still running";
             Some(Problem::failure(what).next("wait with 'klamm reassignments --wait 24h'"))
         } else {
-            None
+            lowered
         };
         summary.add_results(&report, report.is_complete() && omission.is_none());
         let shown = summary.show(args.output, out);

@@ -375,6 +375,7 @@ async fn lost_journal_fails_a_file_without_the_originals() {
     f.cluster.heal_all();
     let elsewhere = EXECUTE.replace("@journal", "@lost");
     f.expect(&elsewhere, 1, "of t may still be lowered").await;
+    assert!(f.generate(RAISE).await.contains(r#""partitions":[]"#));
     f.expect(
         &format!("{elsewhere} --output json"),
         1,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReassignmentJournal, items, partition_of};
 use crate::TemporaryConfig::{LeaderReplicas, MinIsr};
-use crate::{ConfigValues, ReassignmentPlan, TemporaryConfig};
+use crate::{ConfigValues, ReassignmentPlan, TemporaryConfig, View};
 
 /// The own min ISR of a topic that another run or tool has throttled.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,28 +19,32 @@ pub struct UnrecordedMinIsr {
     pub looks_lowered: bool,
 }
 
-impl ReassignmentPlan {
-    /// Returns the configs that [`ReassignmentJournal::unrecorded_min_isrs`] needs.
-    pub fn inspected_configs(&self) -> BTreeSet<TemporaryConfig> {
-        let topics = self.assignments().map(|it| it.partition.0.to_string());
-        topics
-            .flat_map(|name| [MinIsr(name.clone()), LeaderReplicas(name)])
-            .collect()
-    }
-}
-
 impl ReassignmentJournal {
-    /// Lists the topics of `plan` for which this journal cannot show that the min ISR is the
-    /// original one.
-    pub fn unrecorded_min_isrs(
+    /// Returns the configs that [`Self::unrecorded_min_isrs`] needs: those of the plan's topics.
+    ///
+    /// A file that was generated again after the copy has no topics. If a broker has a rate that
+    /// this journal cannot explain, every topic is therefore inspected.
+    pub fn inspected_configs(
         &self,
+        view: &View,
         plan: &ReassignmentPlan,
-        current: &ConfigValues,
-    ) -> Vec<UnrecordedMinIsr> {
-        let topics = BTreeSet::from_iter(plan.assignments().map(|it| &it.partition.0));
+    ) -> BTreeSet<TemporaryConfig> {
+        let mut topics = BTreeSet::from_iter(plan.assignments().map(|it| &it.partition.0));
+        let is_throttled = view.brokers.values().any(|it| it.has_throttle_rate);
+        if topics.is_empty() && is_throttled && self.is_empty() {
+            topics.extend(view.cluster.topics.keys());
+        }
         topics
             .into_iter()
-            .filter_map(|name| self.unrecorded_min_isr(name, current))
+            .flat_map(|name| [MinIsr(name.to_string()), LeaderReplicas(name.to_string())])
+            .collect()
+    }
+
+    /// Lists the `current` min ISRs for which this journal cannot show that they are the originals.
+    pub fn unrecorded_min_isrs(&self, current: &ConfigValues) -> Vec<UnrecordedMinIsr> {
+        let min_isrs = current.keys().filter(|it| it.is_min_isr());
+        min_isrs
+            .filter_map(|it| self.unrecorded_min_isr(it.topic()?, current))
             .collect()
     }
 
