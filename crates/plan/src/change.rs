@@ -154,7 +154,8 @@ impl Change {
         }
     }
 
-    pub(crate) fn enables_compaction(&self) -> bool {
+    /// Whether this change adds compaction to the default cleanup policy.
+    pub fn enables_compaction(&self) -> bool {
         self.key == "log.cleanup.policy"
             && self.after.contains("compact")
             && !self.before.contains("compact")

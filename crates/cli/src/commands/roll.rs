@@ -179,10 +179,7 @@ async fn confirm_change(roll: &mut Roll<'_>, out: &Output) -> bool {
         }
         Some(StopCause::Hazard(change)) => {
             out.warn(&format!("the restart has changed {change}"));
-            change
-                .hazard()
-                .and_then(consequence)
-                .inspect(|it| out.warn(it));
+            consequence(&change).inspect(|it| out.warn(it));
             roll.allow_change(change);
             out.confirm("Continue with this change on every node?")
                 .await

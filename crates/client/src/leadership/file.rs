@@ -56,7 +56,10 @@ pub enum PlanFileError {
     Invalid(String),
     /// The file of a roll cannot be restored, because this unfinished broker has had a shorter
     /// retention.
-    #[error("broker {0} has had a shorter retention, so electing it may delete records")]
+    #[error(
+        "broker {0} has had a shorter retention or another cleanup \
+         policy, so electing it may delete records"
+    )]
     EndangersRecords(BrokerId),
 }
 

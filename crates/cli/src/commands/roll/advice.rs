@@ -85,12 +85,18 @@ impl Advisor<'_> {
             commands.extend(self.replacements(roll.nodes()).await);
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
-        commands.extend(advice.choices.iter().flat_map(|it| self.lines(it)));
-        for RollNode { id, .. } in roll.nodes().iter().filter(|it| it.may_be_compacted()) {
-            if advice.choices.contains(&RollChoice::Recopy(*id)) {
-                commands.push(format!(
-                    "# after the copy, add --recopied {id} to that command; klamm cannot verify it"
-                ));
+        for choice in &advice.choices {
+            commands.extend(self.lines(choice));
+            if let RollChoice::Recopy(id) = *choice
+                && roll
+                    .current_plan()
+                    .node(id)
+                    .is_some_and(RollNode::may_be_compacted)
+            {
+                let comment = format!(
+                    "# klamm cannot verify that copy, so add --recopied {id} to this command"
+                );
+                commands.insert(commands.len() - 1, comment);
             }
         }
         let mut causes = vec![cause.to_owned()];
@@ -222,22 +228,25 @@ fn hint(cause: &StopCause) -> Option<String> {
             "look for authentication, authorization and record errors in the producers' logs; \
              continue unchanged only if those producers have finished\n{NOT_REDIRECTED}"
         ),
-        StopCause::Mismatch(mismatch) => consequence(
-            mismatch
+        StopCause::Mismatch(mismatch) => {
+            let hazardous = mismatch
                 .unexpected
                 .iter()
-                .filter_map(Change::hazard)
-                .min()?,
-        )?
-        .to_owned(),
-        StopCause::Hazard(change) => consequence(change.hazard()?)?.to_owned(),
+                .filter(|it| it.hazard().is_some());
+            consequence(hazardous.min_by_key(|it| it.hazard())?)?.to_owned()
+        }
+        StopCause::Hazard(change) => consequence(change)?.to_owned(),
         StopCause::Verification => NOT_REDIRECTED.to_owned(),
         _ => return None,
     })
 }
 
-pub(super) fn consequence(hazard: Hazard) -> Option<&'static str> {
-    Some(match hazard {
+pub(super) fn consequence(change: &Change) -> Option<&'static str> {
+    Some(match change.hazard()? {
+        Hazard::ShorterRetention if change.enables_compaction() => {
+            "the broker now compacts every topic without its own cleanup.policy, even as a \
+             follower; it deletes their records without a key, and as a leader rejects new ones"
+        }
         Hazard::ShorterRetention => {
             "once a broker with this retention leads, even after a failover, all replicas delete the \
              older records"

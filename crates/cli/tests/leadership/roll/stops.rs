@@ -211,3 +211,13 @@ async fn full_session_cache_passes_a_strict_roll() {
     let text = f.serve("1 --strict", 0, 0, &[1]).await;
     assert!(text.contains("it kept no fetch session"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_run_warns_of_a_blocked_step() {
+    let mut f = Fixture::new(&[&[1, 2, 3]]).await;
+    let healthy = klamm(&f.line("roll 1 --dry-run")).await;
+    assert!(!healthy.stderr.contains("cannot stop"), "{healthy}");
+    f.kill(3).await;
+    f.expect("roll 1 --dry-run", 0, "node 1 cannot stop now")
+        .await;
+}
