@@ -28,7 +28,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
-  # The README's two commands. The other suites need Linux.
+  # The drill and the workspace's tests. The other suites need Linux.
   macos:
     runs-on: macos-latest
     timeout-minutes: 60
@@ -37,7 +37,7 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: brew install openssl@3
       - run: cargo run --locked -- drill
-      - run: ulimit -n 10240 && cargo test --workspace --locked --no-fail-fast
+      - run: ulimit -n 10240 && cargo test --workspace --all-targets --locked --no-fail-fast
 
   checks:
     runs-on: ubuntu-latest

@@ -47,7 +47,7 @@
 //!
 //! # Seeds and allowed races
 //!
-//! `cargo test` runs seeds 0 to 249, and `bash .ci/full tests` 10,000 others.
+//! `cargo test --test sim` runs seeds 0 to 249, and `bash .ci/full tests` 10,000 others.
 //!
 //! The checks allow two races that follow from Kafka's protocol. A delayed heartbeat can unfence a
 //! broker that has stopped, which then leads its offline partitions until it is fenced again. A
