@@ -28,20 +28,61 @@ jobs:
       - run: bash .ci/full install dist
       - uses: actions/upload-artifact@v4
         with:
-          name: artifacts
+          name: artifacts-linux
+          path: target/artifacts
+          if-no-files-found: error
+
+  # The upload is the last step, so the release has macOS artifacts only if every test has passed.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - name: Install the tools
+        run: |
+          rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+          brew install coreutils gnu-tar openssl@3
+          echo "$(brew --prefix gnu-tar)/libexec/gnubin" >>"$GITHUB_PATH"
+          pip install --requirement release/requirements.txt
+      - name: Run the toolkit's tests
+        run: |
+          ulimit -n 10240
+          cargo test --locked --all-targets --package klamm-plan --package klamm-client --package klamm-toolkit-sim
+          cargo test --locked --package klamm-cli --test e2e -- elect:: leaders:: leadership:: walk_through::
+      - run: cargo xtask dist --target macos
+      - name: Run the drill from the archive and from the wheel
+        run: |
+          ulimit -n 10240
+          cd "$RUNNER_TEMP"
+          mkdir archive
+          tar -xzf "$GITHUB_WORKSPACE"/target/artifacts/*.tar.gz --strip-components=1 -C archive
+          archive/bin/klamm drill
+          python3 -m venv wheel
+          wheel/bin/pip install --no-index "$GITHUB_WORKSPACE"/target/artifacts/*.whl
+          wheel/bin/klamm drill
+          wheel/bin/python -I -c 'import klamm; klamm.Cluster().close()'
+      - uses: actions/upload-artifact@v4
+        with:
+          name: artifacts-macos
           path: target/artifacts
           if-no-files-found: error
 
   # A separate job, so that the dependencies' build scripts never run with write access.
   draft:
-    needs: dist
+    needs: [dist, macos]
+    # A failure on macOS leaves a release with only the Linux artifacts.
+    if: ${{ !cancelled() && needs.dist.result == 'success' }}
     runs-on: ubuntu-latest
     permissions:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: artifacts
+          pattern: artifacts-*
+          merge-multiple: true
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." klamm-*
         env:
           GH_REPO: ${{ github.repository }}

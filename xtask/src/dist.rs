@@ -1,5 +1,5 @@
-//! Release artifacts: for each target, an archive, a wheel and a jar that contain the same binary.
-//! All targets share the jar of the JUnit extension.
+//! Release artifacts: for each target, an archive and a wheel that contain the same binary. Each
+//! Linux target also has it in a jar, and they share the jar of the JUnit extension.
 
 mod archive;
 mod notices;
@@ -17,7 +17,7 @@ use notices::Notices;
 use target::Target;
 use workspace::Workspace;
 
-/// The wheel's platform tag. It makes Zig link against glibc 2.28, and maturin check the result.
+/// A Linux wheel's platform tag. It makes Zig link against glibc 2.28, and maturin check the result.
 const MANYLINUX: &str = "manylinux_2_28";
 const PROFILE: &str = "dist";
 
@@ -45,7 +45,7 @@ impl Options {
             }
         }
         if targets.is_empty() {
-            targets = Target::ALL.to_vec();
+            targets = Target::buildable();
         }
         targets.sort_by_key(|&target| (!target.is_native(), target));
         targets.dedup();
@@ -76,15 +76,21 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         let wheel = build_wheel(root, target, &staging)?;
         let contents = archive::Contents {
             root,
+            target,
             binary: &binary(&workspace, target),
             licenses: &notices.files(),
             klamm: &klamm,
         };
         let name = format!("klamm-{}-{target}", workspace.version()?);
-        let archive = archive::build(&contents, &staging, &name)?;
-        let [binary_jar, junit_jar] = build_jars(&workspace, target, &notices, &staging)?;
-        let shared = (target == targets[0]).then_some(junit_jar);
-        for name in [archive, wheel, binary_jar].into_iter().chain(shared) {
+        let mut artifacts = vec![archive::build(&contents, &staging, &name)?, wheel];
+        if target.is_linux() {
+            let [binary_jar, junit_jar] = build_jars(&workspace, target, &notices, &staging)?;
+            artifacts.push(binary_jar);
+            if target == targets[0] {
+                artifacts.push(junit_jar);
+            }
+        }
+        for name in artifacts {
             let size = deliver(&name, &staging, &out)?;
             let megabytes = size as f64 / 1e6;
             println!("dist: {} ({megabytes:.1} MB)", out.join(name).display());
@@ -97,10 +103,13 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 /// Compiles klamm with the features of pyproject.toml. Returns the name of the wheel in `staging`,
 /// which must not contain other files.
 fn build_wheel(root: &Path, target: Target, staging: &Path) -> Result<String, String> {
+    let mut maturin = Command::new("maturin");
+    maturin.args(["build", "--profile", PROFILE, "--target", target.triple()]);
+    if target.is_linux() {
+        maturin.args(["--zig", "--compatibility", MANYLINUX]);
+    }
     execute(
-        Command::new("maturin")
-            .args(["build", "--profile", PROFILE, "--zig"])
-            .args(["--target", target.triple(), "--compatibility", MANYLINUX])
+        maturin
             // A repair would add libraries to the wheel that the archive lacks.
             .args(["--auditwheel", "check", "--out"])
             .arg(staging)
@@ -191,9 +200,12 @@ mod tests {
     #[test]
     fn all_targets_are_built_by_default_and_each_only_once() {
         let all = parse("").unwrap();
-        assert_eq!(all.targets.len(), Target::ALL.len());
-        assert!(!all.targets[1].is_native());
-        let repeated = "--target aarch64 --target x86_64 --target aarch64-unknown-linux-gnu";
+        assert!(!all.targets[1..].iter().any(|it| it.is_native()));
+        let repeated = if cfg!(target_os = "macos") {
+            "--target macos --target aarch64-apple-darwin"
+        } else {
+            "--target aarch64 --target x86_64 --target aarch64-unknown-linux-gnu"
+        };
         assert_eq!(parse(repeated).unwrap(), all);
     }
 
@@ -211,7 +223,7 @@ mod tests {
             ("x86_64", "unknown argument x86_64; see cargo xtask --help"),
             (
                 "--target x86_64-unknown-linux-musl",
-                "unsupported target x86_64-unknown-linux-musl; choose x86_64 or aarch64",
+                "unsupported target x86_64-unknown-linux-musl; choose x86_64 or aarch64 or macos",
             ),
         ] {
             assert_eq!(parse(line).unwrap_err(), error);

@@ -24,8 +24,8 @@ schemas  compares Apache Kafka's schema files below DIR with the ones in this pr
          tree, or folders of schema files, such as common/message of the clients' jar, unpacked
          --check   exit with 1 if they differ
          --update  import them, without comments and descriptions
-dist     builds an archive, a wheel and jars, with checksums, for Linux with glibc 2.28 or later
-         --target  x86_64 or aarch64; both by default
+dist     builds archives and wheels, with checksums; for Linux with glibc 2.28 or later, also jars
+         --target  on Linux, x86_64 or aarch64, and both by default; on macOS, macos (Apple silicon)
          --out     the directory for the artifacts; target/artifacts by default";
 
 fn main() -> ExitCode {

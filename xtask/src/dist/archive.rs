@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::target::Target;
 use super::{copy, failed, file_names, write};
 use crate::process::{execute, output};
 
@@ -43,6 +44,7 @@ const UNITS: [&str; 6] = [
 pub(super) struct Contents<'a> {
     /// The repository's root.
     pub(super) root: &'a Path,
+    pub(super) target: Target,
     pub(super) binary: &'a Path,
     /// The names of files in `root`.
     pub(super) licenses: &'a [&'a str],
@@ -65,9 +67,11 @@ pub(super) fn build(contents: &Contents, staging: &Path, name: &str) -> Result<S
     };
 
     copy(contents.binary, &add("bin/klamm")?)?;
-    for unit in UNITS {
-        let source = root.join("release").join(unit);
-        copy(&source, &add(&format!("lib/systemd/system/{unit}"))?)?;
+    if contents.target.is_linux() {
+        for unit in UNITS {
+            let source = root.join("release").join(unit);
+            copy(&source, &add(&format!("lib/systemd/system/{unit}"))?)?;
+        }
     }
     let documents = documents(root)?;
     for file in documents

@@ -37,10 +37,12 @@ impl Notices {
                 licenses.add_file(name, &source.directory().join(path))?;
             }
         }
-        let zig = "import ziglang; print(ziglang.__path__[0])";
-        let zig = output(Command::new("python3").args(["-c", zig]))?;
-        let name = "Zig's runtime library".to_owned();
-        licenses.add_file(name, &Path::new(zig.trim()).join("LICENSE"))?;
+        if target.is_linux() {
+            let zig = "import ziglang; print(ziglang.__path__[0])";
+            let zig = output(Command::new("python3").args(["-c", zig]))?;
+            let name = "Zig's runtime library".to_owned();
+            licenses.add_file(name, &Path::new(zig.trim()).join("LICENSE"))?;
+        }
 
         let root = &workspace.root;
         let notices = Self { root: root.clone() };

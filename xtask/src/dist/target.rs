@@ -4,30 +4,57 @@ use std::env::consts::{ARCH, OS};
 use std::fmt;
 use std::str::FromStr;
 
-/// Linux with glibc. A static musl binary could not load the Kerberos library.
+/// The Linux targets use glibc. A static musl binary could not load the Kerberos library.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     X86_64,
     Aarch64,
+    MacOs,
 }
 
 impl Target {
-    pub(super) const ALL: [Self; 2] = [Self::X86_64, Self::Aarch64];
+    const ALL: [Self; 3] = [Self::X86_64, Self::Aarch64, Self::MacOs];
+
+    /// The targets that this machine can build: those of its operating system.
+    pub(super) fn buildable() -> Vec<Self> {
+        Vec::from_iter(Self::ALL.into_iter().filter(|target| target.os() == OS))
+    }
 
     pub(super) fn triple(self) -> &'static str {
         match self {
             Self::X86_64 => "x86_64-unknown-linux-gnu",
             Self::Aarch64 => "aarch64-unknown-linux-gnu",
+            Self::MacOs => "aarch64-apple-darwin",
         }
     }
 
     /// Whether this machine runs the target's binaries.
     pub(super) fn is_native(self) -> bool {
-        OS == "linux" && ARCH == self.architecture()
+        OS == self.os() && ARCH == self.architecture()
+    }
+
+    /// Only Linux targets are linked with Zig, and have jars and systemd units.
+    pub(super) fn is_linux(self) -> bool {
+        self != Self::MacOs
     }
 
     pub(super) fn architecture(self) -> &'static str {
-        self.triple().trim_end_matches("-unknown-linux-gnu")
+        match self {
+            Self::X86_64 => "x86_64",
+            Self::Aarch64 | Self::MacOs => "aarch64",
+        }
+    }
+
+    pub(super) fn os(self) -> &'static str {
+        if self.is_linux() { "linux" } else { "macos" }
+    }
+
+    /// The short name for `--target`.
+    fn name(self) -> &'static str {
+        match self {
+            Self::X86_64 | Self::Aarch64 => self.architecture(),
+            Self::MacOs => self.os(),
+        }
     }
 }
 
@@ -35,9 +62,9 @@ impl FromStr for Target {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let matches = |target: &Self| name == target.architecture() || name == target.triple();
+        let matches = |target: &Self| name == target.name() || name == target.triple();
         Self::ALL.into_iter().find(matches).ok_or_else(|| {
-            let known = Self::ALL.map(Self::architecture).join(" or ");
+            let known = Self::ALL.map(Self::name).join(" or ");
             format!("unsupported target {name}; choose {known}")
         })
     }

@@ -37,7 +37,7 @@ Exit status: 0 stopped by a signal, or --check found every fault covered; 1 fail
 not covered; 2 invalid usage.")]
 #[cfg_attr(
     not(target_os = "linux"),
-    expect(dead_code, reason = "only Linux has a guard")
+    allow(dead_code, reason = "only Linux has a guard")
 )]
 pub(crate) struct GuardArgs {
     /// The broker's properties file.
