@@ -9,10 +9,14 @@
 //! the longest send must be under 0.5 s. No move may skip a partition. With 50 ms and the large
 //! load, `roll --drain` may have a third of the longest send of `--no-pace`, apart from the starts.
 //! On evenly loaded brokers with 50 ms, it may have a fifth of a script's, and take 250 s.
+//!
+//! The `skewed` scenario measures both directions, as a drain and its restore. With 50 ms, their
+//! longest send may be a fifth of the unpaced commands', and they may take half the baseline's time.
 
 mod clients;
 mod cluster;
 mod cpu;
+mod drain;
 mod figures;
 mod kill;
 mod ledger;
@@ -30,7 +34,7 @@ use std::time::Instant;
 
 use crate::{Report, Result, selected};
 use method::Method;
-use setup::{Backoff, Setup, Size};
+use setup::{Backoff, Quiet, Setup, Size};
 use testbed::Testbed;
 
 #[derive(clap::Args)]
@@ -47,6 +51,18 @@ pub(crate) struct Options {
     /// The brokers' replica.fetch.backoff.ms [default: both]
     #[arg(long, value_delimiter = ',')]
     backoff: Vec<Backoff>,
+    /// The brokers' replica.fetch.wait.max.ms [default: Kafka's 500]
+    #[arg(long, value_name = "MS")]
+    fetch_wait: Option<u16>,
+    /// The traffic of the quiet partitions in the `skewed` scenario [default: both]
+    #[arg(long, value_delimiter = ',')]
+    quiet: Vec<Quiet>,
+    /// The number of leaders in the `skewed` scenario, a multiple of 100 [default: 1000]
+    #[arg(long, value_parser = parse_leaders)]
+    leaders: Option<u16>,
+    /// An earlier klamm, which the `skewed` scenario also measures
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// Samples of each method
     #[arg(long, default_value = "5")]
     samples: NonZeroUsize,
@@ -75,6 +91,9 @@ enum Scenario {
     Roll,
     /// `klamm roll --drain` on evenly loaded brokers; the peer is a plain restart script
     EvenRoll,
+    /// A paced drain and restore of mostly quiet partitions; the peers are the unpaced commands
+    /// for the sends, and --baseline for the time
+    Skewed,
     /// The automatic rebalancer of klamm's controller; the peer is `klamm elect`
     Rebalancer,
     /// The CPU time of `klamm elect --pace` on klamm's brokers, without clients
@@ -83,47 +102,84 @@ enum Scenario {
     Secured,
 }
 
-pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
-    use Method::{
-        Apache, DrainedRoll, Idle, Paced, PacedRoll, Rebalancer, Script, Unpaced, UnpacedRoll,
-    };
+impl Options {
+    /// Returns the methods to measure, and their peer.
+    fn methods(&self) -> Result<(Vec<Method>, Method)> {
+        use Method::{
+            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Rebalancer,
+            Script, Unpaced, UnpacedDrain, UnpacedRoll,
+        };
 
-    // The first default method is the peer.
-    let (defaults, others): (&[Method], &[Method]) = match options.scenario {
-        Scenario::Tools => (&[Unpaced, Paced], &[Apache, Idle]),
-        Scenario::Roll => (&[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
-        Scenario::EvenRoll => (&[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
-        Scenario::Rebalancer => (&[Unpaced, Rebalancer], &[]),
-        Scenario::Cpu | Scenario::Secured => (&[], &[]),
-    };
-    let methods = match &options.methods[..] {
-        [] => defaults,
-        chosen => chosen,
-    };
-    let all = [defaults, others].concat();
-    if let Some(method) = methods.iter().find(|it| !all.contains(it)) {
-        return Err(format!("--methods: {method} is not part of this scenario").into());
+        let (peer, defaults, others): (_, &[Method], &[Method]) = match self.scenario {
+            Scenario::Tools => (Unpaced, &[Unpaced, Paced], &[Apache, Idle]),
+            Scenario::Roll => (UnpacedRoll, &[UnpacedRoll, PacedRoll, DrainedRoll], &[]),
+            Scenario::EvenRoll => (Script, &[Script, DrainedRoll], &[PacedRoll, UnpacedRoll]),
+            // The control comes first, because it shows whether the load alone delays sends.
+            Scenario::Skewed => (UnpacedDrain, &[Idle, UnpacedDrain, PacedDrain], &[]),
+            Scenario::Rebalancer => (Unpaced, &[Unpaced, Rebalancer], &[]),
+            Scenario::Cpu | Scenario::Secured => (Unpaced, &[], &[]),
+        };
+        let mut defaults = defaults.to_vec();
+        if self.baseline.is_some() {
+            defaults.push(BaselineDrain);
+        }
+        let is_known = |it: &Method| defaults.contains(it) || others.contains(it);
+        match self.methods.iter().find(|it| !is_known(it)) {
+            Some(BaselineDrain) => Err("--methods: baseline-drain needs --baseline".into()),
+            Some(method) => Err(format!("--methods: {method} is not part of this scenario").into()),
+            None if self.methods.is_empty() => Ok((defaults, peer)),
+            None => Ok((self.methods.clone(), peer)),
+        }
     }
-    let sizes = match options.scenario {
-        Scenario::EvenRoll if options.size.is_empty() => vec![Size::Even],
-        Scenario::EvenRoll => return Err("--size: this scenario has its own load".into()),
-        _ => Vec::from_iter(selected(&options.size)),
-    };
+
+    fn sizes(&self) -> Result<Vec<Size>> {
+        let is_skewed = self.baseline.is_some() || self.leaders.is_some() || !self.quiet.is_empty();
+        if is_skewed && self.scenario != Scenario::Skewed {
+            return Err("--baseline, --leaders and --quiet need the `skewed` scenario".into());
+        }
+        let leaders = self.leaders.unwrap_or(1_000);
+        match self.scenario {
+            Scenario::EvenRoll | Scenario::Skewed if !self.size.is_empty() => {
+                Err("--size: this scenario has its own load".into())
+            }
+            Scenario::EvenRoll => Ok(vec![Size::Even]),
+            Scenario::Skewed => Ok(selected(&self.quiet)
+                .map(|quiet| Size::Skewed { leaders, quiet })
+                .collect()),
+            _ => Ok(selected(&self.size).collect()),
+        }
+    }
+}
+
+/// The producer sends a whole number of records every 100 ms, to a tenth of the partitions.
+fn parse_leaders(text: &str) -> std::result::Result<u16, &'static str> {
+    match text.parse() {
+        Ok(leaders @ 100..) if leaders % 100 == 0 => Ok(leaders),
+        _ => Err("must be a multiple of 100"),
+    }
+}
+
+pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
+    let (sizes, (methods, peer)) = (options.sizes()?, options.methods()?);
+    if let Some(path) = options.baseline.as_ref().filter(|it| !it.is_file()) {
+        return Err(format!("--baseline: {} is not a file", path.display()).into());
+    }
     namespace::enter(options.real_disk)?;
     match options.scenario {
         Scenario::Cpu => return cpu::run(&options.moves, report),
         Scenario::Secured => return secured::run(options.samples.get(), report),
-        Scenario::Tools | Scenario::Roll | Scenario::EvenRoll | Scenario::Rebalancer => {}
+        _ => {}
     }
     for size in sizes {
         for backoff in selected(&options.backoff) {
             let setup = Setup {
                 size,
                 backoff,
+                fetch_wait_ms: options.fetch_wait,
                 real_disk: options.real_disk,
                 klamm_controller: options.scenario == Scenario::Rebalancer,
             };
-            compare(options, setup, methods, defaults[0], report)?;
+            compare(options, setup, &methods, peer, report)?;
         }
     }
     Ok(())
@@ -140,7 +196,7 @@ fn compare(
     let start = Instant::now();
     let log = |text: &str| eprintln!("[{:4} s] {text}", start.elapsed().as_secs());
     log(&format!("{setup}: starting"));
-    let mut testbed = Testbed::start(setup, options.java_only)?;
+    let mut testbed = Testbed::start(setup, options.java_only, options.baseline.clone())?;
     if setup.size != Size::Even {
         log("warming up");
         testbed.warm_up()?;
@@ -148,7 +204,11 @@ fn compare(
     let mut samples = Vec::new();
     for turn in 1..=options.samples.get() {
         for &method in methods {
-            let name = format!("{:?}-{}-{method:?}-{turn}", setup.size, setup.backoff.ms());
+            let load = match setup.size {
+                Size::Skewed { quiet, .. } => format!("{quiet:?}"),
+                size => format!("{size:?}"),
+            };
+            let name = format!("{load}-{}-{method:?}-{turn}", setup.backoff.ms());
             let keep = options.keep.as_ref().map(|it| it.join(name.to_lowercase()));
             let sample = testbed.measure(method, keep.as_deref())?;
             log(&format!("{method} #{turn}: {sample}"));

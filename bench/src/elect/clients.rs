@@ -5,6 +5,9 @@
 //! is the default producer's number of records per second. The other measured producers send
 //! little, so that they leave the machine to it.
 //!
+//! The default producer also writes every 30 s to each of the further partitions whose number is in
+//! the system property `klamm.rare.partitions`.
+//!
 //! Without an id, librdkafka is the background application: it reports nothing, and sends each
 //! record in its own request. Followers then fetch continuously from that leader, as in production.
 //!
@@ -27,7 +30,6 @@ use crate::Result;
 use crate::events::{self, CLIENTS_DIR, now_ms};
 
 pub(super) const BACKGROUND_TOPIC: &str = "background";
-const BACKGROUND_RATE: u16 = 250;
 const LIBRDKAFKA_RATE: u16 = 10;
 /// The clients have recovered after this long without a slow send. It covers every partition twice.
 const CALM_MS: i64 = 1_000;
@@ -46,23 +48,24 @@ pub(super) struct Clients {
 impl Clients {
     /// Returns when every measured producer has completed a send.
     pub(super) fn start(nodes: &Nodes, size: Size, java_only: bool) -> Result<Self> {
-        let options = ["-Xms256m", "-Xmn32m", "-XX:MetaspaceSize=128m"];
+        let rare = format!("-Dklamm.rare.partitions={}", size.rarely_written());
+        let options = ["-Xms256m", "-Xmn32m", "-XX:MetaspaceSize=128m", &rare];
         let java = Java::prepared().command("klamm.interop.ElectionClients", 512, &options);
-        let (partitions, rate) = (size.leaders(), size.records_per_second());
+        let (partitions, rate) = (size.written(), size.records_per_second());
         let java_ids: &[usize] = match java_only {
             true => &[JAVA],
             false => &[JAVA, TRANSACTIONS, ACKS_ONE],
         };
         let mut commands = vec![(java, TOPIC, [partitions, rate], java_ids)];
-        if size != Size::Even {
-            commands.push((librdkafka(), BACKGROUND_TOPIC, [1, BACKGROUND_RATE], &[]));
+        if let Some(rate) = size.background_rate() {
+            commands.push((librdkafka(), BACKGROUND_TOPIC, [1, rate], &[]));
         }
         if !java_only {
             let load = [partitions, LIBRDKAFKA_RATE];
             commands.push((librdkafka(), TOPIC, load, &[LIBRDKAFKA]));
         }
         let mut clients = Self {
-            ledger: Arc::new(Mutex::new(Ledger::new(partitions.into()))),
+            ledger: Arc::new(Mutex::new(Ledger::new(size.leaders().into()))),
             processes: Vec::new(),
         };
         for (index, (command, topic, load, ids)) in commands.iter_mut().enumerate() {

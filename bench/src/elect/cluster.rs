@@ -34,7 +34,7 @@ pub(super) enum Direction {
 
 pub(super) struct Cluster {
     pub(super) nodes: Nodes,
-    partitions: u16,
+    pub(super) partitions: u16,
     runtime: Runtime,
 }
 

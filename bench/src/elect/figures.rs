@@ -22,6 +22,7 @@ pub(super) enum Figure {
     Delay,
     Backoffs,
     Time,
+    TimeIn(Phase),
     LongestIn(Phase),
     LongestOutsideStart,
     SlowIn(Phase),
@@ -44,34 +45,47 @@ pub(super) struct Sample {
 }
 
 impl Figure {
-    fn describe(self) -> (&'static str, Unit) {
+    fn describe(self) -> (String, Unit) {
         use Unit::{Count, MiB, Milliseconds, Percent};
 
-        match self {
-            Self::Longest => ("longest send", Milliseconds),
-            Self::Slow => ("sends over 0.5 s", Count),
+        let (name, unit) = match self {
+            Self::Longest | Self::LongestIn(_) => ("longest send", Milliseconds),
+            Self::Slow | Self::SlowIn(_) => ("sends over 0.5 s", Count),
             Self::Delay => ("summed send time above 250 ms", Milliseconds),
             Self::Backoffs => ("partitions with a follower backoff", Count),
-            Self::Time => ("time", Milliseconds),
-            Self::LongestIn(Phase::Stop) => ("longest send in a stop", Milliseconds),
-            Self::LongestIn(Phase::Start) => ("longest send in a start", Milliseconds),
-            Self::LongestIn(Phase::Return) => ("longest send in the return", Milliseconds),
+            Self::Time | Self::TimeIn(_) => ("time", Milliseconds),
             Self::LongestOutsideStart => ("longest send in a stop or the return", Milliseconds),
-            Self::SlowIn(Phase::Stop) => ("sends over 0.5 s in the stops", Count),
-            Self::SlowIn(Phase::Start) => ("sends over 0.5 s in the starts", Count),
-            Self::SlowIn(Phase::Return) => ("sends over 0.5 s in the return", Count),
             Self::Librdkafka => ("longest librdkafka send", Milliseconds),
             Self::Transaction => ("longest transaction", Milliseconds),
             Self::Lost => ("lost acks=1 records", Count),
             Self::Skipped => ("skipped partitions", Count),
             Self::Memory => ("memory", MiB),
             Self::MachineCpu => ("CPU use of the machine", Percent),
+        };
+        let (Self::LongestIn(phase) | Self::SlowIn(phase) | Self::TimeIn(phase)) = self else {
+            return (name.to_owned(), unit);
+        };
+        let phase = match phase {
+            Phase::Stop => "stops",
+            Phase::Start => "starts",
+            Phase::Return => "return",
+            Phase::Drain => "drain",
+            Phase::Restore => "restore",
+        };
+        (format!("{name} in the {phase}"), unit)
+    }
+
+    /// The method to compare with. A drain's duration is compared with the baseline's.
+    fn peer(self, default: Method) -> Method {
+        match (self, default) {
+            (Self::Time | Self::TimeIn(_), Method::UnpacedDrain) => Method::BaselineDrain,
+            _ => default,
         }
     }
 
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
-        use Method::{DrainedRoll, Paced, Unpaced};
+        use Method::{DrainedRoll, Paced, PacedDrain, Unpaced};
         use Size::{Even, Large};
 
         match (method, self, setup.backoff, setup.size) {
@@ -86,6 +100,8 @@ impl Figure {
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
             (DrainedRoll, Self::Time, Short, Even) => Target::most(250_000.0),
+            (PacedDrain, Self::Longest, Short, _) => Target::ratio(5.0),
+            (PacedDrain, Self::Time, Short, _) => Target::ratio(2.0),
             _ => Target::NONE,
         }
     }
@@ -115,7 +131,7 @@ impl Sample {
             if let Some(&(phase, _)) = phases.iter().rfind(|it| it.1 <= send.sent) {
                 update(Figure::LongestIn(phase), f64::max, latency);
                 update(Figure::SlowIn(phase), sum, slow);
-                if phase != Phase::Start {
+                if matches!(phase, Phase::Stop | Phase::Return) {
                     update(Figure::LongestOutsideStart, f64::max, latency);
                 }
             }
@@ -147,12 +163,12 @@ impl fmt::Display for Sample {
 
 /// Adds a row for each figure of each method, with `peer` in the peer's column.
 pub(super) fn add_rows(setup: Setup, samples: &[Sample], peer: Method, report: &mut Report) {
-    let has_only_peer = samples.iter().all(|it| it.method == peer);
     let rows = samples
         .iter()
         .flat_map(|it| it.figures.keys().map(|&figure| (it.method, figure)));
     for (method, figure) in BTreeSet::from_iter(rows) {
-        let target = figure.target(method, setup);
+        let (target, peer) = (figure.target(method, setup), figure.peer(peer));
+        let has_only_peer = samples.iter().all(|it| it.method == peer);
         if method == peer && !has_only_peer && target.most.is_none() {
             continue;
         }
@@ -223,6 +239,7 @@ mod tests {
             let setup = Setup {
                 size: Size::Small,
                 backoff: Backoff::Default,
+                fetch_wait_ms: None,
                 real_disk: false,
                 klamm_controller: false,
             };

@@ -23,6 +23,12 @@ pub(super) enum Method {
     UnpacedRoll,
     /// Restart each broker, wait for the ISRs, and elect all its leaders at once
     Script,
+    /// `klamm drain --pace` and `klamm restore --pace`
+    PacedDrain,
+    /// The same commands of the binary that --baseline names
+    BaselineDrain,
+    /// `klamm drain` and `klamm restore`
+    UnpacedDrain,
     /// The automatic rebalancer of klamm's controller
     Rebalancer,
     /// No election
@@ -49,6 +55,9 @@ impl fmt::Display for Method {
             Self::PacedRoll => "`klamm roll`",
             Self::UnpacedRoll => "`klamm roll --no-pace`",
             Self::Script => "restart script",
+            Self::PacedDrain => "paced drain and restore",
+            Self::BaselineDrain => "the baseline's paced drain and restore",
+            Self::UnpacedDrain => "unpaced drain and restore",
             Self::Rebalancer => "automatic rebalancer",
             Self::Idle => "no election",
         })

@@ -28,6 +28,10 @@ pub(super) enum Phase {
     Start,
     /// Begins with the first election of the restarted broker.
     Return,
+    /// A `klamm drain` outside a roll.
+    Drain,
+    /// The `klamm restore` of that drain.
+    Restore,
 }
 
 /// Restarts all brokers as an operator's script would.

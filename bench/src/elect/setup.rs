@@ -27,6 +27,8 @@ const JVM_OPTIONS: [&str; 4] = [
 pub(super) struct Setup {
     pub(super) size: Size,
     pub(super) backoff: Backoff,
+    /// The brokers' `replica.fetch.wait.max.ms`, unless they have the default.
+    pub(super) fetch_wait_ms: Option<u16>,
     pub(super) real_disk: bool,
     pub(super) klamm_controller: bool,
 }
@@ -40,6 +42,18 @@ pub(super) enum Size {
     /// 200 leaders on each broker, 600 records/s, 5 ms per fsync, and no background application
     #[value(skip)]
     Even,
+    /// A tenth of the leaders get a record a second, with 5 ms per fsync
+    #[value(skip)]
+    Skewed { leaders: u16, quiet: Quiet },
+}
+
+/// The traffic of the other nine tenths of a skewed load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Quiet {
+    /// No records
+    Idle,
+    /// A record for each partition every 30 s
+    Rare,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -59,6 +73,9 @@ impl Setup {
         if self.backoff != Backoff::Default {
             spec = spec.property("replica.fetch.backoff.ms", &self.backoff.ms().to_string());
         }
+        if let Some(millis) = self.fetch_wait_ms {
+            spec = spec.property("replica.fetch.wait.max.ms", &millis.to_string());
+        }
         if self.klamm_controller {
             spec = spec.controllers(crate::klamm());
         }
@@ -71,9 +88,22 @@ impl Setup {
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (leaders, backoff) = (self.size.leaders(), self.backoff.ms());
-        let disk = if self.real_disk { ", real disk" } else { "" };
-        write!(f, "{leaders} leaders, {backoff} ms backoff{disk}")
+        write!(f, "{} leaders", self.size.leaders())?;
+        if let Size::Skewed { leaders, quiet } = self.size {
+            let traffic = match quiet {
+                Quiet::Idle => "idle",
+                Quiet::Rare => "rarely written",
+            };
+            write!(f, ", {} {traffic}", leaders - self.size.written())?;
+        }
+        write!(f, ", {} ms backoff", self.backoff.ms())?;
+        if let Some(millis) = self.fetch_wait_ms {
+            write!(f, ", {millis} ms fetch wait")?;
+        }
+        if self.real_disk {
+            f.write_str(", real disk")?;
+        }
+        Ok(())
     }
 }
 
@@ -83,6 +113,26 @@ impl Size {
             Self::Small => 100,
             Self::Large => 400,
             Self::Even => 600,
+            Self::Skewed { leaders, .. } => leaders,
+        }
+    }
+
+    /// The number of partitions, counted from the first, that share [`Self::records_per_second`].
+    pub(super) fn written(self) -> u16 {
+        match self {
+            Self::Skewed { leaders, .. } => leaders / 10,
+            _ => self.leaders(),
+        }
+    }
+
+    /// The number of further partitions that get a record every 30 s.
+    pub(super) fn rarely_written(self) -> u16 {
+        match self {
+            Self::Skewed {
+                leaders,
+                quiet: Quiet::Rare,
+            } => leaders - self.written(),
+            _ => 0,
         }
     }
 
@@ -91,13 +141,24 @@ impl Size {
             Self::Small => 500,
             Self::Large => 800,
             Self::Even => 600,
+            Self::Skewed { .. } => self.written(),
+        }
+    }
+
+    /// The records per second of the background application, if there is one. In a skewed load, it
+    /// only proves that the drained broker works as a leader, so that the restore needs no trial.
+    pub(super) fn background_rate(self) -> Option<u16> {
+        match self {
+            Self::Small | Self::Large => Some(250),
+            Self::Even => None,
+            Self::Skewed { .. } => Some(1),
         }
     }
 
     pub(super) fn fsync_delay(self) -> Duration {
         Duration::from_millis(match self {
             Self::Small => 2,
-            Self::Large | Self::Even => 5,
+            Self::Large | Self::Even | Self::Skewed { .. } => 5,
         })
     }
 }

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
 use super::clients::{BACKGROUND_TOPIC, Clients};
 use super::cluster::{BROKERS, Cluster, Direction};
+use super::drain;
 use super::figures::{Figure, Sample, TOLERATED_MS};
 use super::ledger::{ACKS_ONE, CLIENT_NAMES};
 use super::logs::{Logs, count_backoffs};
@@ -28,13 +29,15 @@ pub(super) struct Testbed {
     pub(super) clients: Clients,
     pub(super) cluster: Cluster,
     pub(super) setup: Setup,
+    /// The binary of [`Method::BaselineDrain`].
+    baseline: Option<PathBuf>,
 }
 
 impl Testbed {
-    pub(super) fn start(setup: Setup, java_only: bool) -> Result<Self> {
+    pub(super) fn start(setup: Setup, java_only: bool, baseline: Option<PathBuf>) -> Result<Self> {
         let fixed_topics = [BACKGROUND_TOPIC, "__transaction_state"];
         let layout = match setup.size {
-            Size::Small | Size::Large => Direction::Back,
+            Size::Small | Size::Large | Size::Skewed { .. } => Direction::Back,
             Size::Even => Direction::Spread,
         };
         let cluster = Cluster::start(setup.spec(), setup.size.leaders(), layout, &fixed_topics)?;
@@ -44,6 +47,7 @@ impl Testbed {
             clients,
             cluster,
             setup,
+            baseline,
         })
     }
 
@@ -128,6 +132,17 @@ impl Testbed {
                 let start = now_ms();
                 roll::run_script(cluster)?;
                 return Ok(vec![(Figure::Time, (now_ms() - start) as f64)]);
+            }
+            Method::PacedDrain | Method::BaselineDrain | Method::UnpacedDrain => {
+                let binary = match &self.baseline {
+                    Some(path) if method == Method::BaselineDrain => path,
+                    _ => klamm_harness::binary(),
+                };
+                let flag = match method {
+                    Method::UnpacedDrain => "--no-pace",
+                    _ => "--pace",
+                };
+                return drain::run(cluster, &mut self.clients, binary, &[flag], phases);
             }
             Method::Rebalancer => {
                 cluster.set_rebalancing(true);

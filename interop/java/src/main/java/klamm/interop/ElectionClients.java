@@ -34,6 +34,11 @@ public final class ElectionClients {
     /** The pause between two transactions. */
     private static final long PAUSE_MS = 1000;
     private static final long FLUSH_MS = 100;
+    /** The number of further partitions, to which the default producer writes rarely. */
+    private static final int RARE_PARTITIONS = Integer.getInteger("klamm.rare.partitions", 0);
+    private static final long RARE_INTERVAL_MS = 30_000;
+    /** A prime, which scatters the rare records so that they do not follow the elections' order. */
+    private static final long RARE_STRIDE = 7_919;
 
     private final PrintStream reports = new PrintStream(new BufferedOutputStream(System.out));
     private final String bootstrap;
@@ -87,20 +92,30 @@ public final class ElectionClients {
         Producer<String, String> producer = newProducer(settings);
         producer.partitionsFor(topic);
         long count = 0;
+        long rareCount = 0;
+        long start = System.currentTimeMillis();
         for (long period = System.currentTimeMillis() / PERIOD_MS + 1; ; period++) {
             long scheduled = period * PERIOD_MS;
             Thread.sleep(Math.max(0, scheduled - System.currentTimeMillis()));
             for (int index = 0; index < rate * PERIOD_MS / 1000; index++) {
-                int partition = (int) (count++ % partitions);
-                report("sent", id, partition, scheduled);
-                producer.send(newRecord(id, partition, scheduled), (metadata, error) -> {
-                    if (error != null) {
-                        System.err.println("producer " + id + ": " + error);
-                    }
-                    report(error == null ? "acknowledged" : "failed", id, partition, scheduled);
-                });
+                send(producer, id, (int) (count++ % partitions), scheduled);
+            }
+            long rareDue = (scheduled - start) * RARE_PARTITIONS / RARE_INTERVAL_MS;
+            while (id == PRODUCER && rareCount < rareDue) {
+                int index = (int) (rareCount++ * RARE_STRIDE % RARE_PARTITIONS);
+                send(producer, id, partitions + index, scheduled);
             }
         }
+    }
+
+    private void send(Producer<String, String> producer, int id, int partition, long scheduled) {
+        report("sent", id, partition, scheduled);
+        producer.send(newRecord(id, partition, scheduled), (metadata, error) -> {
+            if (error != null) {
+                System.err.println("producer " + id + ": " + error);
+            }
+            report(error == null ? "acknowledged" : "failed", id, partition, scheduled);
+        });
     }
 
     private void runTransactions() throws InterruptedException {
@@ -128,7 +143,7 @@ public final class ElectionClients {
         Consumer<String, String> consumer = newConsumer(Map.of(
             "auto.offset.reset", "earliest",
             "isolation.level", "read_committed"));
-        consumer.assign(IntStream.range(0, partitions)
+        consumer.assign(IntStream.range(0, partitions + RARE_PARTITIONS)
             .mapToObj(partition -> new TopicPartition(topic, partition))
             .toList());
         while (true) {
