@@ -15,6 +15,7 @@ mod reassignment;
 mod reassignment_journal;
 mod recovery;
 mod released;
+mod released_0_6;
 mod released_roll;
 mod risks;
 mod roll;
