@@ -1,10 +1,12 @@
-//! The released checks of a bare [`Cluster`], as adapters over [`View`].
+//! Released functions, as adapters over their successors.
 
 use std::collections::BTreeSet;
 
 use klamm_protocol::BrokerId;
 
-use crate::{Assessment, Cluster, Controllers, Finding, PlanError, Quorum, View};
+use crate::{
+    Assessment, Cluster, Controllers, DrainReason, Finding, Plan, PlanError, Quorum, View,
+};
 
 /// Lists everything that makes the cluster unhealthy, most severe first.
 #[deprecated(since = "0.3.0", note = "use `View::check_health`")]
@@ -28,6 +30,19 @@ pub fn check_stop(
         view.controllers = Controllers::Unknown;
     }
     Ok(findings(view.check_stop(nodes)))
+}
+
+impl Plan {
+    /// Returns one plan that restores both this drain of a failed leader and the `previous` drain.
+    #[doc(hidden)]
+    #[deprecated(since = "0.7.0", note = "use `Plan::record_drain`")]
+    pub fn merged_with(
+        &self,
+        previous: Option<&Self>,
+        cluster: &Cluster,
+    ) -> Result<Self, PlanError> {
+        self.added_to(previous, DrainReason::FailedTrial, cluster)
+    }
 }
 
 fn view(cluster: &Cluster, quorum: Option<&Quorum>) -> View {

@@ -1,12 +1,15 @@
 //! Plans a drain, and recognizes the brokers that earlier drains have demoted.
 
+mod record;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 
+pub use self::record::{DrainReason, RestoreCondition};
 use crate::assign::Problem;
 use crate::planners::{prefer, prefer_eligible, require_other_broker};
-use crate::{Cluster, Goal, Move, Obstacle, Operation, Plan, PlanError, State};
+use crate::{Cluster, Goal, Move, Operation, Plan, PlanError, State};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -95,57 +98,6 @@ pub fn drain_selected(
         Operation::Drain(brokers.clone()),
         moves,
     ))
-}
-
-impl Plan {
-    /// Returns the brokers that this plan has begun to drain, unless it has been restored.
-    pub fn drained(&self) -> BTreeSet<BrokerId> {
-        match (&self.operation, self.state) {
-            (_, State::Planned | State::Restored) => BTreeSet::new(),
-            (Operation::Drain(brokers), _) => brokers.clone(),
-            _ => BTreeSet::new(),
-        }
-    }
-
-    /// Returns the brokers that were drained because they failed as leaders. A paced restore returns
-    /// their leadership only after a successful trial.
-    pub fn failed_leaders(&self) -> BTreeSet<BrokerId> {
-        match self.needs_trial {
-            true => self.drained(),
-            false => BTreeSet::new(),
-        }
-    }
-
-    /// Returns one plan that restores both this drain of a failed leader, which must have begun, and
-    /// the `previous` drain of any brokers. This method is only for `klamm-client`.
-    #[doc(hidden)]
-    pub fn merged_with(
-        &self,
-        previous: Option<&Self>,
-        cluster: &Cluster,
-    ) -> Result<Self, PlanError> {
-        let mut merged = self.clone();
-        merged.needs_trial = true;
-        let Some(mut previous) = previous.cloned() else {
-            return Ok(merged);
-        };
-        let mut reordered = Vec::new();
-        if !previous.drained().is_empty() {
-            let earlier = &previous.drained() & &cluster.broker_ids();
-            merged.operation = Operation::Drain(&self.drained() | &earlier);
-            previous.operation = merged.operation.clone();
-            let is_reordered = |it: &mut Move| it.locate(cluster) == Err(Obstacle::Reordered);
-            reordered.extend(previous.moves.extract_if(.., is_reordered));
-        }
-        merged.supersede(&previous, cluster)?;
-        // Another plan may restore the order from which these moves can be undone. If this drain
-        // changes the partition too, the other plan's order is now the one to restore.
-        let key = |it: &Move| (it.topic.clone(), it.partition);
-        merged.moves.extend(reordered);
-        merged.moves.sort_by_key(key);
-        merged.moves.dedup_by_key(|it| key(it));
-        Ok(merged)
-    }
 }
 
 /// Returns the live brokers that appear to be drained already. Kafka does not record drains, so

@@ -3,13 +3,13 @@
 //! Every later release must read version 1. The checksum covers the serialization of the types
 //! below, so their field names and field order are part of the format.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::{Move, Operation, Plan, State};
+use crate::{DrainReason, Move, Operation, Plan, State};
 
 const VERSION: u32 = 1;
 
@@ -46,6 +46,8 @@ struct Document {
     drained_brokers: Vec<i32>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     needs_trial: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    drain_reasons: BTreeMap<i32, DrainReason>,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -78,7 +80,8 @@ impl Plan {
                 Operation::Drain(brokers) => numbers(brokers),
                 _ => Vec::new(),
             },
-            needs_trial: self.needs_trial,
+            needs_trial: !self.reasons.is_empty(),
+            drain_reasons: self.reasons.iter().map(|(id, &it)| (id.0, it)).collect(),
             state: self.state,
             partitions: self.moves.iter().map(Entry::new).collect(),
         };
@@ -116,7 +119,18 @@ impl Document {
         format!("crc32c:{:08x}", crc32c::crc32c(self.compact().as_bytes()))
     }
 
-    fn into_plan(self) -> Result<Plan, String> {
+    fn into_plan(mut self) -> Result<Plan, String> {
+        if self.needs_trial && self.drain_reasons.is_empty() {
+            // klamm 0.6 recorded no reasons.
+            let brokers = self.drained_brokers.iter();
+            self.drain_reasons = brokers.map(|&id| (id, DrainReason::FailedTrial)).collect();
+        }
+        if let Some(id) = (self.drain_reasons.keys()).find(|id| !self.drained_brokers.contains(id))
+        {
+            return Err(format!(
+                "drain_reasons names broker {id}, which is not drained"
+            ));
+        }
         let operation = match self.operation.as_str() {
             "drain" => Operation::Drain(self.drained_brokers.into_iter().map(BrokerId).collect()),
             _ if !self.drained_brokers.is_empty() => {
@@ -139,13 +153,17 @@ impl Document {
                 .map_err(|cause| format!("partition {}-{}: {cause}", entry.topic, entry.partition))
         });
         let moves = moves.collect::<Result<_, _>>()?;
-        Ok(Plan {
+        let mut plan = Plan {
             cluster_id: self.cluster_id,
             operation,
-            needs_trial: self.needs_trial,
+            reasons: BTreeMap::new(),
             state: self.state,
             moves,
-        })
+        };
+        for (id, reason) in self.drain_reasons {
+            plan.raise_reason(BrokerId(id), reason);
+        }
+        Ok(plan)
     }
 }
 

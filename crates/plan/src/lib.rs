@@ -40,6 +40,7 @@ mod reassignment;
 mod recovery;
 mod risks;
 mod roll;
+mod standing;
 mod verdict;
 mod view;
 
@@ -51,7 +52,7 @@ pub use check::{Finding, FindingKind, Quorum, regression};
 pub use cluster::{Cluster, Partition, Topic};
 #[allow(deprecated, reason = "released functions")]
 pub use compat::{check_health, check_stop};
-pub use drain::{drain, drain_selected, drained_brokers};
+pub use drain::{DrainReason, RestoreCondition, drain, drain_selected, drained_brokers};
 pub use eligibility::Leadership;
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};

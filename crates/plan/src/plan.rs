@@ -14,7 +14,7 @@ use klamm_protocol::{BrokerId, SmallString, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::id_list;
-use crate::{BrokerStatus, Cluster, Partition, PartitionId, PlanError, Topic};
+use crate::{BrokerStatus, Cluster, DrainReason, Partition, PartitionId, PlanError, Topic};
 
 /// A set of replica reorderings and preferred leader elections for one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,8 @@ pub struct Plan {
     pub(crate) operation: Operation,
     pub(crate) state: State,
     pub(crate) moves: Vec<Move>,
-    pub(crate) needs_trial: bool,
+    /// The reason of each drain that is not for maintenance.
+    pub(crate) reasons: BTreeMap<BrokerId, DrainReason>,
 }
 
 /// The purpose of a [`Plan`].
@@ -144,7 +145,7 @@ impl Plan {
             operation,
             state: State::Planned,
             moves,
-            needs_trial: false,
+            reasons: BTreeMap::new(),
         }
     }
 
@@ -239,7 +240,9 @@ impl Plan {
             moves.insert(key(old), merged);
         }
         self.moves = moves.into_values().collect();
-        self.needs_trial |= previous.needs_trial;
+        for (&id, &reason) in &previous.reasons {
+            self.raise_reason(id, reason);
+        }
         self.state = State::Applying;
         Ok(())
     }
@@ -451,7 +454,7 @@ impl Plan {
         after
     }
 
-    fn drains(&self, broker: BrokerId) -> bool {
+    pub(crate) fn drains(&self, broker: BrokerId) -> bool {
         matches!(&self.operation, Operation::Drain(brokers) if brokers.contains(&broker))
     }
 }

@@ -13,7 +13,7 @@ use klamm_client::leadership::LeadershipError;
 use klamm_client::{ApiKey, ClientError, ElectLeadersError, ErrorCode};
 use klamm_plan::Cluster;
 
-pub(crate) use admission::{AdmissionRow, REPAIR, Trials, note_untested, refusal_problem};
+pub(crate) use admission::{AdmissionRow, Trials, note_untested, refusal_problem, repair};
 pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
 pub(crate) use pace::{PaceArgs, not_serving_advice, note_backoff, warn_about_lag};

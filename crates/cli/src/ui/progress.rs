@@ -87,6 +87,11 @@ impl<'a> Progress<'a> {
                 let line = format!("waiting for the cluster to recover: {}", kind.name());
                 self.show_wait(&line, event);
             }
+            Event::Admitting { broker, .. } => {
+                self.logged_wait = None;
+                let line = format!("checking broker {broker} before it receives leadership");
+                self.show_wait(&line, event);
+            }
             Event::Trial { broker, .. } => {
                 // Each broker gets a line.
                 self.logged_wait = None;

@@ -1,108 +1,118 @@
-//! Tests a broker as the leader of one partition, before it receives any other. Joining the ISRs
-//! shows only that it can reach the other brokers, because a follower opens the connection.
+//! Decides whether a broker may be given leadership. Every paced command and `roll` call [`admit`]
+//! for a broker that `standing` has not proven. Joining the ISRs shows only that a broker can reach
+//! the others, because a follower opens the connection.
 //!
-//! `standing` finds the brokers that need a trial, and `traffic` a partition that is being written.
-//! The caller elects that partition. `trial` then takes `sample`s of it, until `judge` decides:
+//! | Step | Evidence against the broker | Module |
+//! | --- | --- | --- |
+//! | Settings | It would delete or reject records that the present leaders keep | `compare` |
+//! | Listeners | A listener that works on the present leaders stays broken | `compare` |
+//! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
+//! | Producers | That partition was written steadily, and receives no record | `trial`, `judge` |
 //!
-//! | Observation | Verdict |
-//! | --- | --- |
-//! | The high watermark rises, and the ISR is unchanged | passed |
-//! | No responding follower fetches | failed |
-//! | Only some followers stall | failed if they resume once another follower leads |
-//! | A steadily written partition receives no record for a minute | failed |
-//! | Nothing is being written | untested |
-//!
-//! The partition of a failed trial is taken back at once. After `replica.lag.time.max.ms`, the
-//! broker would be alone in its ISR, and no other replica could be elected.
+//! `traffic` chooses the partition of the trial, and `examine` elects and watches it. Unless the
+//! broker is admitted, `take_back` returns that partition at once: after `replica.lag.time.max.ms`,
+//! the broker would be alone in its ISR, and no other replica could be elected. A command with a
+//! plan file then drains a failed broker through `drains`.
 
+mod compare;
+mod drains;
+mod examine;
 mod judge;
+mod result;
 mod sample;
 pub(super) mod standing;
 mod steady;
+mod take_back;
 mod traffic;
 mod trial;
 
-use std::fmt;
 use std::time::Duration;
 
+use klamm_plan::{Partition, View};
+
+pub(super) use self::compare::{Accepted, compare};
+pub(super) use self::drains::{DrainRecord, Evacuation};
+use self::examine::examine;
+pub use self::result::{Admission, AdmissionResult, AdmissionStep};
 pub(super) use self::steady::TrafficWatch;
-pub(super) use self::traffic::{Traffic, choose_partition};
-pub(super) use self::trial::{Supervisor, Trial, Verdict};
-use crate::{BrokerId, TopicPartition};
+use self::traffic::Traffic;
+pub(super) use self::trial::Trial;
+use crate::leadership::LeadershipError;
+use crate::{Admin, BrokerId, TopicPartition};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a paced run found out about a broker whose ISRs did not show that it works as a leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Admission {
-    /// The broker.
-    pub broker: BrokerId,
-    /// The decision.
-    pub result: AdmissionResult,
-    /// The evidence for the decision, or the reason why there is none.
-    pub detail: String,
-    /// The partition of the trial, if the broker should have lost it again but still leads it.
-    /// Writes to it fail until the broker is drained or repaired.
-    pub stranded: Option<TopicPartition>,
+/// A broker that is to be given leadership, and the terms of its admission.
+pub(super) struct Candidate {
+    pub(super) broker: BrokerId,
+    /// The partitions that it leads or is to lead.
+    pub(super) partitions: Vec<TopicPartition>,
+    /// The accepted differences from the present leaders, or `None` if the command has compared the
+    /// broker itself.
+    pub(super) accepted: Option<Accepted>,
+    /// Whether another difference defers the broker. Otherwise it is a warning.
+    pub(super) is_strict: bool,
+    /// Finds the steady partitions. Without it, silence is no evidence.
+    pub(super) traffic: Option<TrafficWatch>,
+    /// The time after which its partitions count as idle.
+    pub(super) search_time: Duration,
+    /// The longest time for which an idle partition is tested, if one is.
+    pub(super) idle_test: Option<Duration>,
+    /// Whether the broker has failed before, so that only a passed trial admits it.
+    pub(super) must_pass: bool,
+    /// Whether a take-back may change a replica order.
+    pub(super) may_reorder: bool,
 }
 
-/// The decision of an [`Admission`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AdmissionResult {
-    /// The broker committed records as the leader of one partition.
-    Passed,
-    /// The broker receives its leaderships without a result, for example because they are idle.
-    Untested,
-    /// The broker receives no leadership in this run, but the fault may be another broker's.
-    Deferred,
-    /// The broker failed as the leader of one partition, and receives no other.
-    Failed,
-    /// The election's plan file has a drain of the broker that has not been restored.
-    Drained,
+/// The command on whose behalf a broker is admitted. It makes the elections, because each command
+/// has its own health check and its own report.
+pub(super) trait Command {
+    type Error: From<LeadershipError>;
+
+    fn view(&self) -> &View;
+
+    /// Reads the view again, and returns whether the candidate may be elected for `name` now.
+    async fn may_elect(&mut self, name: &TopicPartition) -> Result<bool, Self::Error>;
+
+    /// Elects the candidate for the partition of `trial`, and returns whether that has succeeded.
+    async fn elect(&mut self, trial: &Trial) -> Result<bool, Self::Error>;
+
+    /// Returns the file in which the command records its drains, if it has one.
+    fn drains(&mut self) -> Option<DrainRecord<'_>>;
+
+    fn report(&mut self, progress: Progress<'_>);
 }
 
-impl Admission {
-    pub(super) fn new(broker: BrokerId, result: AdmissionResult, detail: impl ToString) -> Self {
-        Self {
-            broker,
-            result,
-            detail: detail.to_string(),
-            stranded: None,
+/// What an admission is doing.
+pub(super) enum Progress<'a> {
+    /// The trial of this partition has no result yet.
+    Watching(&'a TopicPartition),
+    /// The partition is being taken back to this state, or has kept it because that has failed.
+    TakingBack(&'a TopicPartition, &'a Partition),
+}
+
+/// Decides whether `candidate` may be given leadership. An admitted broker keeps the partitions of
+/// its trial.
+///
+/// Returns `None` if the trial could not take place, because its partition was deleted or
+/// [may not be elected](Command::may_elect).
+pub(super) async fn admit<C: Command>(
+    admin: &Admin,
+    command: &mut C,
+    candidate: Candidate,
+) -> Result<Option<Admission>, C::Error> {
+    let broker = candidate.broker;
+    let mut warnings = Vec::new();
+    if let Some(accepted) = &candidate.accepted {
+        let incoming = [(broker, candidate.partitions.clone())].into();
+        let comparison = compare(admin, command.view(), &incoming, accepted).await;
+        if candidate.is_strict
+            && let Some(refusal) = comparison.refusal(broker)
+        {
+            return Ok(Some(refusal));
         }
+        warnings = comparison.into_warnings();
     }
-
-    /// Whether the broker may receive leaderships.
-    pub fn is_admitted(&self) -> bool {
-        matches!(
-            self.result,
-            AdmissionResult::Passed | AdmissionResult::Untested
-        )
-    }
-}
-
-impl AdmissionResult {
-    /// Returns a stable identifier for use in reports, such as `passed`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Passed => "passed",
-            Self::Untested => "untested",
-            Self::Deferred => "deferred",
-            Self::Failed => "failed",
-            Self::Drained => "drained",
-        }
-    }
-}
-
-impl fmt::Display for Admission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = match self.result {
-            AdmissionResult::Passed => "admitted",
-            AdmissionResult::Untested => "not tested",
-            _ => "not admitted",
-        };
-        let Self { broker, detail, .. } = self;
-        write!(f, "broker {broker} was {state} as a leader: {detail}")
-    }
+    let admission = Box::pin(examine(admin, command, candidate)).await?;
+    Ok(admission.map(|it| Admission { warnings, ..it }))
 }

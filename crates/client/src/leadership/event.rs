@@ -62,6 +62,13 @@ pub enum Event {
         /// The number of bytes that the read has downloaded so far.
         bytes: u64,
     },
+    /// A broker's [admission](super::Admission) has begun. It changes nothing before
+    /// [`Self::Trial`].
+    #[non_exhaustive]
+    Admitting {
+        /// The broker.
+        broker: BrokerId,
+    },
     /// A broker is [tested](super::Admission) as the leader of one partition. A run that is
     /// cancelled before [`Self::TrialEnded`] can leave that partition with a broken leader.
     #[non_exhaustive]

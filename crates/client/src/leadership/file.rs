@@ -7,7 +7,9 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use klamm_plan::{BrokerId, FormatError, Plan, RecoveryJournal, RollPlan, RollState};
+use klamm_plan::{
+    BrokerId, FormatError, Plan, RecoveryJournal, RestoreCondition, RollNode, RollPlan,
+};
 use thiserror::Error;
 
 /// The maximum size of a plan file: enough for a million partitions with long topic names.
@@ -73,14 +75,13 @@ impl PlanFile {
             };
             let no_drain =
                 || FormatError::Invalid("it records a roll with no drained broker".into());
-            Ok((roll.drain().ok_or_else(no_drain)?.clone(), Some(roll)))
+            Ok((roll.export_drain().ok_or_else(no_drain)?, Some(roll)))
         })?;
         let (plan, roll) = content.unzip();
         let roll: Option<RollPlan> = roll.flatten();
         let mut nodes = roll.iter().flat_map(|it| &it.nodes);
-        if let Some(node) =
-            nodes.find(|it| it.state != RollState::Finished && it.endangers_records())
-        {
+        let condition = |node: &RollNode| node.drain_reason().restore_condition();
+        if let Some(node) = nodes.find(|it| condition(it) == RestoreCondition::CompleteLog) {
             return Err(PlanFileError::EndangersRecords(node.id));
         }
         Ok(Self { file, plan, roll })

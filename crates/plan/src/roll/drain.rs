@@ -9,8 +9,8 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 
-use super::RollPlan;
-use crate::{Cluster, Move, Operation, Plan, PlanError, State, drain_selected};
+use super::{RollNode, RollPlan, RollState};
+use crate::{Cluster, DrainReason, Move, Operation, Plan, PlanError, State};
 
 impl RollPlan {
     /// Returns the brokers that the roll has begun to drain, and has not restored.
@@ -18,6 +18,30 @@ impl RollPlan {
         match self.drain.as_ref().map(Plan::operation) {
             Some(Operation::Drain(brokers)) => brokers.clone(),
             _ => BTreeSet::new(),
+        }
+    }
+
+    /// Returns why `broker` is [drained](Self::drained), if it is. A failure since the drain counts.
+    pub fn drain_reason(&self, broker: BrokerId) -> Option<DrainReason> {
+        let recorded = self.drain.as_ref()?.drain_reason(broker)?;
+        Some(
+            self.node(broker)
+                .map_or(recorded, |it| it.drain_reason().max(recorded)),
+        )
+    }
+}
+
+impl RollNode {
+    /// Returns the most serious reason that this node's state gives for a drain. This method is only
+    /// for `klamm-client`.
+    #[doc(hidden)]
+    pub fn drain_reason(&self) -> DrainReason {
+        if self.state != RollState::Finished && self.endangers_records() {
+            DrainReason::IncompleteLog
+        } else if self.failure.is_some() {
+            DrainReason::FailedCheck
+        } else {
+            DrainReason::Maintenance
         }
     }
 }
@@ -30,6 +54,16 @@ impl RollPlan {
         self.drain.as_ref()
     }
 
+    /// Returns the recorded drain with the current [reasons](Self::drain_reason), for a restore
+    /// outside the roll.
+    pub fn export_drain(&self) -> Option<Plan> {
+        let mut plan = self.drain.clone()?;
+        for node in &self.nodes {
+            plan.raise_reason(node.id, node.drain_reason());
+        }
+        Some(plan)
+    }
+
     /// Replaces the recorded drain with the part of `plan` that remains to be restored.
     pub fn set_drain(&mut self, mut plan: Plan) {
         plan.moves.retain(|it| it.reorders() && !it.restored);
@@ -38,18 +72,18 @@ impl RollPlan {
         self.drain = (state != State::Restored && !plan.moves.is_empty()).then_some(plan);
     }
 
-    /// Records and returns a drain of the selected partitions. The caller must store the roll's
-    /// plan before it executes the drain.
+    /// Records and returns a drain of the selected partitions, for maintenance. The caller must store
+    /// the roll's plan before it executes the drain.
     pub fn begin_drain(
         &mut self,
         cluster: &Cluster,
         brokers: &BTreeSet<BrokerId>,
         is_selected: impl Fn(&str, i32) -> bool,
     ) -> Result<Plan, PlanError> {
-        let others = &(&self.drained() - brokers) & &cluster.broker_ids();
-        let mut plan = drain_selected(cluster, brokers, &others, self.drain(), is_selected)?;
-        plan.begin_apply(cluster)?;
-        self.set_drain(plan.merged_with(self.drain(), cluster)?);
+        let reason = DrainReason::Maintenance;
+        let (plan, record) =
+            Plan::record_drain(self.drain(), cluster, brokers, reason, is_selected)?;
+        self.set_drain(record);
         Ok(plan)
     }
 
@@ -60,7 +94,11 @@ impl RollPlan {
         is_selected: impl Fn(&str, i32) -> bool,
     ) -> Option<Plan> {
         let (returning, staying) = (&self.drained() & brokers, &self.drained() - brokers);
-        let mut plan = self.drain.clone().filter(|_| !returning.is_empty())?;
+        if returning.is_empty() {
+            return None;
+        }
+        let mut plan = self.drain.clone()?;
+        plan.reasons.retain(|id, _| returning.contains(id));
         plan.moves
             .retain(|it| is_due(it, brokers, &staying) && is_selected(&it.topic, it.partition));
         (plan.operation, plan.state) = (Operation::Drain(returning), State::Restoring);
@@ -72,6 +110,7 @@ impl RollPlan {
         let (drained, staying) = (self.drained(), &self.drained() - brokers);
         if let Some(mut plan) = self.drain.take_if(|_| staying != drained) {
             plan.moves.retain(|it| !is_due(it, brokers, &staying));
+            plan.reasons.retain(|id, _| staying.contains(id));
             plan.operation = Operation::Drain(staying);
             self.set_drain(plan);
         }
@@ -91,8 +130,12 @@ pub(super) fn serialize<S: Serializer>(plan: &Option<Plan>, to: S) -> Result<S::
 }
 
 pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Plan>, D::Error> {
-    let plan = Plan::from_json(&Value::deserialize(from)?.to_string());
-    let plan = plan.map_err(de::Error::custom)?;
+    let document = Value::deserialize(from)?;
+    let mut plan = Plan::from_json(&document.to_string()).map_err(de::Error::custom)?;
+    if document.get("drain_reasons").is_none() {
+        // klamm 0.6 set `needs_trial` for every drain of a roll, so only the nodes have the reasons.
+        plan.reasons.clear();
+    }
     match &plan.operation {
         Operation::Drain(brokers) if !brokers.is_empty() => Ok(Some(plan)),
         _ => Err(de::Error::custom("the drain must name its brokers")),

@@ -37,41 +37,14 @@ impl RollPlan {
         node.lag_except(view, &self.stranded_partitions(view))
     }
 
-    /// Describes a partition of leader `id` whose ISR lacks a working broker: the leader is alone, or
-    /// that broker follows all its other leaders. That proves nothing while a repair is pending,
-    /// because the follower may need it.
+    /// Returns the [missing follower](View::missing_follower) of leader `id`, among the brokers that
+    /// work. That proves nothing while a repair is pending, because the follower may need it.
     #[doc(hidden)]
     pub fn missing_follower(&self, id: BrokerId, view: &View) -> Option<String> {
         if self.nodes.iter().any(RollNode::is_repeat_pending) {
             return None;
         }
-        let settled = || view.cluster.partitions().filter(|(.., it)| !it.reassigning);
-        let mut lagging = BTreeSet::<BrokerId>::new();
-        for (.., it) in settled().filter(|(.., it)| it.leader.is_some_and(|other| other != id)) {
-            lagging.extend(
-                it.replicas
-                    .iter()
-                    .filter(|replica| !it.isr.contains(replica)),
-            );
-        }
-        let mut led = settled().filter(|(.., it)| it.leader == Some(id));
-        led.find_map(|(name, _, partition)| {
-            let is_alone = partition.isr == [id];
-            let follower = partition.replicas.iter().copied().find(|&it| {
-                let works = view.is_usable(it) && view.cluster.is_online(partition, it);
-                works && !partition.isr.contains(&it) && (is_alone || !lagging.contains(&it))
-            })?;
-            let state = if is_alone {
-                "is alone"
-            } else {
-                "lacks a follower"
-            };
-            Some(format!(
-                "broker {id} {state} in the ISR of {name}-{}; check that broker {follower} can \
-                 connect to its inter-broker listener",
-                partition.index
-            ))
-        })
+        view.missing_follower(id, &view.faulty_brokers().map(|(id, _)| id).collect())
     }
 }
 

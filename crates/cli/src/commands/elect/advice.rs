@@ -9,7 +9,7 @@ use super::failure::{
     BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
 };
 use crate::connect::client_problem;
-use crate::engines::leadership::{REPAIR, not_serving_advice, refusal_problem};
+use crate::engines::leadership::{not_serving_advice, refusal_problem, repair};
 use crate::ui::command;
 use crate::ui::errors::Problem;
 use crate::ui::escape::quoted;
@@ -140,9 +140,10 @@ pub(crate) fn drained_problem(admission: &Admission, path: &Path) -> Problem {
     // A scheduled run has another working directory than the operator.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let restore = format!("restore {} --pace", quoted(&path.to_string_lossy()));
+    let repair = repair(admission);
     refusal_problem(admission)
         .next(format!(
-            "the broker stays drained; {REPAIR}. This command then tests it again, and restores \
+            "the broker stays drained; {repair}. This command then tests it again, and restores \
              its leaders"
         ))
         .commands(vec![command::klamm(&restore)])

@@ -98,6 +98,15 @@ pub(crate) struct ElectArgs {
     #[arg(long, help_heading = "Execution")]
     pub(crate) strict: bool,
 
+    /// Do not compare this listener of a new leader with the present leaders'. May be repeated.
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "pace",
+        help_heading = "Execution"
+    )]
+    pub(crate) exclude_listener: Vec<String>,
+
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
 }

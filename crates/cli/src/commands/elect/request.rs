@@ -19,6 +19,7 @@ pub(crate) struct Request {
     pub(crate) election: ElectionType,
     pub(crate) scope: Scope,
     pub(crate) excluded: Vec<TopicArg>,
+    pub(crate) excluded_listeners: Vec<String>,
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
@@ -58,6 +59,7 @@ impl Request {
             election: args.election_type,
             scope,
             excluded: args.exclude_topic.clone(),
+            excluded_listeners: args.exclude_listener.clone(),
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
@@ -105,6 +107,7 @@ impl Request {
         options.pause = self.pause;
         options.strict = self.strict;
         options.pace = self.pace;
+        options.excluded_listeners = self.excluded_listeners.iter().cloned().collect();
         options.wait = self.wait.filter(|_| !self.dry_run).unwrap_or_default();
         options.leader_wait = self.wait.filter(|_| self.checks_leaders());
         options

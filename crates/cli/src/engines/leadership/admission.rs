@@ -1,7 +1,7 @@
 //! Reports how a paced command has tested its new leaders.
 
 use klamm_client::BrokerId;
-use klamm_client::leadership::{Admission, AdmissionResult, Event};
+use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep, Event};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -11,9 +11,6 @@ use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::Output;
 use crate::ui::progress::Progress;
 
-/// The usual causes of a failed trial.
-pub(crate) const REPAIR: &str = "correct its inter-broker address, certificate or firewall";
-
 /// An element of the JSON key `admissions`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct AdmissionRow {
@@ -21,6 +18,10 @@ pub(crate) struct AdmissionRow {
     result: &'static str,
     detail: String,
     stranded: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl From<&Admission> for AdmissionRow {
@@ -30,6 +31,8 @@ impl From<&Admission> for AdmissionRow {
             result: admission.result.name(),
             detail: admission.detail.clone(),
             stranded: admission.stranded.as_ref().map(ToString::to_string),
+            step: admission.step.map(AdmissionStep::name),
+            warnings: admission.warnings.clone(),
         }
     }
 }
@@ -90,9 +93,10 @@ impl<'a> Trials<'a> {
     }
 }
 
-/// Names the brokers that have received their leaderships without a test.
+/// Names the brokers that have received their leaderships without a test, or despite a difference.
 pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
     for admission in admissions {
+        admission.warnings.iter().for_each(|it| out.warn(it));
         if admission.result == AdmissionResult::Untested {
             out.note(&admission.to_string());
         }
@@ -104,21 +108,57 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
     let broker = admission.broker;
     let problem = Problem::failure(format!("broker {broker} was not admitted as a leader"))
         .because(&admission.detail);
-    match (&admission.stranded, admission.result) {
-        (Some(partition), _) => problem
-            .next(format!(
-                "urgent: drain the broker before the ISR of {partition} shrinks, by default 30 s \
-                 after its election. Then {REPAIR}, and restore that plan with --pace"
-            ))
-            .commands(vec![command::klamm(&drain_args(broker))]),
-        (None, AdmissionResult::Failed) => problem.next(format!(
-            "{REPAIR}, and then repeat this command. klamm has taken the partition back, which \
+    let repair = repair(admission);
+    match (&admission.stranded, admission.result, admission.step) {
+        (Some(partition), _, step) => {
+            let urgency = match step {
+                Some(AdmissionStep::Producers) => format!("because it still leads {partition}"),
+                _ => format!(
+                    "before the ISR of {partition} shrinks, by default 30 s after its election"
+                ),
+            };
+            let next = format!(
+                "urgent: drain the broker {urgency}. Then {repair}, and restore that plan with --pace"
+            );
+            (problem.next(next)).commands(vec![command::klamm(&drain_args(broker))])
+        }
+        (None, AdmissionResult::Failed, Some(AdmissionStep::Replication)) => problem.next(format!(
+            "{repair}, and then repeat this command. klamm has taken the partition back, which \
              loses the acks=1 records that the broker accepted"
         )),
-        (None, _) => problem.next(format!(
+        (None, AdmissionResult::Failed, _) => problem.next(format!(
+            "{repair}, and then repeat this command. klamm has taken the partition back"
+        )),
+        (None, _, Some(AdmissionStep::Listeners)) => problem.next(format!(
+            "{repair}, and then repeat this command. If no client uses that listener, omit \
+             --strict, or give 'klamm elect' the flag --exclude-listener"
+        )),
+        (None, _, Some(_)) => problem.next(format!(
+            "{repair}, and then repeat this command. If the difference is intended, omit --strict"
+        )),
+        (None, _, None) => problem.next(format!(
             "run 'klamm check', and check that all brokers can connect to the inter-broker \
              listener of broker {broker}; then repeat this command"
         )),
+    }
+}
+
+/// Returns the usual remedy for the fault of a refused broker.
+pub(crate) fn repair(admission: &Admission) -> &'static str {
+    match admission.step {
+        Some(AdmissionStep::Settings) => {
+            "correct the setting, and let the broker copy its replicas again if it has deleted records"
+        }
+        Some(AdmissionStep::Listeners) => {
+            "correct its advertised listeners, certificate or firewall"
+        }
+        Some(AdmissionStep::Producers) => {
+            "read the producers' errors, and correct the broker's authentication, ACLs or limits"
+        }
+        _ if admission.result == AdmissionResult::Drained => {
+            "repair the fault that the earlier run has reported"
+        }
+        _ => "correct its inter-broker address, certificate or firewall",
     }
 }
 

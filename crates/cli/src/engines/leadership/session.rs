@@ -213,7 +213,9 @@ impl<'a> Session<'a> {
         options.wait = wait.unwrap_or_default();
         options.strict = self.strict.strict;
         options.pace = self.pace.pace;
-        options.leader_wait = wait.filter(|_| options.pace || options.strict);
+        if options.pace || options.strict {
+            options.leader_wait = wait;
+        }
         options
     }
 

@@ -40,16 +40,16 @@ pub(super) enum Observation {
     Silent,
 }
 
-pub(super) struct Judge<'a> {
-    conditions: &'a Conditions,
+pub(super) struct Judge {
+    pub(super) conditions: Conditions,
     first_log_end: Option<Offset>,
     previous: Option<Sample>,
     /// Since when each follower has held the high watermark back without advancing.
     stalled_since: BTreeMap<BrokerId, Duration>,
 }
 
-impl<'a> Judge<'a> {
-    pub(super) fn new(conditions: &'a Conditions) -> Self {
+impl Judge {
+    pub(super) fn new(conditions: Conditions) -> Self {
         Self {
             conditions,
             first_log_end: None,
@@ -61,6 +61,12 @@ impl<'a> Judge<'a> {
     /// Whether a stall has begun that is still too short for a verdict.
     pub(super) fn is_stalled(&self) -> bool {
         !self.stalled_since.is_empty()
+    }
+
+    /// Whether a steady partition has received no record since its election.
+    pub(super) fn is_silent(&self) -> bool {
+        let log_end = self.previous.as_ref().map(|it| it.log_end);
+        self.conditions.traffic == Traffic::Steady && log_end == self.first_log_end
     }
 
     /// Whether records are uncommitted while a follower does not respond.
@@ -79,7 +85,7 @@ impl<'a> Judge<'a> {
 
     /// Takes a sample from `elapsed` after the election.
     pub(super) fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Observation> {
-        let conditions = self.conditions;
+        let conditions = &self.conditions;
         let first_log_end = *self.first_log_end.get_or_insert(now.log_end);
         let previous = self.previous.replace(now);
         let now = self.previous.as_ref()?;
@@ -102,8 +108,7 @@ impl<'a> Judge<'a> {
         if works {
             return Some(Observation::Working);
         }
-        let is_silent = now.log_end == first_log_end && elapsed >= MAX_SILENCE;
-        if conditions.traffic == Traffic::Steady && is_silent {
+        if self.is_silent() && elapsed >= MAX_SILENCE {
             return Some(Observation::Silent);
         }
 
@@ -123,7 +128,7 @@ impl<'a> Judge<'a> {
 
     /// Returns the followers that hold the high watermark back, and have not advanced.
     fn stalled(&self, previous: &Sample, now: &Sample) -> BTreeSet<BrokerId> {
-        let conditions = self.conditions;
+        let conditions = &self.conditions;
         if is_committed(now) {
             return BTreeSet::new();
         }
@@ -182,7 +187,7 @@ mod tests {
             isr_hold: seconds(45),
         };
         change(&mut conditions);
-        let mut judge = Judge::new(&conditions);
+        let mut judge = Judge::new(conditions);
         (0..90).find_map(|at| {
             let (isr, high_watermark, ends) = state(at);
             let sample = Sample {

@@ -43,11 +43,7 @@ impl Replica {
 
     /// Reads the state of a partition, if this broker responds as its leader.
     pub(super) async fn sample(&self, name: &TopicPartition, followers: &[Self]) -> Option<Sample> {
-        let reads = followers.iter().cloned().map(|follower| {
-            let name = name.clone();
-            async move { Some((follower.id, follower.log_end(&name).await?)) }
-        });
-        let ends = JoinSet::from_iter(reads).join_all().await;
+        let ends = follower_ends(followers, name).await;
         let log_end = self.log_end(name).await?;
         let high_watermark = self.high_watermark(name).await?;
         // The ISR comes last, because its shrinking also raises the high watermark.
@@ -57,7 +53,7 @@ impl Replica {
         let partition = (cluster.partition(&name.topic, name.partition.0))
             .filter(|it| it.leader == Some(self.id))?;
         // A follower with stale metadata has not tried to fetch from the new leader.
-        let informed = ends.into_iter().flatten().filter(|(id, end)| {
+        let informed = ends.into_iter().filter(|(id, end)| {
             end.leader_epoch >= log_end.leader_epoch && cluster.brokers.contains_key(id)
         });
         Some(Sample {
@@ -102,4 +98,17 @@ impl Replica {
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
         self.log_ends(std::slice::from_ref(name)).await.remove(name)
     }
+}
+
+/// Reads the log end of a partition on those `followers` that respond.
+pub(super) async fn follower_ends(
+    followers: &[Replica],
+    name: &TopicPartition,
+) -> BTreeMap<BrokerId, ReplicaOffset> {
+    let reads = followers.iter().cloned().map(|follower| {
+        let name = name.clone();
+        async move { Some((follower.id, follower.log_end(&name).await?)) }
+    });
+    let ends = JoinSet::from_iter(reads).join_all().await;
+    ends.into_iter().flatten().collect()
 }

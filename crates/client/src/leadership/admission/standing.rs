@@ -13,12 +13,12 @@ use crate::{Admin, BrokerId, TopicPartition};
 const SEARCHED_PARTITIONS: usize = 100;
 
 /// Returns the brokers that need no trial, because they lead a partition with a follower in its
-/// ISR. A single partition may be that of a failed trial, so it must have no [`missing_follower`].
+/// ISR. A single partition may be that of a failed trial, so it must lack no follower.
 pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTreeSet<BrokerId> {
     let mut counts = followed_partitions(view);
     counts.retain(|&id, count| match count {
         0 => false,
-        1 => missing_follower(view, id, ignored).is_none(),
+        1 => view.missing_follower(id, ignored).is_none(),
         _ => true,
     });
     counts.into_keys().collect()
@@ -47,12 +47,19 @@ pub(crate) async fn has_only_new_partitions(
         && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
 }
 
-/// Returns the leaders that are alone in all their ISRs, each with a [`missing_follower`]. Offsets
-/// cannot reveal them, because a leader below the min ISR appends no `acks=all` records.
+/// Returns the leaders that are alone in all their ISRs, each with a missing follower that
+/// replicates elsewhere. Offsets cannot reveal them, because a leader below the min ISR appends no
+/// `acks=all` records.
 pub(crate) fn isolated_leaders(view: &View) -> Vec<(BrokerId, String)> {
     let mut counts = followed_partitions(view);
     counts.retain(|_, count| *count == 0);
-    let evidence = |id| Some((id, missing_follower(view, id, &BTreeSet::new())?));
+    let mut unproven = view.cluster.broker_ids();
+    for (.., partition) in view.cluster.partitions() {
+        if partition.reported_isr.len() > 1 {
+            unproven.retain(|id| !partition.reported_isr.contains(id));
+        }
+    }
+    let evidence = |id| Some((id, view.missing_follower(id, &unproven)?));
     counts.into_keys().filter_map(evidence).collect()
 }
 
@@ -65,35 +72,6 @@ fn followed_partitions(view: &View) -> BTreeMap<BrokerId, usize> {
         }
     }
     counts
-}
-
-/// Describes a running replica that does not follow `leader`, although its broker shares an ISR
-/// with another broker elsewhere. The `ignored` brokers do not count.
-pub(crate) fn missing_follower(
-    view: &View,
-    leader: BrokerId,
-    ignored: &BTreeSet<BrokerId>,
-) -> Option<String> {
-    let cluster = &view.cluster;
-    let mut replicating = BTreeSet::<BrokerId>::new();
-    for (.., partition) in cluster.partitions() {
-        if partition.leader != Some(leader) && partition.reported_isr.len() > 1 {
-            replicating.extend(&partition.reported_isr);
-        }
-    }
-    replicating.retain(|id| *id != leader && !ignored.contains(id));
-    let mut led =
-        (cluster.partitions()).filter(|(.., it)| it.leader == Some(leader) && !it.reassigning);
-    led.find_map(|(name, _, partition)| {
-        let follower = partition.replicas.iter().find(|&&id| {
-            let follows = partition.isr.contains(&id) && view.is_usable(id);
-            !follows && replicating.contains(&id) && cluster.is_online(partition, id)
-        })?;
-        Some(format!(
-            "broker {follower} does not replicate {name}-{}, which broker {leader} leads",
-            partition.index
-        ))
-    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Finds the partitions that are written without a pause. This takes ten seconds, so it runs in the
-//! background while a roll waits for the cluster to settle.
+//! background while a roll waits for the cluster to settle, or while a broker is compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +30,9 @@ impl TrafficWatch {
         names: Vec<TopicPartition>,
     ) -> Self {
         let (sender, receiver) = watch::channel(None);
-        if let Some(broker) = Replica::new(admin, view, id).filter(|_| !names.is_empty()) {
+        if !names.is_empty()
+            && let Some(broker) = Replica::new(admin, view, id)
+        {
             tokio::spawn(async move {
                 tokio::select! {
                     biased;
@@ -42,9 +44,15 @@ impl TrafficWatch {
         Self(receiver)
     }
 
-    /// Waits until the steady partitions are known. Returns `None` if a read has failed.
-    pub(crate) async fn finish(mut self) -> Steady {
-        self.0.wait_for(Option::is_some).await.ok()?.clone()
+    /// Whether the sampling has ended, because a read has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
+    /// Waits until the steady partitions are known. There are none if a read has failed.
+    pub(super) async fn finish(mut self) -> BTreeSet<TopicPartition> {
+        let steady = self.0.wait_for(Option::is_some).await;
+        steady.ok().and_then(|it| it.clone()).unwrap_or_default()
     }
 }
 
@@ -56,7 +64,7 @@ async fn sample(broker: &Replica, names: &[TopicPartition], steady: &Sender<Stea
         sleep(PERIOD).await;
         let previous = std::mem::replace(&mut ends, broker.log_ends(names).await);
         streaks.record(growth(&previous, &ends).into_keys());
-        steady.send_replace(streaks.steady().filter(|_| !ends.is_empty()));
+        steady.send_replace(streaks.steady());
     }
 }
 

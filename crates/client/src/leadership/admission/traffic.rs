@@ -1,4 +1,4 @@
-//! Chooses the partition of a trial. klamm writes no records, so it needs the applications' traffic.
+//! Chooses the partitions of a trial. klamm writes no records, so it needs the applications' traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use klamm_plan::{Partition, View};
 use tokio::time::{Instant, sleep_until};
 
-use super::POLL_INTERVAL;
 use super::sample::Replica;
+use super::{POLL_INTERVAL, TrafficWatch};
 use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
 
 /// How a partition was written just before its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Traffic {
+pub(super) enum Traffic {
     Idle,
     Written,
     /// It was written without a pause, so silence after the election counts against the leader.
@@ -24,71 +24,139 @@ const BETTER_SEARCH: Duration = Duration::from_secs(2);
 
 type LogEnds = BTreeMap<TopicPartition, ReplicaOffset>;
 
-/// Chooses the best of `candidates` for a trial of broker `id`, or returns why there is none. They
-/// count as idle if none grows within `timeout`, even if they were `steady` before.
-pub(crate) async fn choose_partition(
-    admin: &Admin,
-    view: &View,
-    id: BrokerId,
-    candidates: Vec<TopicPartition>,
-    steady: &BTreeSet<TopicPartition>,
-    timeout: Duration,
-) -> Result<(TopicPartition, Traffic), &'static str> {
-    let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
-    let candidates: BTreeMap<_, _> = (candidates.into_iter())
-        .filter_map(|name| find_suitable(view, id, &name).map(|it| (name, it)))
-        .collect();
-    if candidates.is_empty() {
-        return Err("it has no replicated partition to lead");
-    }
-    let names = Vec::from_iter(candidates.keys().cloned());
-    let first = broker.log_ends(&names).await;
-    let started = Instant::now();
-    let (mut written, mut waited) = (BTreeMap::new(), Duration::ZERO);
-    // The first partition that grows may be a poor test, so a better one gets a little more time.
-    let best_quality = candidates.values().copied().map(quality).max();
-    let time_limit = |written: &BTreeMap<TopicPartition, i64>| {
-        let grown = candidates.iter().filter(|it| written.contains_key(it.0));
-        match grown.map(|(_, partition)| quality(partition)).max() {
-            None => timeout,
-            found if found < best_quality => BETTER_SEARCH.min(timeout),
-            _ => Duration::ZERO,
+/// The number of new offsets of each partition that has grown.
+type Growth = BTreeMap<TopicPartition, i64>;
+
+/// The partitions that can serve as a broker's trial.
+pub(super) struct Search {
+    pub(super) broker: Replica,
+    suitable: BTreeMap<TopicPartition, Partition>,
+    /// The log ends at the last call of [`Self::written_sibling`].
+    sibling_ends: LogEnds,
+}
+
+impl Search {
+    /// Finds those `partitions` that suit a trial of broker `id`, or returns why there is none.
+    pub(super) fn new(
+        admin: &Admin,
+        view: &View,
+        id: BrokerId,
+        partitions: &[TopicPartition],
+    ) -> Result<Self, &'static str> {
+        let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
+        let suitable: BTreeMap<_, _> = (partitions.iter())
+            .filter_map(|name| Some((name.clone(), find_suitable(view, id, name)?.clone())))
+            .collect();
+        if suitable.is_empty() {
+            return Err("it has no replicated partition to lead");
         }
-    };
-    while waited < time_limit(&written) {
-        // A broker can have thousands of partitions, so the polls become less frequent.
-        waited = (2 * waited).max(POLL_INTERVAL).min(timeout);
-        sleep_until(started + waited).await;
-        let latest = broker.log_ends(&names).await;
-        if first.is_empty() || latest.is_empty() {
-            return Err("its log end offsets could not be read");
-        }
-        written = growth(&first, &latest);
+        Ok(Self {
+            broker,
+            suitable,
+            sibling_ends: LogEnds::new(),
+        })
     }
-    let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
-        (true, _) if !written.is_empty() => Traffic::Steady,
-        (_, true) => Traffic::Written,
-        (_, false) => Traffic::Idle,
-    };
-    let best = candidates.iter().max_by_key(|&(name, partition)| {
-        (
-            traffic(name) > Traffic::Idle,
-            view.may_lead(&name.topic, partition, id).is_ok(),
-            quality(partition),
-            partition.leader == Some(id),
-            // A failure on an internal topic would affect the most applications.
-            !name.topic.starts_with("__"),
-            traffic(name),
-            written.get(name),
-        )
-    });
-    let (name, partition) = best.expect("there is a candidate");
-    // A broker that already leads the partition has just accepted those writes.
-    let limit = match partition.leader == Some(id) {
-        true => Traffic::Written,
-        false => Traffic::Steady,
-    };
-    Ok((name.clone(), traffic(name).min(limit)))
+
+    /// Chooses the first partition. All of them count as idle if none grows within `timeout`, which
+    /// saves the wait for the `watch`.
+    pub(super) async fn choose(
+        &self,
+        view: &View,
+        watch: Option<TrafficWatch>,
+        timeout: Duration,
+    ) -> Result<(TopicPartition, Traffic), &'static str> {
+        let mut written = self.find_written(timeout).await?;
+        let steady = match watch {
+            Some(watch) if !written.is_empty() => watch.finish().await,
+            _ => BTreeSet::new(),
+        };
+        if !steady.is_empty() {
+            // The watch may have taken ten seconds.
+            written = self.find_written(timeout).await?;
+        }
+        let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
+            (true, _) if !written.is_empty() => Traffic::Steady,
+            (_, true) => Traffic::Written,
+            (_, false) => Traffic::Idle,
+        };
+        let id = self.broker.id;
+        let best = self.suitable.iter().max_by_key(|&(name, partition)| {
+            (
+                traffic(name) > Traffic::Idle,
+                view.may_lead(&name.topic, partition, id).is_ok(),
+                quality(partition),
+                partition.leader == Some(id),
+                // A failure on an internal topic would affect the most applications.
+                !name.topic.starts_with("__"),
+                traffic(name),
+                self.siblings(name).next().is_some(),
+                written.get(name),
+            )
+        });
+        let (name, partition) = best.expect("a partition is suitable");
+        // A broker that already leads the partition has just accepted those writes.
+        let limit = match partition.leader == Some(id) {
+            true => Traffic::Written,
+            false => Traffic::Steady,
+        };
+        Ok((name.clone(), traffic(name).min(limit)))
+    }
+
+    /// Returns another partition of the topic of `first` that has grown since the last call.
+    pub(super) async fn written_sibling(
+        &mut self,
+        first: &TopicPartition,
+    ) -> Option<TopicPartition> {
+        let names = Vec::from_iter(self.siblings(first).cloned());
+        if names.is_empty() {
+            return None;
+        }
+        let latest = self.broker.log_ends(&names).await;
+        let previous = std::mem::replace(&mut self.sibling_ends, latest);
+        let written = growth(&previous, &self.sibling_ends).into_iter();
+        written
+            .max_by_key(|&(_, count)| count)
+            .map(|(name, _)| name)
+    }
+
+    fn siblings(&self, name: &TopicPartition) -> impl Iterator<Item = &TopicPartition> {
+        let topic = self
+            .suitable
+            .range(TopicPartition::new(name.topic.clone(), 0)..);
+        let topic = topic
+            .map(|(it, _)| it)
+            .take_while(|it| it.topic == name.topic);
+        topic.filter(move |it| *it != name)
+    }
+
+    /// Returns once a partition has grown, or after `timeout`. The first one that grows may be a poor
+    /// test, so a better one gets a little more time.
+    async fn find_written(&self, timeout: Duration) -> Result<Growth, &'static str> {
+        let names = Vec::from_iter(self.suitable.keys().cloned());
+        let first = self.broker.log_ends(&names).await;
+        let started = Instant::now();
+        let (mut written, mut waited) = (Growth::new(), Duration::ZERO);
+        let best_quality = self.suitable.values().map(quality).max();
+        let time_limit = |written: &Growth| {
+            let grown = written.keys().filter_map(|name| self.suitable.get(name));
+            match grown.map(quality).max() {
+                None => timeout,
+                found if found < best_quality => BETTER_SEARCH.min(timeout),
+                _ => Duration::ZERO,
+            }
+        };
+        while waited < time_limit(&written) {
+            // A broker can have thousands of partitions, so the polls become less frequent.
+            waited = (2 * waited).max(POLL_INTERVAL).min(timeout);
+            sleep_until(started + waited).await;
+            let latest = self.broker.log_ends(&names).await;
+            if first.is_empty() || latest.is_empty() {
+                return Err("its log end offsets could not be read");
+            }
+            written = growth(&first, &latest);
+        }
+        Ok(written)
+    }
 }
 
 /// Ranks a partition by how conclusive its trial would be.
@@ -110,8 +178,7 @@ fn find_suitable<'v>(view: &'v View, id: BrokerId, name: &TopicPartition) -> Opt
     is_suitable.then_some(partition)
 }
 
-/// Returns the number of new offsets of each partition that has grown.
-pub(super) fn growth(before: &LogEnds, after: &LogEnds) -> BTreeMap<TopicPartition, i64> {
+pub(super) fn growth(before: &LogEnds, after: &LogEnds) -> Growth {
     let grown = after.iter().filter_map(|(name, end)| {
         let count = end.offset.0.saturating_sub(before.get(name)?.offset.0);
         (count > 0).then(|| (name.clone(), count))

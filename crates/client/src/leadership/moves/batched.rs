@@ -1,5 +1,6 @@
 //! The loop over waves, which are groups of partitions that are changed together.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::slice::Chunks;
 use std::time::Duration;
@@ -37,6 +38,9 @@ pub struct WaveOptions {
     /// How long [`Election::select`](crate::leadership::Election::select) waits for the preferred
     /// replicas to be in sync.
     pub wait: Duration,
+    /// The listeners that a paced run does not compare in an
+    /// [`Admission`](crate::leadership::Admission).
+    pub excluded_listeners: BTreeSet<String>,
 }
 
 impl Default for WaveOptions {
@@ -49,6 +53,7 @@ impl Default for WaveOptions {
             pace: false,
             leader_wait: None,
             wait: Duration::ZERO,
+            excluded_listeners: BTreeSet::new(),
         }
     }
 }

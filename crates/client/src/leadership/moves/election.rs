@@ -1,28 +1,26 @@
 //! Runs an election as Apache Kafka's tool does: the controller decides each partition, so nothing
 //! but ALTER on the cluster is required, and no metadata.
 
-mod drain;
 mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Unverified, View, forecast_preferred,
-    forecast_unclean,
+    BrokerStatus, Cluster, Obstacle, Partition, PartitionId, Plan, Unverified, View,
+    forecast_preferred, forecast_unclean,
 };
 
-use self::drain::DrainFile;
 pub use self::selection::{Selected, Selection, WholeCluster};
 use super::batched::{WaveOptions, Work, run_waves};
 use super::find;
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, Stranded, preferred_leader, require_admitted, run_paced};
+use super::paced::{PacedWork, Pacer, Terms, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
-use crate::leadership::admission::Trial;
 use crate::leadership::admission::standing::isolated_leaders;
+use crate::leadership::admission::{Accepted, DrainRecord};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::{
@@ -64,7 +62,7 @@ pub struct Election<'a> {
     stops_at_fault: bool,
     lagging_leaders: BTreeSet<BrokerId>,
     admissions: Vec<Admission>,
-    drains: Option<DrainFile>,
+    plan_file: Option<PlanFile>,
 }
 
 impl<'a> Election<'a> {
@@ -79,7 +77,7 @@ impl<'a> Election<'a> {
             stops_at_fault: false,
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
-            drains: None,
+            plan_file: None,
         }
     }
 
@@ -88,7 +86,7 @@ impl<'a> Election<'a> {
     /// Without a file, an election never reorders replicas.
     #[must_use]
     pub fn with_plan_file(mut self, file: PlanFile) -> Self {
-        self.drains = Some(DrainFile::new(file));
+        self.plan_file = Some(file);
         self
     }
 
@@ -121,11 +119,12 @@ impl<'a> Election<'a> {
         options: WaveOptions,
         notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let drained = self.drained().into_iter().filter(|_| options.pace);
-        let detail = "an earlier run has drained it, and that plan has not been restored";
-        self.admissions = drained
-            .map(|id| Admission::new(id, AdmissionResult::Drained, detail))
-            .collect();
+        self.admissions.clear();
+        if options.pace {
+            let detail = "an earlier run has drained it, and that plan has not been restored";
+            let refusal = |id| Admission::new(id, AdmissionResult::Drained, detail);
+            self.admissions = self.drained().into_iter().map(refusal).collect();
+        }
         let is_strict = options.strict;
         self.elect_in_waves(partitions, options, notify).await?;
         require_admitted(&self.admissions)?;
@@ -184,7 +183,18 @@ impl<'a> Election<'a> {
         let gate = Gate::new(health, wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            run_paced(self, &sorted, waves, gate, BTreeSet::new(), notify).await
+            let accepted = Accepted {
+                listeners: options.excluded_listeners,
+                ..Default::default()
+            };
+            let terms = Terms {
+                admitted: BTreeSet::new(),
+                failed: BTreeSet::new(),
+                accepted: Some(accepted),
+                is_strict: options.strict,
+                may_reorder: self.plan_file.is_some(),
+            };
+            run_paced(self, &sorted, waves, gate, terms, notify).await
         } else {
             run_waves(self, &sorted, waves, gate, notify).await
         }
@@ -254,10 +264,8 @@ impl<'a> Election<'a> {
 
     /// Returns the brokers whose drain in the [plan file](Self::with_plan_file) awaits its restore.
     pub fn drained(&self) -> BTreeSet<BrokerId> {
-        self.drains
-            .as_ref()
-            .map(DrainFile::drained)
-            .unwrap_or_default()
+        let plan = self.plan_file.as_ref().and_then(PlanFile::plan);
+        plan.map(Plan::drained).unwrap_or_default()
     }
 
     /// Returns the evidence that the run's health checks or its pacing could not collect.
@@ -295,7 +303,9 @@ impl<'a> Election<'a> {
             let outcome = match self.obstacle(id) {
                 Some(obstacle @ Obstacle::Faulty(broker, _)) => {
                     let fault = self.view.as_ref().and_then(|view| view.fault(broker));
-                    if let Some(finding) = fault.filter(|_| self.stops_at_fault) {
+                    if self.stops_at_fault
+                        && let Some(finding) = fault
+                    {
                         return Err(LeadershipError::Degraded(finding));
                     }
                     Outcome::Skipped(obstacle)
@@ -430,35 +440,8 @@ impl PacedWork for Election<'_> {
         self.outcomes.insert(id.clone(), Outcome::Skipped(obstacle));
     }
 
-    fn begin_take_back(
-        &mut self,
-        topic: &Cluster,
-        trial: &Trial,
-        _: BrokerId,
-    ) -> Result<Vec<BrokerId>, Stranded> {
-        // The earlier drains in the file have other topics too.
-        let mut cluster = self.view().cluster.clone();
-        cluster.topics.extend(topic.topics.clone());
-        let drains = (self.drains.as_mut()).ok_or("the election has no plan file")?;
-        Ok(drains.begin_take_back(&cluster, trial)?)
-    }
-
-    async fn after_refusal(&mut self, admission: &Admission) -> Result<(), LeadershipError> {
-        let (Some(drains), Some(view)) = (&mut self.drains, &self.view) else {
-            return Ok(());
-        };
-        if admission.result == AdmissionResult::Deferred {
-            return drains.end_take_back(&view.cluster, admission);
-        }
-        let result = Box::pin(drains.drain(self.admin, view, admission)).await;
-        let recorded = (self.admissions.iter_mut())
-            .find(|it| it.broker == admission.broker)
-            .expect("it has been recorded");
-        match result {
-            Ok(()) => recorded.stranded = None,
-            Err(cause) => recorded.detail += &format!("; its drain is incomplete: {cause}"),
-        }
-        Ok(())
+    fn drains(&mut self) -> Option<DrainRecord<'_>> {
+        self.plan_file.as_mut().map(DrainRecord::Election)
     }
 
     fn is_blocked(&self, id: &TopicPartition) -> bool {

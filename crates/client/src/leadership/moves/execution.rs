@@ -46,6 +46,16 @@ impl Execution {
         ) || self.plan.is_unrelated(change, &self.after)
     }
 
+    /// Says why a move that is not settled has not happened.
+    pub(crate) fn describe_omission(change: &Move, outcome: &Outcome) -> String {
+        let cause = match outcome {
+            Outcome::Skipped(obstacle) => obstacle.to_string(),
+            Outcome::Failed(error) => error.to_string(),
+            _ => "the change was not observed".to_owned(),
+        };
+        format!("{}-{}: {cause}", change.topic, change.partition)
+    }
+
     /// Lists the partitions that the brokers of a drain still lead, among those whose topic name
     /// and index satisfy `is_selected`. The plan omits hidden partitions and those created later.
     pub fn remaining_leaderships(

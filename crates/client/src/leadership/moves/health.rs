@@ -81,7 +81,9 @@ impl HealthCheck {
 
     /// Makes `reading` the baseline, unless it lacks evidence that a strict run requires.
     fn accept(&mut self, reading: Reading) -> Result<(), LeadershipError> {
-        if let Some(item) = reading.view.unverified.first().filter(|_| self.strict) {
+        if self.strict
+            && let Some(item) = reading.view.unverified.first()
+        {
             return Err(LeadershipError::Unverified(item.clone()));
         }
         reading.apply_to(&mut self.baseline);

@@ -7,27 +7,26 @@
 //! of a whole wave just after that read, because a replica list that was sent later could revert
 //! another tool's reassignment. A wave ends early if a round shows that the view is outdated.
 //!
-//! A broker that is not known to work as a leader must first pass a trial (`admit`).
+//! A broker that is not known to work as a leader must first be admitted (`admit`).
 
 mod admit;
 mod probe;
-mod take_back;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, Obstacle, Unverified, View};
+use klamm_plan::{BrokerStatus, Obstacle, Unverified, View};
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::admit::Terms;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
-pub(super) use self::take_back::Stranded;
 use super::batched::Work;
 use super::find;
 use super::health::Gate;
 use super::pacing::{Pacing, ROUND_TIME, RoundSize};
 use super::request::{Outcome, elect};
-use crate::leadership::admission::Trial;
+use crate::leadership::admission::DrainRecord;
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
 use crate::leadership::{Admission, Event, LeadershipError};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
@@ -55,26 +54,12 @@ pub(super) trait PacedWork: Work {
     /// The decisions of this run, which survive its cancellation.
     fn admissions(&mut self) -> &mut Vec<Admission>;
 
-    /// Whether `broker` has failed an earlier run's trial, so that only a passed one admits it.
-    fn has_failed(&self, _broker: BrokerId) -> bool {
-        false
-    }
-
     /// Records that `change` is not made.
     fn skip(&mut self, change: &Self::Change, obstacle: Obstacle);
 
-    /// Returns the replica order that gives a trial's partition to `successor`. `cluster` has only
-    /// its topic, and no other follower in its ISR.
-    fn begin_take_back(
-        &mut self,
-        cluster: &Cluster,
-        trial: &Trial,
-        successor: BrokerId,
-    ) -> Result<Vec<BrokerId>, Stranded>;
-
-    /// Keeps later runs from electing a broker that was refused.
-    async fn after_refusal(&mut self, _: &Admission) -> Result<(), LeadershipError> {
-        Ok(())
+    /// Returns the file in which the drain of a failed broker is recorded, if there is one.
+    fn drains(&mut self) -> Option<DrainRecord<'_>> {
+        None
     }
 
     /// Whether `change` would be skipped although its new leader may lead.
@@ -99,16 +84,15 @@ pub(super) trait PacedWork: Work {
 
 /// Like [`run_waves`](super::batched::run_waves), but paces the changes that replace a working
 /// leader. The other changes are made first. The view is read even without a health check.
-/// The `admitted` brokers need no trial.
 pub(super) async fn run_paced<W: PacedWork>(
     work: &mut W,
     changes: &[&W::Change],
     (batch_size, pause): (NonZeroUsize, Duration),
     mut gate: Gate,
-    admitted: BTreeSet<BrokerId>,
+    terms: Terms,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
-    let mut pacer = Pacer::new(admitted, notify);
+    let mut pacer = Pacer::new(terms, notify);
     let mut remaining = changes.to_vec();
     let mut is_first_read = true;
     loop {
@@ -186,8 +170,7 @@ pub(super) struct Pacer<N> {
     reachable: BTreeSet<BrokerId>,
     /// The brokers that this run has elected.
     leaders: BTreeSet<BrokerId>,
-    /// The brokers that need no further trial.
-    admitted: BTreeSet<BrokerId>,
+    terms: Terms,
     /// Whether the last round's request was abandoned.
     has_timed_out: bool,
     last_read_time: Duration,
@@ -198,7 +181,7 @@ pub(super) struct Pacer<N> {
 }
 
 impl<N: FnMut(Event)> Pacer<N> {
-    fn new(admitted: BTreeSet<BrokerId>, notify: N) -> Self {
+    fn new(terms: Terms, notify: N) -> Self {
         Self {
             notify,
             pacing: Pacing::ASSUMED,
@@ -209,7 +192,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             elapsed: Duration::ZERO,
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
-            admitted,
+            terms,
             has_timed_out: false,
             last_read_time: Duration::ZERO,
             cluster_size: 0,

@@ -15,11 +15,11 @@ use super::batched::{Work, run_waves};
 use super::health::{
     Gate, HealthCheck, RECOVERY_WAIT, Stage, keep_unverified, leader_wait, without_evidence,
 };
-use super::paced::{PacedWork, Pacer, Stranded, require_admitted, run_paced};
+use super::paced::{PacedWork, Pacer, Terms, require_admitted, run_paced};
 use super::reorder::{Rejections, reorder};
 use super::request::{Outcome, elect};
 use crate::client::Route;
-use crate::leadership::admission::Trial;
+use crate::leadership::admission::Accepted;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::{Focus, Reading, Refresher, Scope};
 use crate::leadership::{
@@ -104,6 +104,9 @@ pub struct Executor<'a> {
     pub(crate) firewalled: BTreeSet<BrokerId>,
     /// The brokers that the caller has already tested as leaders.
     pub(crate) admitted: BTreeSet<BrokerId>,
+    /// The accepted differences between a new leader and the present ones, or `None` if the caller
+    /// has compared them itself.
+    pub(crate) accepted: Option<Accepted>,
     admissions: Vec<Admission>,
 }
 
@@ -145,6 +148,7 @@ impl<'a> Executor<'a> {
             lagging_leaders: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             admitted: BTreeSet::new(),
+            accepted: Some(Accepted::default()),
             admissions: Vec::new(),
         }
     }
@@ -166,7 +170,10 @@ impl<'a> Executor<'a> {
                 continue;
             };
             let held = wait.and_then(|_| self.plan.reason_to_wait(change, cluster));
-            let rejected = (self.rejections.predict(self.plan.goal(change))).filter(|_| reorder);
+            let rejected = match reorder {
+                true => self.rejections.predict(self.plan.goal(change)),
+                false => None,
+            };
             if let Some(outcome) = held.map(Outcome::Skipped).or(rejected.map(Outcome::Failed))
                 && let Some(old) = cluster.partition(&change.topic, change.partition)
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
@@ -216,8 +223,14 @@ impl<'a> Executor<'a> {
         let gate = Gate::new(Some(health), wait);
         let waves = (options.batch_size, options.pause);
         if options.pace {
-            let admitted = self.admitted.clone();
-            run_paced(self, &open, waves, gate, admitted, notify).await?;
+            let terms = Terms {
+                admitted: self.admitted.clone(),
+                failed: self.plan.failed_leaders(),
+                accepted: self.accepted.clone(),
+                is_strict: options.strict,
+                may_reorder: true,
+            };
+            run_paced(self, &open, waves, gate, terms, notify).await?;
             require_admitted(&self.admissions)
         } else {
             run_waves(self, &open, waves, gate, notify).await
@@ -285,8 +298,8 @@ impl<'a> Executor<'a> {
             .cluster
             .partition(&change.topic, change.partition)?;
         let leader = self.plan.goal(change)[0];
-        let verdict = self.view.may_lead(&change.topic, partition, leader);
-        (verdict == Err(Obstacle::Lagging(leader))).then_some(leader)
+        let eligibility = self.view.may_lead(&change.topic, partition, leader);
+        (eligibility == Err(Obstacle::Lagging(leader))).then_some(leader)
     }
 
     /// The brokers that this run drains.
@@ -602,10 +615,6 @@ impl PacedWork for Executor<'_> {
         &mut self.view
     }
 
-    fn has_failed(&self, broker: BrokerId) -> bool {
-        self.plan.failed_leaders().contains(&broker)
-    }
-
     fn admissions(&mut self) -> &mut Vec<Admission> {
         &mut self.admissions
     }
@@ -613,17 +622,6 @@ impl PacedWork for Executor<'_> {
     fn skip(&mut self, change: &Move, obstacle: Obstacle) {
         self.requested
             .insert(id(change), Outcome::Skipped(obstacle));
-    }
-
-    fn begin_take_back(
-        &mut self,
-        _: &Cluster,
-        trial: &Trial,
-        successor: BrokerId,
-    ) -> Result<Vec<BrokerId>, Stranded> {
-        let mut order = trial.before.replicas.clone();
-        order.sort_by_key(|&id| id != successor);
-        Ok(order)
     }
 
     fn must_wait(&self, change: &Move) -> bool {

@@ -1,10 +1,11 @@
 //! Probes listeners without credentials. DescribeConfigs lists those of a broker.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
 use klamm_net::{Cause, Connection, NetError, ServerVersions, VersionsError};
-use klamm_plan::{Listener, ListenerFault, Listeners, Unverified, View};
+use klamm_plan::{Listener, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use klamm_security::{CertificateReport, TlsClient};
 use tokio::io::{
@@ -17,6 +18,10 @@ use tokio::time::{Instant, timeout};
 
 use super::view::{Identity, evidence_timeout, forwarder, identify};
 use crate::{Admin, ConfigResource, DescribeConfigsOptions, ServerAddress};
+
+/// How long a listener may stay unreachable. A load balancer needs several health checks before it
+/// forwards connections to a restarted node.
+pub(crate) const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits a whole TLS probe, which may have to load the trusted roots. Each read has a shorter limit.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,9 +43,23 @@ pub(crate) struct Unlisted {
     pub(crate) is_transient: bool,
 }
 
+/// Probes all `brokers` at once.
+pub(crate) async fn probe_brokers(
+    admin: &Admin,
+    view: &View,
+    brokers: BTreeSet<BrokerId>,
+    baseline: &ListenerBaseline,
+) -> BTreeMap<BrokerId, Result<Listeners, Unlisted>> {
+    let probes = brokers.into_iter().map(|id| {
+        let probe = probe(admin, view, id, baseline.of(id));
+        async move { (id, probe.await) }
+    });
+    BTreeMap::from_iter(JoinSet::from_iter(probes).join_all().await)
+}
+
 /// Probes each advertised listener of a broker. The one that `admin` uses is probed only if its
 /// address differs from that in the `baseline`.
-pub(crate) fn probe(
+fn probe(
     admin: &Admin,
     view: &View,
     id: BrokerId,
@@ -60,7 +79,7 @@ pub(crate) fn probe(
         is_transient,
     };
     async move {
-        let Some(address) = address.filter(|_| is_reachable) else {
+        let (Some(address), true) = (address, is_reachable) else {
             return Err(unlisted("it does not respond".to_owned(), false));
         };
         let client = admin.client.pinned_to(address.clone());

@@ -49,6 +49,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .filter(|it| matches!(it, Step::Change { elect: true, .. }))
             .count();
         let mut executor = self.roll.executor(plan, view);
+        // The roll compares each broker with its own past.
+        executor.accepted = None;
         if drained.is_none() {
             // The roll has run their trials itself.
             executor.admitted = self.roll.select(|_| true);
@@ -112,11 +114,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let moves = execution.plan.moves().iter().zip(&execution.outcomes);
         for (change, outcome) in moves {
             let partition = format!("{}-{}", change.topic, change.partition);
-            let cause = match outcome {
+            match outcome {
                 // The check of the stop covers these partitions.
                 Outcome::Skipped(
                     Obstacle::NoOtherReplica | Obstacle::NotInSync(_) | Obstacle::Reassigning,
-                ) if is_drain => continue,
+                ) if is_drain => {}
                 // Another tool's later change takes precedence.
                 Outcome::Skipped(obstacle @ (Obstacle::Reassigned | Obstacle::Reordered))
                     if execution.plan.is_restore() =>
@@ -124,15 +126,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     let subject = "that all partitions have their original replica order";
                     let reason = format!("{partition}: {obstacle}");
                     notes.push(Unverified::new(None, subject, reason));
-                    continue;
                 }
-                Outcome::Skipped(Obstacle::UnknownPartition) => continue,
-                _ if execution.is_settled(change, outcome) => continue,
-                Outcome::Skipped(obstacle) => obstacle.to_string(),
-                Outcome::Failed(error) => error.to_string(),
-                _ => "the change was not observed".to_owned(),
-            };
-            return Err(Setback::Retry(format!("{partition}: {cause}")));
+                Outcome::Skipped(Obstacle::UnknownPartition) => {}
+                _ if execution.is_settled(change, outcome) => {}
+                _ => {
+                    return Err(Setback::Retry(Execution::describe_omission(
+                        change, outcome,
+                    )));
+                }
+            }
         }
         for item in execution.view.unverified {
             self.emit(RollEvent::Unverified(item));

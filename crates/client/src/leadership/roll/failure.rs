@@ -4,17 +4,15 @@
 //! also keeps scheduled elections and Kafka's automatic rebalancer from electing the broker.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroUsize;
-use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, PartitionId, RollNode, RollPhase, RollState};
+use klamm_plan::{BrokerStatus, DrainReason, Partition, RollNode, RollPhase, RollState};
 use klamm_protocol::BrokerId;
 
+use super::leaders::is_drained;
 use super::run::Run;
 use super::{RollEvent, RollWait, StopCause, WaitReason};
-use crate::leadership::{
-    Admission, AdmissionResult, ExecuteOptions, LeadershipError, ViewOptions, read_view,
-};
+use crate::leadership::admission::{DrainRecord, Evacuation};
+use crate::leadership::{Admission, AdmissionResult, AdmissionStep, LeadershipError};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Records that a node is at fault, so that a later run checks it again.
@@ -33,6 +31,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.stop(node, cause, detail)
     }
 
+    /// Like [`Self::fail`], for a broker that has [failed](AdmissionResult::Failed) its trial.
+    pub(super) fn fail_admission(&mut self, refusal: &Admission) -> LeadershipError {
+        let cause = match refusal.step {
+            Some(AdmissionStep::Replication) => StopCause::NotReplicating,
+            Some(AdmissionStep::Producers) => StopCause::NotWritten,
+            _ => StopCause::NodeFailed,
+        };
+        self.fail(refusal.broker, cause, refusal.detail.clone())
+    }
+
     /// Ends the run at `node`, because another trial of its successor would stall a partition again.
     pub(super) fn refuse_successor(
         &mut self,
@@ -41,7 +49,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     ) -> LeadershipError {
         let successor = refusal.broker;
         if refusal.result == AdmissionResult::Failed && self.roll.is_touched(successor) {
-            return self.fail(successor, StopCause::NotReplicating, refusal.detail.clone());
+            return self.fail_admission(refusal);
         }
         let detail = refusal.to_string();
         self.stop(node, StopCause::NotAdmitted(successor), detail)
@@ -120,74 +128,58 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if brokers.is_empty() {
             return None;
         }
-        let is_urgent = self
-            .failed
-            .values()
-            .any(|it| *it == StopCause::NotReplicating);
-        let mut outcome = match self.evacuate(node, brokers, is_urgent).await {
-            Ok(outcome) => outcome?,
+        self.emit(RollEvent::Draining(brokers.clone()));
+        let evacuation = self.evacuation(brokers);
+        let mut summary = match self.evacuate(node, &evacuation).await {
+            Ok(summary) => summary?,
             Err(error) => format!("failed to drain it: {error}"),
         };
-        if is_urgent {
-            outcome += "; the acks=1 records that it accepted as the leader may be lost";
+        if evacuation.is_urgent {
+            summary += "; the acks=1 records that it accepted as the leader may be lost";
         }
-        Some(outcome)
+        Some(summary)
     }
 
-    /// This drain is not paced, because clients may be failing. An urgent one also ignores lag,
-    /// because the broker will soon remove the other replicas from its ISRs.
+    fn evacuation(&self, brokers: BTreeSet<BrokerId>) -> Evacuation {
+        let failed_with = |cause: StopCause| {
+            let failed = self.failed.iter().filter(|&(_, it)| *it == cause);
+            BTreeSet::from_iter(failed.map(|(&id, _)| id))
+        };
+        let is_urgent = !failed_with(StopCause::NotReplicating).is_empty();
+        Evacuation {
+            brokers,
+            reason: match is_urgent || !failed_with(StopCause::NotWritten).is_empty() {
+                true => DrainReason::FailedTrial,
+                false => DrainReason::FailedCheck,
+            },
+            is_urgent,
+            lagging: failed_with(StopCause::Expired(WaitReason::NotInSync)),
+        }
+    }
+
+    /// Describes the result for `node`, if it is one of the drained brokers.
     async fn evacuate(
         &mut self,
         node: BrokerId,
-        brokers: BTreeSet<BrokerId>,
-        is_urgent: bool,
+        evacuation: &Evacuation,
     ) -> Result<Option<String>, LeadershipError> {
-        let evidence = if is_urgent {
-            ViewOptions::METADATA
-        } else {
-            ViewOptions::default()
-        };
-        let view = read_view(self.roll.admin, evidence).await?.for_moves();
-        // This includes a broker that is down, because its service manager may start it again.
-        let brokers = &brokers & &view.cluster.broker_ids();
-        if brokers.is_empty() {
+        let latest = self.roll.latest_view().clone();
+        let (is_checked, brokers) = (&*self.roll.is_checked, &evacuation.brokers);
+        let is_selected = |topic: &str, it: &Partition| is_drained(is_checked, brokers, topic, it);
+        let record = DrainRecord::Roll(&mut self.roll.plan, self.file);
+        let execution = (evacuation.run(self.roll.admin, record, &latest, is_selected)).await?;
+        let Some(execution) = execution.filter(|it| it.plan.drained().contains(&node)) else {
             return Ok(None);
-        }
-        let kept = BTreeSet::from_iter(brokers.iter().flat_map(|&id| self.needed_as_leader(id)));
-        let plan = self.begin_drain(&view, &brokers, &kept)?;
-        let mut executor = self.roll.executor(plan, view);
-        let options = ExecuteOptions {
-            batch_size: NonZeroUsize::MAX,
-            leader_wait: (!is_urgent).then_some(Duration::ZERO),
-            recovery_wait: Duration::ZERO,
-            ..Default::default()
         };
-        executor.run(options, |_| {}).await?;
-        let led = executor.finish().view.leaderships(&[node].into());
-        let mut outcome = match led.len() {
+        let led = execution.view.leaderships(&[node].into());
+        let mut summary = match led.len() {
             0 => format!("klamm has drained broker {node}"),
             count => format!("after a drain, broker {node} still leads {count} of its partitions"),
         };
+        let kept = evacuation.kept(&latest);
         if let Some((name, index)) = led.iter().find_map(|it| kept.get(&it.partition)) {
-            outcome += &format!("; {name}-{index} needs it as the leader to keep its min ISR");
+            summary += &format!("; {name}-{index} needs it as the leader to keep its min ISR");
         }
-        Ok(brokers.contains(&node).then_some(outcome))
-    }
-
-    /// Returns the writable partitions that a drain would make unwritable. That takes a broker
-    /// which works as their leader, but would leave their ISRs as a follower.
-    fn needed_as_leader(&self, id: BrokerId) -> BTreeSet<PartitionId> {
-        let view = self.roll.latest_view();
-        let is_lagging = self.failed.get(&id) == Some(&StopCause::Expired(WaitReason::NotInSync));
-        let cannot_follow = view.brokers.get(&id).is_some_and(|it| match it.status {
-            BrokerStatus::Hung | BrokerStatus::Slow => !it.serves_no_follower,
-            BrokerStatus::Unreachable if it.is_refusing => false,
-            _ => is_lagging,
-        });
-        if cannot_follow {
-            view.drain_blockers(id)
-        } else {
-            BTreeSet::new()
-        }
+        Ok(Some(summary))
     }
 }

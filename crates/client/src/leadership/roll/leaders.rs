@@ -1,22 +1,16 @@
 //! Moves leadership during a roll: away from a broker, and back to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Partition, PartitionId, Plan, Step, View};
+use klamm_plan::{Partition, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
 use super::execute::Setback;
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, Topics, WaitReason};
-use crate::client::Route;
-use crate::leadership::moves::reorder::reorder;
-use crate::leadership::moves::request::elect;
-use crate::leadership::read::metadata::read_metadata;
-use crate::leadership::read::view::forwarder;
 use crate::leadership::{LeadershipError, Poller, read_view};
-use crate::{ElectionType, TopicPartition, TopicSelection};
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Drains the brokers of a step before their restart.
@@ -28,80 +22,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if brokers.is_empty() {
             return Ok(());
         }
-        let plan = self.begin_drain(&view, &brokers, &BTreeSet::new())?;
-        self.execute(plan, view, self.roll.options.pace).await
-    }
-
-    /// Moves the partition of a failed trial from broker `id` to a follower that `works`. A new view
-    /// of a large cluster could outlast the ISR, so this updates only that partition of `view`.
-    pub(super) async fn take_back(
-        &mut self,
-        view: &View,
-        id: BrokerId,
-        name: &TopicPartition,
-        works: impl Fn(BrokerId) -> bool,
-    ) -> Result<(), LeadershipError> {
-        let (admin, topic, index) = (forwarder(self.roll.admin), &name.topic, name.partition.0);
-        let latest = read_metadata(
-            &admin,
-            Route::Node(id),
-            &TopicSelection::named([topic.clone()]),
-        )
-        .await?;
-        let mut cluster = view.usable_cluster();
-        let replicas = |it: &Partition| BTreeSet::from_iter(it.replicas.clone());
-        match (
-            cluster.partition_mut(topic, index),
-            latest.partition(topic, index),
-        ) {
-            (Some(old), Some(new)) if replicas(old) == replicas(new) => {
-                old.clone_from(new);
-                old.isr.retain(|&it| it == id || works(it));
-            }
-            // A new order would replace the reassignment that has begun since.
-            _ => return Ok(()),
-        }
-        let is_selected = |it: &str, at| it == topic.as_str() && at == index;
-        let plan = self
-            .roll
-            .plan
-            .begin_drain(&cluster, &[id].into(), is_selected)?;
-        self.save()?;
-        if let [change] = plan.moves()
-            && let Step::Change { elect: true, .. } = plan.step(change, &cluster)
-        {
-            let orders = [(name.clone(), Some(plan.goal(change).to_vec()))].into();
-            let (names, outcomes) = (std::slice::from_ref(name), &mut BTreeMap::new());
-            reorder(&admin, &orders, false, outcomes).await?;
-            elect(&admin, ElectionType::Preferred, names, false, outcomes).await?;
-        }
-        Ok(())
-    }
-
-    /// Saves the original replica orders, and returns the drain of all but the `kept` partitions.
-    pub(super) fn begin_drain(
-        &mut self,
-        view: &View,
-        brokers: &BTreeSet<BrokerId>,
-        kept: &BTreeSet<PartitionId>,
-    ) -> Result<Plan, LeadershipError> {
-        // A restore waits for the broker's replicas, which an excluded topic must not prolong.
+        self.roll.plan.verify_cluster(&view)?;
         let is_selected = |topic: &str, index| {
-            let leader = view
-                .cluster
-                .partition(topic, index)
-                .and_then(|it| it.leader);
-            let is_led = leader.is_some_and(|id| brokers.contains(&id));
-            (is_led || (self.roll.is_checked)(topic)) && !kept.contains(&(topic.into(), index))
+            let partition = view.cluster.partition(topic, index);
+            partition.is_some_and(|it| is_drained(&*self.roll.is_checked, &brokers, topic, it))
         };
-        self.roll.plan.verify_cluster(view)?;
-        let plan = self
-            .roll
-            .plan
-            .begin_drain(&view.cluster, brokers, is_selected)?;
+        let plan = (self.roll.plan).begin_drain(&view.cluster, &brokers, is_selected)?;
         self.save()?;
-        self.emit(RollEvent::Draining(brokers.clone()));
-        Ok(plan)
+        self.emit(RollEvent::Draining(brokers));
+        self.execute(plan, view, self.roll.options.pace).await
     }
 
     /// Restores the brokers that were drained for a restart that is no longer planned.
@@ -134,7 +63,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.check_listeners(brokers.clone()).await?;
         let mut left = self.roll.options.wait;
         for &id in &brokers {
-            while let Err(setback) = self.run_trial(self.view.clone(), id).await {
+            while let Err(setback) = self.admit(id).await {
                 self.prepare_retry(&[id].into(), setback, &mut left).await?;
             }
             self.settle(id, Duration::ZERO).await?;
@@ -204,27 +133,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.check_listeners(brokers.clone()).await
     }
 
-    /// Returns the leadership of one partition to `broker`. The caller may cancel this.
-    pub(super) async fn return_partition(
-        &mut self,
-        broker: BrokerId,
-        (topic, index): &PartitionId,
-    ) -> Result<(), Setback> {
-        let view = self.roll.view_for_return().await?;
-        let warnings = view.unverified.iter().cloned().map(RollEvent::Unverified);
-        warnings.for_each(|it| self.emit(it));
-        let is_selected = |name: &str, it| name == topic.as_str() && it == *index;
-        let plan = match self.roll.plan.plan_restore(&[broker].into(), is_selected) {
-            Some(plan) if !plan.moves().is_empty() => plan,
-            _ => {
-                let mut plan = klamm_plan::elect(&view.cluster, [(topic.as_str(), *index)])?;
-                plan.begin_apply(&view.cluster)?;
-                plan
-            }
-        };
-        self.execute(plan, view, false).await
-    }
-
     /// The brokers count as drained until they could also join the stranded partitions.
     async fn restore(&mut self, brokers: &BTreeSet<BrokerId>) -> Result<(), Setback> {
         // The drain also covers excluded topics, which the run's own view lacks.
@@ -246,10 +154,21 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// Returns a view with the excluded topics, which would otherwise look deleted. The last poll
     /// serves for a large cluster, where the executor reads the partitions of each wave again.
-    async fn view_for_return(&self) -> Result<View, LeadershipError> {
-        match self.views.view().filter(|_| self.views.is_partial()) {
-            Some(view) => Ok(view.clone()),
-            None => read_view(self.admin, Default::default()).await,
+    pub(super) async fn view_for_return(&self) -> Result<View, LeadershipError> {
+        match self.views.view() {
+            Some(view) if self.views.is_partial() => Ok(view.clone()),
+            _ => read_view(self.admin, Default::default()).await,
         }
     }
+}
+
+/// Whether a drain of `brokers` includes a partition. Their restore waits for their replicas, which
+/// an excluded topic must not prolong.
+pub(super) fn is_drained(
+    is_checked: impl Fn(&str) -> bool,
+    brokers: &BTreeSet<BrokerId>,
+    topic: &str,
+    partition: &Partition,
+) -> bool {
+    is_checked(topic) || partition.leader.is_some_and(|id| brokers.contains(&id))
 }

@@ -4,21 +4,15 @@
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use klamm_plan::{ListenerFault, Listeners, Unverified, View};
 use klamm_protocol::BrokerId;
-use tokio::task::JoinSet;
 
 use super::run::Run;
 use super::{Roll, RollEvent, StopCause, WaitReason};
 use crate::leadership::LeadershipError;
-use crate::leadership::read::listeners::{Unlisted, probe};
+use crate::leadership::read::listeners::{LISTENER_TIMEOUT, Unlisted, probe_brokers};
 use crate::retry::Deadline;
-
-/// How long a listener may stay unreachable. A load balancer needs several health checks before it
-/// forwards connections to a restarted node.
-pub(super) const LISTENER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if a listener of one of the restarted `brokers` has a new fault.
@@ -58,7 +52,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         id: BrokerId,
         unverified: Vec<Unverified>,
     ) -> Result<(), LeadershipError> {
-        if let Some(item) = unverified.first().filter(|_| self.roll.options.strict) {
+        if self.roll.options.strict
+            && let Some(item) = unverified.first()
+        {
             return Err(self.fail(id, StopCause::Unverified, format!("not verified: {item}")));
         }
         let warnings = unverified.into_iter().map(RollEvent::Unverified);
@@ -157,11 +153,7 @@ impl Roll<'_> {
         view: &View,
         brokers: BTreeSet<BrokerId>,
     ) -> BTreeMap<BrokerId, Result<Listeners, Unlisted>> {
-        let probes = brokers.into_iter().map(|id| {
-            let probe = probe(self.admin, view, id, self.plan.listeners.of(id));
-            async move { (id, probe.await) }
-        });
-        BTreeMap::from_iter(JoinSet::from_iter(probes).join_all().await)
+        probe_brokers(self.admin, view, brokers, &self.plan.listeners).await
     }
 
     /// Compares a broker's `current` listeners with the baseline, and records their changes.

@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::exit_proof::Watch;
-use super::listeners::LISTENER_TIMEOUT;
 use super::{Roll, StopCause};
+use crate::leadership::read::listeners::LISTENER_TIMEOUT;
 
 /// The nodes whose new processes have failed, each with the evidence.
 pub(super) type Failures = BTreeMap<BrokerId, (StopCause, String)>;

@@ -76,7 +76,7 @@ fn next_action(plan: &RollPlan, down: &Nodes, part: RollPart) -> Option<Action> 
     }
     // 3. A test of the whole cluster would fail while a node still has a bad change.
     let is_deferred = to_restart.iter().any(|it| it.awaits_repair());
-    if let Some(nodes) = nodes_in(&[Leading]).filter(|_| !is_deferred) {
+    if !is_deferred && let Some(nodes) = nodes_in(&[Leading]) {
         return Some(Action::Verify(nodes));
     }
     // 4. The next step begins, or the roll ends.
@@ -88,7 +88,7 @@ fn next_action(plan: &RollPlan, down: &Nodes, part: RollPart) -> Option<Action> 
 }
 
 /// What an [`Action`] has established.
-enum Outcome {
+enum Effect {
     MayStop(Vec<Watch>),
     Reached(Nodes, RollPhase),
     NoNewPhase,
@@ -108,16 +108,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut failures = self.monitor.failures();
         while let Some(action) = next_action(&self.roll.plan, &self.down, self.roll.options.part) {
             // A failure interrupts everything except a restart, whose result must be recorded.
-            let outcome = tokio::select! {
+            let effect = tokio::select! {
                 biased;
-                _ = failures.wait_for(|it| !it.is_empty()) => Outcome::NoNewPhase,
-                outcome = Box::pin(self.perform(action, verify)) => outcome?,
+                _ = failures.wait_for(|it| !it.is_empty()) => Effect::NoNewPhase,
+                effect = Box::pin(self.perform(action, verify)) => effect?,
             };
             self.require_no_failure()?;
-            let result = match outcome {
-                Outcome::MayStop(watches) => self.restart(watches, restart).await,
-                Outcome::Reached(nodes, phase) => self.advance(&nodes, phase),
-                Outcome::NoNewPhase => Ok(()),
+            let result = match effect {
+                Effect::MayStop(watches) => self.restart(watches, restart).await,
+                Effect::Reached(nodes, phase) => self.advance(&nodes, phase),
+                Effect::NoNewPhase => Ok(()),
             };
             result.and(self.require_no_failure())?;
         }
@@ -128,39 +128,39 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         action: Action,
         verify: &mut impl FnMut(&RollNode) -> V,
-    ) -> Result<Outcome, LeadershipError>
+    ) -> Result<Effect, LeadershipError>
     where
         V: Future<Output = Result<(), String>>,
     {
         Ok(match action {
             Action::Repair(id) => match self.watch_if_down(id).await? {
-                Some(watch) => Outcome::MayStop(vec![watch]),
-                None => Outcome::NoNewPhase,
+                Some(watch) => Effect::MayStop(vec![watch]),
+                None => Effect::NoNewPhase,
             },
-            Action::Restart => Outcome::MayStop(self.wait_for_safe_stop().await?),
+            Action::Restart => Effect::MayStop(self.wait_for_safe_stop().await?),
             Action::AwaitSync(nodes) => {
                 self.await_sync(&nodes).await?;
-                Outcome::Reached(nodes, InSync)
+                Effect::Reached(nodes, InSync)
             }
             Action::Compare(nodes) => {
                 self.compare(&nodes).await?;
-                Outcome::Reached(nodes, Compared)
+                Effect::Reached(nodes, Compared)
             }
             Action::Test(nodes) => {
                 self.test(&nodes).await?;
-                Outcome::Reached(nodes, Tested)
+                Effect::Reached(nodes, Tested)
             }
             Action::Elect(nodes) => {
                 self.return_leadership(&nodes).await?;
-                Outcome::Reached(nodes, Leading)
+                Effect::Reached(nodes, Leading)
             }
             Action::Verify(nodes) => {
                 self.verify(&nodes, verify).await?;
-                Outcome::Reached(nodes, Verified)
+                Effect::Reached(nodes, Verified)
             }
             Action::Restore => {
                 self.restore_remaining().await?;
-                Outcome::NoNewPhase
+                Effect::NoNewPhase
             }
         })
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::monitor::Monitor;
 use super::rivals::Rivals;
 use super::{Roll, RollEvent, RollWait, StopCause, Topics, WaitReason};
-use crate::leadership::admission::TrafficWatch;
+use crate::leadership::admission::{DrainRecord, TrafficWatch};
 use crate::leadership::{Event, LeadershipError, Poller, RollFile, report_download};
 use crate::retry::Deadline;
 
@@ -39,8 +39,6 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) previews: BTreeMap<BrokerId, bool>,
     /// The nodes that an interrupted run has restarted, but not compared.
     pub(super) unwatched: BTreeSet<BrokerId>,
-    /// The brokers that did not respond as the leader in a trial.
-    pub(super) silent_leaders: BTreeSet<BrokerId>,
     /// When each new address of a restarted broker was first seen.
     pub(super) new_addresses: BTreeMap<(BrokerId, IpAddr), Instant>,
     /// The latest view that was no worse than the ones before it. Each action begins with it.
@@ -51,7 +49,7 @@ pub(super) struct Run<'a, 'b, N> {
     pub(super) failed: BTreeMap<BrokerId, StopCause>,
     /// When a node last changed its phase.
     advanced_at: Instant,
-    file: &'a mut RollFile,
+    pub(super) file: &'a mut RollFile,
 }
 
 impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
@@ -76,7 +74,6 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
             traffic: BTreeMap::new(),
             has_tested_change: false,
             previews: BTreeMap::new(),
-            silent_leaders: BTreeSet::new(),
             new_addresses: BTreeMap::new(),
             file,
         };
@@ -287,6 +284,10 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
 
     pub(super) fn save(&mut self) -> Result<(), LeadershipError> {
         (self.file.save(&self.roll.plan)).map_err(LeadershipError::Journal)
+    }
+
+    pub(super) fn drain_record(&mut self) -> DrainRecord<'_> {
+        DrainRecord::Roll(&mut self.roll.plan, self.file)
     }
 
     pub(super) fn node_mut(&mut self, id: BrokerId) -> &mut RollNode {

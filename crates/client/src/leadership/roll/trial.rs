@@ -1,18 +1,19 @@
-//! Runs the [trial](crate::leadership::admission) of a restarted broker. Unlike other commands, a
-//! roll also tests a broker that already leads, and waits for idle and silent partitions.
+//! Runs the [admission](crate::leadership::admission) of a restarted broker. Unlike other commands, a
+//! roll also tests a broker that already leads, and waits for the ISR of an idle partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, Plan, RollNode, RollPhase, Unverified, View};
+use klamm_plan::{PartitionId, Plan, RollNode, RollPhase, Unverified, View, drained_brokers};
 use klamm_protocol::BrokerId;
 
 use super::execute::Setback;
 use super::run::Run;
-use super::{Roll, RollEvent, StopCause, WaitReason};
+use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
+use crate::leadership::AdmissionResult;
 use crate::leadership::admission::{
-    Supervisor, Traffic, TrafficWatch, Trial, Verdict, choose_partition,
+    Candidate, Command, DrainRecord, Progress, TrafficWatch, Trial, admit,
 };
 
 /// The limits of the search for a partition that is being written.
@@ -33,51 +34,76 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Fails if broker `id` cannot lead, and reports a trial without a result.
-    pub(super) async fn run_trial(&mut self, view: View, id: BrokerId) -> Result<(), Setback> {
+    pub(super) async fn admit(&mut self, id: BrokerId) -> Result<(), Setback> {
         // If an earlier run has left this state, a trial would make another partition unwritable.
-        if let Some(evidence) = self.roll.plan.missing_follower(id, &view) {
+        if let Some(evidence) = self.roll.plan.missing_follower(id, &self.view) {
             return Err(Setback::Retry(evidence));
         }
-        if self.roll.is_drained_elsewhere(id) {
+        let (admin, candidate) = (self.roll.admin, self.candidate(id));
+        let node = self
+            .roll
+            .plan
+            .node(id)
+            .expect("a step has only planned nodes");
+        if is_suspect(node)
+            && !node.led_nothing
+            && candidate.partitions.is_empty()
+            && drained_brokers(&self.roll.latest_view().cluster, None).contains(&id)
+        {
             let subject = format!("that broker {id} works as a leader");
             let reason = "it was drained outside this roll, so restore that drain and test it";
             return Ok(self.warn_or_stop(id, vec![Unverified::new(Some(id), subject, reason)])?);
         }
-        // An idle partition takes long to test, and a bad change shows on the first broker.
-        let tests_idle = !self.has_tested_change || self.node_mut(id).failure.is_some();
-        let verdict = match self.prepare_trial(&view, id, tests_idle).await {
-            Ok(trial) => self.try_leader(&view, &trial, tests_idle).await?,
-            Err(reason) => Verdict::Untested(reason),
+        let tests_idle = candidate.idle_test.is_some();
+        let mut step = RollStep {
+            view: self.view.clone(),
+            run: self,
+            broker: id,
+            has_watched: false,
         };
-        match verdict {
-            Verdict::Passed => {
+        let Some(admission) = admit(admin, &mut step, candidate).await? else {
+            return Err(Setback::Retry(
+                "the topic of its trial was deleted".to_owned(),
+            ));
+        };
+        match admission.result {
+            AdmissionResult::Passed => {
                 self.require_followers_back(id).await?;
                 self.has_tested_change = true;
             }
-            Verdict::Untested(reason) => {
+            AdmissionResult::Untested => {
+                self.has_tested_change |= tests_idle && step.has_watched;
                 let subject = format!("that followers can fetch from broker {id}");
-                let note = Unverified::new(Some(id), subject, reason);
+                let note = Unverified::new(Some(id), subject, admission.detail);
                 self.emit(RollEvent::Inconclusive(note));
             }
-            Verdict::NotReplicating(evidence) => {
-                return Err(self.fail(id, StopCause::NotReplicating, evidence).into());
-            }
-            Verdict::NotWritten(evidence) => {
-                return Err(self.fail(id, StopCause::NotWritten, evidence).into());
-            }
-            // A deleted topic or a network fault explains this once. The broker has responded since.
-            Verdict::NotLeading(cause) if self.silent_leaders.contains(&id) => {
-                return Err(self.fail(id, StopCause::NodeFailed, cause).into());
-            }
-            Verdict::NotLeading(cause) => {
-                self.silent_leaders.insert(id);
-                return Err(Setback::Retry(cause));
-            }
-            Verdict::FollowerFailed(cause) => {
-                return Err(Setback::Retry(cause));
-            }
+            AdmissionResult::Failed => return Err(self.fail_admission(&admission).into()),
+            _ => return Err(Setback::Retry(admission.detail)),
         }
         Ok(())
+    }
+
+    fn candidate(&mut self, id: BrokerId) -> Candidate {
+        // An idle partition takes long to test, and a bad change shows on the first broker.
+        let tests_idle = !self.has_tested_change || self.node_mut(id).failure.is_some();
+        let options = &self.roll.options;
+        // The watch that began during the settling serves one trial.
+        let traffic = match self.traffic.remove(&id) {
+            _ if options.is_hurried() => None,
+            Some(watch) if !watch.has_failed() => Some(watch),
+            _ => Some(self.roll.start_traffic_watch(&self.view, id)),
+        };
+        Candidate {
+            broker: id,
+            partitions: self.roll.partitions_of(&self.view, id),
+            accepted: None,
+            is_strict: options.strict,
+            traffic,
+            search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
+            idle_test: tests_idle.then(|| options.shorten(Duration::MAX)),
+            must_pass: false,
+            may_reorder: true,
+        }
     }
 
     /// A trial tests only the in-sync followers, but an earlier failure of broker `id` may have
@@ -91,79 +117,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         }
         Ok(())
     }
-
-    async fn prepare_trial(
-        &mut self,
-        view: &View,
-        id: BrokerId,
-        tests_idle: bool,
-    ) -> Result<Trial, &'static str> {
-        let steady = self.steady_partitions(view, id).await;
-        let admin = self.roll.admin;
-        let candidates = self.roll.partitions_of(view, id);
-        let timeout = self.roll.options.settle.clamp(MIN_SEARCH, MAX_SEARCH);
-        match choose_partition(admin, view, id, candidates, &steady, timeout).await? {
-            (_, Traffic::Idle) if !tests_idle => Err("its partitions are idle"),
-            (name, traffic) => Trial::new(admin, view, id, name, traffic).await,
-        }
-    }
-
-    /// This takes time only for a repeated trial, or if the watch during the settling has failed.
-    async fn steady_partitions(&mut self, view: &View, id: BrokerId) -> BTreeSet<TopicPartition> {
-        if self.roll.options.is_hurried() {
-            return BTreeSet::new();
-        }
-        if let Some(watch) = self.traffic.remove(&id)
-            && let Some(steady) = watch.finish().await
-        {
-            return steady;
-        }
-        let watch = self.roll.start_traffic_watch(view, id);
-        watch.finish().await.unwrap_or_default()
-    }
-
-    async fn try_leader(
-        &mut self,
-        view: &View,
-        trial: &Trial,
-        tests_idle: bool,
-    ) -> Result<Verdict, Setback> {
-        if trial.before.leader != Some(trial.broker()) {
-            // The executor ends with a view of the whole cluster, which can outlast the ISR.
-            let partition = (trial.name.topic.clone(), trial.before.index);
-            tokio::select! {
-                biased;
-                () = trial.wait_until_elected() => {}
-                result = self.return_partition(trial.broker(), &partition) => result?,
-            }
-        }
-        let min_duration = match tests_idle {
-            true => self.roll.options.shorten(trial.isr_hold()),
-            false => Duration::ZERO,
-        };
-        let mut supervisor = RollSupervisor { run: self, view };
-        let verdict = trial.run(min_duration, &mut supervisor).await;
-        self.has_tested_change |= tests_idle && matches!(verdict, Verdict::Untested(_));
-        Ok(verdict)
-    }
 }
 
 impl Roll<'_> {
-    /// Whether another plan has drained a broker since the roll stopped for its repair.
-    fn is_drained_elsewhere(&self, id: BrokerId) -> bool {
-        let view = self.latest_view();
-        let lists = view.cluster.partitions().map(|(.., it)| &it.replicas);
-        let mut lists = lists
-            .filter(|it| it.len() > 1 && it.contains(&id))
-            .peekable();
-        self.plan
-            .node(id)
-            .is_some_and(|it| !it.led_nothing && is_suspect(it))
-            && lists.peek().is_some()
-            && lists.all(|it| it.ends_with(&[id]))
-            && self.partitions_of(view, id).is_empty()
-    }
-
     fn start_traffic_watch(&self, view: &View, id: BrokerId) -> TrafficWatch {
         TrafficWatch::start(self.admin, view, id, self.partitions_of(view, id))
     }
@@ -188,22 +144,65 @@ fn is_suspect(node: &RollNode) -> bool {
     node.failure.is_some() || node.is_repeated()
 }
 
-struct RollSupervisor<'s, R> {
+/// A roll during the admission of one broker.
+struct RollStep<'s, R> {
     run: &'s mut R,
-    view: &'s View,
+    broker: BrokerId,
+    view: View,
+    /// Whether a trial has begun.
+    has_watched: bool,
 }
 
-impl<N: FnMut(RollEvent)> Supervisor for RollSupervisor<'_, Run<'_, '_, N>> {
-    async fn take_back(&mut self, trial: &Trial, successor: BrokerId) -> bool {
-        // If this fails, the drain of the whole broker tries again, and reports why.
-        let works = |it| it == successor;
-        let moved = (self.run).take_back(self.view, trial.broker(), &trial.name, works);
-        moved.await.is_ok()
+impl<N: FnMut(RollEvent)> Command for RollStep<'_, Run<'_, '_, N>> {
+    type Error = Setback;
+
+    fn view(&self) -> &View {
+        &self.view
     }
 
-    fn report_wait(&mut self, trial: &Trial) {
-        let (id, name) = (trial.broker(), &trial.name);
-        let detail = format!("testing whether followers fetch {name} from broker {id}");
-        self.run.report(WaitReason::Trial.at(id, detail));
+    /// An obstacle fails the election instead, so that the roll waits with all its checks.
+    async fn may_elect(&mut self, name: &TopicPartition) -> Result<bool, Setback> {
+        let partition = self.view.cluster.partition(&name.topic, name.partition.0);
+        if partition.is_some_and(|it| it.leader != Some(self.broker)) {
+            self.view = self.run.roll.view_for_return().await?;
+            for item in &self.view.unverified {
+                self.run.emit(RollEvent::Unverified(item.clone()));
+            }
+        }
+        self.has_watched = true;
+        Ok(true)
+    }
+
+    async fn elect(&mut self, trial: &Trial) -> Result<bool, Setback> {
+        let (cluster, brokers) = (&self.view.cluster, [self.broker].into());
+        let partition = (trial.name.topic.as_str(), trial.name.partition.0);
+        let is_selected = |topic: &str, index| (topic, index) == partition;
+        let plan = match self.run.roll.plan.plan_restore(&brokers, is_selected) {
+            Some(plan) if !plan.moves().is_empty() => plan,
+            _ => {
+                let mut plan = klamm_plan::elect(cluster, [partition])?;
+                plan.begin_apply(cluster)?;
+                plan
+            }
+        };
+        // The executor ends with a view of the whole cluster, which can outlast the ISR.
+        tokio::select! {
+            biased;
+            () = trial.wait_until_elected() => {}
+            result = self.run.execute(plan, self.view.clone(), false) => result?,
+        }
+        Ok(true)
+    }
+
+    fn drains(&mut self) -> Option<DrainRecord<'_>> {
+        Some(self.run.drain_record())
+    }
+
+    fn report(&mut self, progress: Progress<'_>) {
+        if let Progress::Watching(name) = progress {
+            let id = self.broker;
+            let detail = format!("testing whether followers fetch {name} from broker {id}");
+            self.run.report(WaitReason::Trial.at(id, detail));
+        }
     }
 }

@@ -1,26 +1,36 @@
-//! Runs the [trial](crate::leadership::admission) of a broker in a paced run. Its first partition
-//! is a wave of its own.
+//! Runs the [admission](crate::leadership::admission) of a broker in a paced run. Each partition of
+//! its trial is a wave of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::Obstacle;
+use klamm_plan::{DrainReason, Obstacle, Partition, View};
 
-use super::take_back::{PacedSupervisor, Stranded, reread};
 use super::{PacedWork, Pacer};
-use crate::client::Route;
-use crate::leadership::admission::standing::{
-    has_only_new_partitions, missing_follower, proven_leaders,
+use crate::leadership::admission::standing::{has_only_new_partitions, proven_leaders};
+use crate::leadership::admission::{
+    Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
-use crate::leadership::admission::{Traffic, Trial, Verdict, choose_partition};
 use crate::leadership::moves::batched::Work;
-use crate::leadership::moves::find;
 use crate::leadership::moves::health::Gate;
-use crate::leadership::{Admission, AdmissionResult, Event, LeadershipError, topic_partition};
+use crate::leadership::{
+    Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome, topic_partition,
+};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
+
+/// The terms on which a paced run admits brokers. See [`Candidate`].
+pub(crate) struct Terms {
+    /// The brokers that need no admission.
+    pub(crate) admitted: BTreeSet<BrokerId>,
+    /// The brokers that only a passed trial admits.
+    pub(crate) failed: BTreeSet<BrokerId>,
+    pub(crate) accepted: Option<Accepted>,
+    pub(crate) is_strict: bool,
+    pub(crate) may_reorder: bool,
+}
 
 impl<N: FnMut(Event)> Pacer<N> {
     /// Admits the brokers that need no trial. This uses the first view, because later ones show
@@ -31,8 +41,8 @@ impl<N: FnMut(Event)> Pacer<N> {
         gate: &Gate,
         changes: &[&W::Change],
     ) {
-        let mut proven = &proven_leaders(work.view(), &gate.ignored()) - &self.admitted;
-        proven.retain(|&id| !work.has_failed(id));
+        let mut proven = &proven_leaders(work.view(), &gate.ignored()) - &self.terms.admitted;
+        proven.retain(|id| !self.terms.failed.contains(id));
         for refused in work.admissions() {
             proven.remove(&refused.broker);
         }
@@ -47,7 +57,7 @@ impl<N: FnMut(Event)> Pacer<N> {
                 proven.remove(&id);
             }
         }
-        self.admitted.extend(proven);
+        self.terms.admitted.extend(proven);
     }
 
     /// Returns a broker that `wave` would elect, and that has not been admitted.
@@ -57,11 +67,11 @@ impl<N: FnMut(Event)> Pacer<N> {
         wave: &[&W::Change],
     ) -> Option<BrokerId> {
         let mut leaders = wave.iter().filter_map(|it| electable_leader(work, it));
-        leaders.find(|id| !self.admitted.contains(id))
+        leaders.find(|id| !self.terms.admitted.contains(id))
     }
 
-    /// Decides whether `broker` may receive its `remaining` changes. The change that serves as its
-    /// trial is removed. If that trial does not take place, the broker remains untested.
+    /// Decides whether `broker` may receive its `remaining` changes, and removes those that this
+    /// has made or ruled out. If its trial does not take place, the broker remains untested.
     pub(super) async fn admit<W: PacedWork>(
         &mut self,
         work: &mut W,
@@ -69,39 +79,35 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<(), LeadershipError> {
-        let earlier = work.admissions().iter().find(|it| it.broker == broker);
-        if let Some(refusal) = earlier.cloned() {
+        if work.admissions().iter().any(|it| it.broker == broker) {
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
-            return work.after_refusal(&refusal).await;
-        }
-        let admission = match missing_follower(work.view(), broker, &gate.ignored()) {
-            Some(evidence) => Some(Admission::new(broker, AdmissionResult::Deferred, evidence)),
-            None => self.test(work, gate, broker, remaining).await?,
-        };
-        let Some(admission) = admission else {
+            drain_refused(work, broker).await;
             return Ok(());
+        }
+        let admission = match work.view().missing_follower(broker, &gate.ignored()) {
+            Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
+            None => match self.test(work, gate, broker, remaining).await? {
+                Some(admission) => admission,
+                None => return Ok(()),
+            },
         };
-        work.admissions().push(admission.clone());
-        if admission.is_admitted() {
-            self.admitted.insert(broker);
+        let is_admitted = admission.is_admitted();
+        work.admissions().push(admission);
+        if is_admitted {
+            self.terms.admitted.insert(broker);
             return Ok(());
         }
         // The other brokers still get their leaders.
         gate.ignore(broker);
         self.leaders.remove(&broker);
         skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
-        let result = work.after_refusal(&admission).await;
-        if work
-            .admissions()
-            .last()
-            .is_some_and(|it| it.stranded.is_some())
-        {
+        drain_refused(work, broker).await;
+        if refusal_of(work, broker).stranded.is_some() {
             (self.notify)(Event::Stranded { broker });
         }
-        result
+        Ok(())
     }
 
-    /// Finds a partition that is being written, and waits until `broker` may lead it.
     async fn test<W: PacedWork>(
         &mut self,
         work: &mut W,
@@ -109,130 +115,167 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<Option<Admission>, LeadershipError> {
-        let has_failed = work.has_failed(broker);
-        let untested = |reason| {
-            let (result, detail) = without_result(has_failed, reason);
-            Ok(Some(Admission::new(broker, result, detail)))
-        };
-        let own: BTreeMap<_, _> = (remaining.iter())
+        let changes: BTreeMap<_, _> = (remaining.iter())
             .filter(|it| electable_leader(work, it) == Some(broker))
             .map(|&it| (name_of::<W>(it), it))
             .collect();
-        let (admin, names) = (work.admin().clone(), own.keys().cloned().collect());
-        let (name, traffic) =
-            match choose_partition(&admin, work.view(), broker, names, &[].into(), SEARCH_TIME)
-                .await
-            {
-                Ok((_, Traffic::Idle)) => return untested("its partitions are idle"),
-                Ok(chosen) => chosen,
-                Err(reason) => return untested(reason),
-            };
-        let change = own[&name];
-        let (mut open, mut ready) = (vec![change], Vec::new());
-        while !open.is_empty() {
-            let reading = (gate.read(work, &open, &self.leaders, &mut self.notify)).await?;
-            ready = (gate.admit(work, reading, &mut open, &mut self.notify)).await?;
-        }
-        if ready.is_empty() {
-            // Electing only its idle partitions would make the broker look tested.
-            let obstacle = work.hold(change).unwrap_or(Obstacle::NotAdmitted(broker));
-            skip(work, remaining, broker, obstacle);
-            return Ok(None);
-        }
-        if electable_leader(work, change) != Some(broker) {
-            return Ok(None);
-        }
-        self.require_still_reachable(work.view(), broker)?;
-        let trial = match Trial::new(&admin, work.view(), broker, name, traffic).await {
-            Ok(trial) => trial,
-            Err(reason) => return untested(reason),
+        let (admin, partitions) = (
+            work.admin().clone(),
+            Vec::from_iter(changes.keys().cloned()),
+        );
+        let candidate = Candidate {
+            broker,
+            traffic: Some(TrafficWatch::start(
+                &admin,
+                work.view(),
+                broker,
+                partitions.clone(),
+            )),
+            partitions,
+            accepted: self.terms.accepted.clone(),
+            is_strict: self.terms.is_strict,
+            search_time: SEARCH_TIME,
+            idle_test: None,
+            must_pass: self.terms.failed.contains(&broker),
+            may_reorder: self.terms.may_reorder,
         };
-        remaining.retain(|it| !std::ptr::eq(*it, change));
-        gate.begin::<W>(&ready);
-        self.try_leader(work, &trial, change).await
+        (self.notify)(Event::Admitting { broker });
+        let mut run = PacedRun {
+            pacer: self,
+            work,
+            gate,
+            broker,
+            changes,
+            remaining,
+            obstacle: None,
+        };
+        let admission = admit(&admin, &mut run, candidate).await;
+        let obstacle = run.obstacle;
+        work.admissions().retain(|it| it.broker != broker);
+        if let (Ok(None), Some(obstacle)) = (&admission, obstacle) {
+            // Electing only its idle partitions would make the broker look tested.
+            skip(work, remaining, broker, obstacle);
+        }
+        admission
+    }
+}
+
+/// A paced run during the admission of one broker.
+struct PacedRun<'r, 'c, N, W: Work> {
+    pacer: &'r mut Pacer<N>,
+    work: &'r mut W,
+    gate: &'r mut Gate,
+    broker: BrokerId,
+    /// The changes that elect the broker.
+    changes: BTreeMap<TopicPartition, &'c W::Change>,
+    remaining: &'r mut Vec<&'c W::Change>,
+    /// The obstacle for which an election has waited in vain.
+    obstacle: Option<Obstacle>,
+}
+
+impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
+    type Error = LeadershipError;
+
+    fn view(&self) -> &View {
+        self.work.view()
     }
 
-    async fn try_leader<W: PacedWork>(
-        &mut self,
-        work: &mut W,
-        trial: &Trial,
-        change: &W::Change,
-    ) -> Result<Option<Admission>, LeadershipError> {
-        let (broker, name) = (trial.broker(), &trial.name);
-        (self.notify)(Event::Trial { broker });
-        if work.apply(&[change]).await? > 0 {
-            let detail = format!("the election of its first partition, {name}, did not succeed");
-            let is_deleted = reread(work.admin(), trial, Route::Avoiding(broker))
-                .await?
-                .is_none();
-            let admission = Admission::new(broker, AdmissionResult::Deferred, detail);
-            return Ok((!is_deleted).then_some(admission));
+    async fn may_elect(&mut self, name: &TopicPartition) -> Result<bool, LeadershipError> {
+        let change = self.changes[name];
+        let Self {
+            pacer, work, gate, ..
+        } = self;
+        let (mut open, mut ready) = (vec![change], Vec::new());
+        while !open.is_empty() {
+            let reading = (gate.read(*work, &open, &pacer.leaders, &mut pacer.notify)).await?;
+            ready = (gate.admit(*work, reading, &mut open, &mut pacer.notify)).await?;
         }
-        self.leaders.insert(broker);
+        if ready.is_empty() {
+            let obstacle = self.work.hold(change);
+            self.obstacle = obstacle.or(Some(Obstacle::NotAdmitted(self.broker)));
+            return Ok(false);
+        }
+        (self.pacer).require_still_reachable(self.work.view(), self.broker)?;
+        Ok(electable_leader(self.work, change) == Some(self.broker))
+    }
+
+    async fn elect(&mut self, trial: &Trial) -> Result<bool, LeadershipError> {
+        let (broker, name) = (self.broker, &trial.name);
+        let change = self.changes[name];
+        self.remaining.retain(|it| !std::ptr::eq(*it, change));
+        self.gate.begin::<W>(&[change]);
+        (self.pacer.notify)(Event::Trial { broker });
         // This entry remains if the run is cancelled.
         let detail = format!("its trial as the leader of {name} has not finished");
         let mut unfinished = Admission::new(broker, AdmissionResult::Deferred, detail);
         unfinished.stranded = Some(name.clone());
-        work.admissions().push(unfinished);
-        let mut supervisor = PacedSupervisor {
-            work,
-            change,
-            taken_back: None,
-        };
-        let verdict = trial.run(Duration::ZERO, &mut supervisor).await;
-        let has_failed = supervisor.work.has_failed(broker);
-        let is_undecided = match verdict {
-            Verdict::FollowerFailed(_) | Verdict::NotLeading(_) => true,
-            Verdict::Untested(_) => has_failed,
-            _ => false,
-        };
-        if is_undecided && supervisor.taken_back.is_none() {
-            let latest = reread(supervisor.work.admin(), trial, Route::Avoiding(broker)).await?;
-            let Some(partition) = latest.as_ref().and_then(|it| find(it, name)) else {
-                work.admissions().pop();
-                return Ok(None);
-            };
-            if partition.leader == Some(broker) {
-                trial.withdraw(&partition.isr, &mut supervisor).await;
+        self.work.admissions().push(unfinished);
+        let has_succeeded = self.work.apply(&[change]).await? == 0;
+        self.pacer.leaders.extend(has_succeeded.then_some(broker));
+        Ok(has_succeeded)
+    }
+
+    fn drains(&mut self) -> Option<DrainRecord<'_>> {
+        self.work.drains()
+    }
+
+    fn report(&mut self, progress: Progress<'_>) {
+        if let Progress::TakingBack(name, state) = progress {
+            (self.work).skip(self.changes[name], Obstacle::NotAdmitted(self.broker));
+            let cluster = &mut self.work.view_mut().cluster;
+            if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
+                partition.clone_from(state);
             }
         }
-        let (result, detail) = match verdict {
-            Verdict::Passed => (
-                AdmissionResult::Passed,
-                format!("its followers replicate {name}"),
-            ),
-            Verdict::Untested(reason) => without_result(has_failed, reason),
-            Verdict::NotReplicating(evidence) | Verdict::NotWritten(evidence) => {
-                (AdmissionResult::Failed, evidence)
-            }
-            // The other brokers have confirmed that it was the leader.
-            Verdict::NotLeading(evidence) if supervisor.taken_back.is_some() => {
-                (AdmissionResult::Failed, evidence)
-            }
-            Verdict::FollowerFailed(evidence) | Verdict::NotLeading(evidence) => {
-                (AdmissionResult::Deferred, evidence)
-            }
-        };
-        let mut admission = Admission::new(broker, result, detail);
-        if let Some(Err(Stranded(cause))) = supervisor.taken_back {
-            admission.detail += &format!("; {name} was not taken back, because {cause}");
-            admission.stranded = Some(name.clone());
-        }
-        work.admissions().pop();
-        Ok(Some(admission))
     }
 }
 
-/// Decides about a broker that could not be tested for `reason`.
-fn without_result(has_failed: bool, reason: &str) -> (AdmissionResult, String) {
-    if !has_failed {
-        return (AdmissionResult::Untested, reason.to_owned());
+/// Drains a broker that has failed, if the run has a file for that, and notes the result in the
+/// broker's admission.
+///
+/// A later run completes an interrupted drain. The broker may have been repaired by then, so that
+/// run takes no leadership from it.
+async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
+    let (reason, has_just_failed) = match refusal_of(work, broker).result {
+        AdmissionResult::Failed => (DrainReason::FailedTrial, true),
+        // The file keeps its more serious reason.
+        AdmissionResult::Drained => (DrainReason::Maintenance, false),
+        _ => return,
+    };
+    let (admin, latest) = (work.admin().clone(), work.view().clone());
+    let Some(record) = work.drains() else { return };
+    let evacuation = Evacuation {
+        brokers: [broker].into(),
+        reason,
+        is_urgent: true,
+        lagging: BTreeSet::new(),
+    };
+    let is_selected = |_: &str, it: &Partition| has_just_failed || it.leader != Some(broker);
+    let cause = match evacuation.run(&admin, record, &latest, is_selected).await {
+        Ok(execution) => execution.as_ref().and_then(first_omission),
+        Err(error) => Some(error.to_string()),
+    };
+    let refusal = refusal_of(work, broker);
+    match cause {
+        Some(cause) => refusal.detail += &format!("; its drain is incomplete: {cause}"),
+        None => refusal.stranded = None,
     }
-    let detail = format!(
-        "it has failed a trial, and cannot pass another, because {reason}; an unpaced restore \
-         needs no trial"
-    );
-    (AdmissionResult::Deferred, detail)
+}
+
+/// Describes a partition that a drain should have changed, but has not.
+fn first_omission(execution: &Execution) -> Option<String> {
+    let mut moves = execution.plan.moves().iter().zip(&execution.outcomes);
+    moves.find_map(|(change, outcome)| {
+        // A partition with one replica needs no follower.
+        let is_excused = *outcome == Outcome::Skipped(Obstacle::NoOtherReplica);
+        (!is_excused && !execution.is_settled(change, outcome))
+            .then(|| Execution::describe_omission(change, outcome))
+    })
+}
+
+fn refusal_of(work: &mut impl PacedWork, broker: BrokerId) -> &mut Admission {
+    let mut admissions = work.admissions().iter_mut();
+    (admissions.find(|it| it.broker == broker)).expect("the refusal has been recorded")
 }
 
 /// Removes the paced elections of `broker` from `remaining`.
@@ -256,8 +299,8 @@ fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<Broker
     let moves = work.must_wait(change) && !work.is_blocked(change);
     let broker = work.new_leader(change).filter(|_| moves)?;
     let (view, (topic, index)) = (work.view(), W::partition(change));
-    let verdict = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
-    (verdict.err().is_none_or(Obstacle::is_overridable)).then_some(broker)
+    let eligibility = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
+    (eligibility.err().is_none_or(Obstacle::is_overridable)).then_some(broker)
 }
 
 fn name_of<W: Work>(change: &W::Change) -> TopicPartition {

@@ -1,0 +1,148 @@
+//! Finds the listeners that work on the present leaders, but not on the broker that is to replace
+//! them. The probes and their comparison are those of a roll.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{ListenerBaseline, ListenerFault, Listeners, Unverified, View};
+use tokio::time::sleep;
+
+use super::{AdmissionStep, Comparison, Pairs, brokers_of};
+use crate::leadership::read::listeners::{LISTENER_TIMEOUT, probe_brokers};
+use crate::retry::Deadline;
+use crate::{Admin, BrokerId};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) async fn compare(
+    admin: &Admin,
+    view: &View,
+    pairs: &Pairs,
+    excluded: &BTreeSet<String>,
+    comparison: &mut Comparison,
+) {
+    let no_baseline = ListenerBaseline::default();
+    let probe = |brokers| probe_brokers(admin, view, brokers, &no_baseline);
+    let deadline = Deadline::after(LISTENER_TIMEOUT);
+    let mut probed = probe(brokers_of(pairs)).await;
+    for (&broker, leaders) in pairs {
+        let findings = loop {
+            let listed = |id| probed[&id].as_ref().ok().cloned();
+            let leaders = leaders.keys().filter_map(|&id| Some((id, listed(id)?)));
+            let findings = match listed(broker) {
+                Some(own) => judge(broker, &own, &leaders.collect(), excluded),
+                None => Vec::new(),
+            };
+            let may_recover =
+                |it: &Finding| matches!(it, Finding::Broken(_, ListenerFault::Unreachable, _));
+            if deadline.is_over() || !findings.iter().any(may_recover) {
+                break findings;
+            }
+            sleep(PROBE_INTERVAL).await;
+            probed.extend(probe([broker].into()).await);
+        };
+        for finding in findings {
+            match finding {
+                Finding::Broken(name, _, detail) | Finding::Missing(name, detail) => {
+                    comparison.object(broker, AdmissionStep::Listeners, &name, detail);
+                }
+                Finding::Inconclusive(item) => comparison.inconclusive.push(item),
+            }
+        }
+    }
+    let unlisted = probed.into_values().filter_map(Result::err);
+    comparison.unverified.extend(unlisted.map(|it| it.item));
+}
+
+/// What is wrong with a listener. The first field is its name.
+#[derive(Debug)]
+enum Finding {
+    Broken(String, ListenerFault, String),
+    Missing(String, String),
+    Inconclusive(Unverified),
+}
+
+/// Compares the `own` listeners of `broker` with those that all `leaders` have.
+fn judge(
+    broker: BrokerId,
+    own: &Listeners,
+    leaders: &BTreeMap<BrokerId, Listeners>,
+    excluded: &BTreeSet<String>,
+) -> Vec<Finding> {
+    let mut baseline = ListenerBaseline::default();
+    for (&id, listeners) in leaders {
+        baseline.record(id, listeners.clone());
+    }
+    let mut names = BTreeSet::from_iter(leaders.values().flat_map(Listeners::keys));
+    names.retain(|name| leaders.values().all(|it| it.contains_key(*name)));
+    names.retain(|name| !excluded.iter().any(|it| it.eq_ignore_ascii_case(name)));
+    let mut findings = Vec::new();
+    for name in names {
+        let Some(listener) = own.get(name) else {
+            let detail = format!("broker {broker} lacks listener {name}, which the leaders have");
+            findings.push(Finding::Missing(name.clone(), detail));
+            continue;
+        };
+        // If the leaders share the address too, it is a load balancer's, or local to each host.
+        let sharing = leaders
+            .iter()
+            .filter(|(_, it)| it[name].address == listener.address);
+        if let [(other, listeners)] = Vec::from_iter(sharing)[..]
+            && listeners[name].faults.is_empty()
+        {
+            let address = &listener.address;
+            let detail = format!(
+                "listener {name} of broker {broker} advertises {address}, as broker {other} does"
+            );
+            findings.push(Finding::Broken(
+                name.clone(),
+                ListenerFault::SharedAddress,
+                detail,
+            ));
+            continue;
+        }
+        match baseline.compare(broker, own, |it| it == name) {
+            Ok(doubts) => findings.extend(doubts.into_iter().map(Finding::Inconclusive)),
+            Err((fault, detail)) => findings.push(Finding::Broken(name.clone(), fault, detail)),
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::Listener;
+
+    use super::*;
+
+    /// An address that ends in `!` refuses connections, and an empty one stands for no listener.
+    fn listeners(address: &str) -> Listeners {
+        let mut listener = Listener::default();
+        listener.address = address.trim_end_matches('!').to_owned();
+        if address.ends_with('!') {
+            (listener.faults).insert(ListenerFault::Unreachable, "refused".to_owned());
+        }
+        Listeners::from_iter((!address.is_empty()).then(|| ("OUT".to_owned(), listener)))
+    }
+
+    #[test]
+    fn listener_must_work_on_the_leaders() {
+        for (own, leaders, is_evidence) in [
+            ("a", ["b", "c"], false),
+            ("a!", ["b", "c"], true),
+            ("a!", ["b!", "c"], false),
+            ("", ["b", "c"], true),
+            ("", ["b", ""], false),
+            ("b", ["b", "c"], true),
+            ("b", ["b", "b"], false),
+        ] {
+            let peers = (2..).map(BrokerId).zip(leaders.map(listeners)).collect();
+            let objects = |excluded| {
+                let findings = judge(BrokerId(1), &listeners(own), &peers, &excluded);
+                (findings.iter()).any(|it| !matches!(it, Finding::Inconclusive(_)))
+            };
+            assert_eq!(objects([].into()), is_evidence, "{own} beside {leaders:?}");
+            assert!(!objects(["out".to_owned()].into()));
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Finds the defaults under which a broker would delete or reject records that the present leader
+//! keeps or accepts.
+//!
+//! The topics' own configs are read only once the brokers differ, because that request can block a
+//! request handler while ZooKeeper is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{Change, ChangeKind, Hazard, Unverified, View};
+use klamm_protocol::SmallString;
+
+use super::{AdmissionStep, Comparison, Pairs, brokers_of};
+use crate::leadership::read::profile::read_profiles;
+use crate::leadership::read::view::forwarder;
+use crate::{Admin, ConfigResource, ConfigSource, DescribeConfigsOptions};
+
+const POLICY: &str = "cleanup.policy";
+
+/// The broker's keys that can make it lose records, each with the topic config that overrides it.
+const KEYS: [(&str, &str); 7] = [
+    ("log.cleanup.policy", POLICY),
+    ("log.retention.ms", "retention.ms"),
+    ("log.retention.bytes", "retention.bytes"),
+    ("message.max.bytes", "max.message.bytes"),
+    (
+        "log.message.timestamp.after.max.ms",
+        "message.timestamp.after.max.ms",
+    ),
+    (
+        "log.message.timestamp.before.max.ms",
+        "message.timestamp.before.max.ms",
+    ),
+    (
+        "log.message.timestamp.difference.max.ms",
+        "message.timestamp.difference.max.ms",
+    ),
+];
+
+/// The configs that each topic sets itself. A topic that could not be read is missing.
+type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
+
+pub(super) async fn compare(
+    admin: &Admin,
+    view: &View,
+    pairs: &Pairs,
+    accepted: &BTreeSet<String>,
+    comparison: &mut Comparison,
+) {
+    let profiles = read_profiles(admin, view, None, &brokers_of(pairs)).await;
+    for (&id, profile) in &profiles {
+        if let Err(reason) = profile {
+            let subject = format!("the retention and the record limits of broker {id}");
+            (comparison.unverified).push(Unverified::new(Some(id), subject, reason));
+        }
+    }
+    let mut differences = Vec::new();
+    for (&broker, leaders) in pairs {
+        for (&leader, topics) in leaders {
+            if let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) {
+                let mut changes = own.changes_since(other);
+                changes.retain(|it| harm(it).is_some() && !is_accepted(accepted, it));
+                differences.extend(changes.into_iter().map(|it| (broker, leader, it, topics)));
+            }
+        }
+    }
+    let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
+    let overrides = read_overrides(admin, topics.cloned().collect()).await;
+    for (broker, leader, change, topics) in differences {
+        let inherits = |name: &&SmallString| {
+            (overrides.get(*name)).is_none_or(|own| applies(&change.key, own))
+        };
+        if let Some((topic, harm)) = topics.iter().find(inherits).zip(harm(&change)) {
+            let Change {
+                key, before, after, ..
+            } = &change;
+            let detail = format!(
+                "broker {broker} would {harm} records of {topic}: its {key} is {after}, and that \
+                 of broker {leader} is {before}"
+            );
+            comparison.object(broker, AdmissionStep::Settings, key, detail);
+        }
+    }
+}
+
+/// Returns what a broker does to records if it differs from their leader by `change`. The defaults
+/// of two releases do not count, because they differ throughout an ordinary upgrade.
+fn harm(change: &Change) -> Option<&'static str> {
+    topic_key(&change.key)?;
+    let limit = |value: &str| value.parse::<u64>().ok();
+    match change.kind {
+        ChangeKind::Setting | ChangeKind::Dynamic => {}
+        _ => return None,
+    }
+    if change.hazard() == Some(Hazard::ShorterRetention) {
+        return Some("delete");
+    }
+    (limit(&change.after)? < limit(&change.before)?).then_some("reject")
+}
+
+fn is_accepted(accepted: &BTreeSet<String>, change: &Change) -> bool {
+    let in_other_unit = |key: &str| matches!(key, "log.retention.hours" | "log.retention.minutes");
+    (accepted.iter())
+        .any(|key| *key == change.key || in_other_unit(key) && change.key == "log.retention.ms")
+}
+
+/// Whether the broker's `key` applies to a topic that sets the `own` configs.
+fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
+    let is_only_compacted = own.get(POLICY).is_some_and(|it| !it.contains("delete"));
+    let is_overridden = topic_key(key).is_some_and(|it| own.contains_key(it));
+    !(is_overridden || is_only_compacted && key.starts_with("log.retention."))
+}
+
+fn topic_key(key: &str) -> Option<&'static str> {
+    KEYS.iter().find(|it| it.0 == key).map(|it| it.1)
+}
+
+async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
+    let options = DescribeConfigsOptions {
+        keys: Some(KEYS.map(|it| it.1.into()).into()),
+        ..Default::default()
+    };
+    let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
+    let described = forwarder(admin)
+        .poll_topic_configs(&resources, &options)
+        .await;
+    let readable = described
+        .into_iter()
+        .flatten()
+        .filter_map(|(topic, configs)| {
+            let configs = configs.ok()?;
+            let own = KEYS.into_iter().filter_map(|(_, key)| {
+                let entry = configs.get(key)?;
+                let value = entry.value.as_deref()?.to_owned();
+                (entry.source == ConfigSource::DynamicTopic).then_some((key, value))
+            });
+            Some((topic.name, own.collect()))
+        });
+    readable.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::{NodeProfile, SettingSource};
+
+    use super::*;
+
+    fn harm_of(source: SettingSource, key: &str, leader: &str, own: &str) -> Option<&'static str> {
+        let [leader, own] = [leader, own].map(|it| NodeProfile::new([(source, key, Some(it))]));
+        own.changes_since(&leader).iter().find_map(harm)
+    }
+
+    #[test]
+    fn only_stricter_limits_do_harm() {
+        for (key, lenient, strict, expected) in [
+            ("log.retention.hours", "168", "1", Some("delete")),
+            ("log.retention.ms", "-1", "5", Some("delete")),
+            ("log.retention.bytes", "-1", "5", Some("delete")),
+            (
+                "log.cleanup.policy",
+                "delete",
+                "compact,delete",
+                Some("delete"),
+            ),
+            ("message.max.bytes", "2000", "1000", Some("reject")),
+            ("num.io.threads", "16", "8", None),
+        ] {
+            for source in [SettingSource::File, SettingSource::Node] {
+                assert_eq!(harm_of(source, key, lenient, strict), expected, "{key}");
+                assert_eq!(harm_of(source, key, strict, lenient), None, "{key}");
+            }
+            assert_eq!(harm_of(SettingSource::Default, key, lenient, strict), None);
+        }
+    }
+
+    #[test]
+    fn topic_configs_take_precedence() {
+        let own = |key, value: &str| BTreeMap::from([(key, value.to_owned())]);
+        assert!(!applies("log.retention.ms", &own("retention.ms", "5")));
+        assert!(applies("log.retention.bytes", &own("retention.ms", "5")));
+        assert!(!applies("log.retention.ms", &own(POLICY, "compact")));
+        assert!(applies("log.retention.ms", &own(POLICY, "compact,delete")));
+        assert!(applies("message.max.bytes", &own(POLICY, "compact")));
+    }
+}

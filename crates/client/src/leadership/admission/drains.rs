@@ -1,0 +1,150 @@
+//! The drains that an election or a roll makes on its own. A failed broker is drained, so that
+//! neither a later election nor Kafka's automatic rebalancer gives it a leadership.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_plan::{
+    BrokerStatus, Cluster, DrainReason, Partition, PartitionId, Plan, PlanError, RollPlan, View,
+};
+use tokio::time::Instant;
+
+use crate::leadership::{
+    ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile, ViewOptions,
+    read_view,
+};
+use crate::{Admin, BrokerId};
+
+/// The file in which a command records its drains, each before its first request.
+pub(crate) enum DrainRecord<'a> {
+    Election(&'a mut PlanFile),
+    Roll(&'a mut RollPlan, &'a mut RollFile),
+}
+
+impl DrainRecord<'_> {
+    pub(super) fn plan(&self) -> Option<&Plan> {
+        match self {
+            Self::Election(file) => file.plan(),
+            Self::Roll(roll, _) => roll.drain(),
+        }
+    }
+
+    /// Records and returns a drain of the selected partitions.
+    pub(crate) fn begin(
+        &mut self,
+        cluster: &Cluster,
+        brokers: &BTreeSet<BrokerId>,
+        reason: DrainReason,
+        is_selected: impl Fn(&str, i32) -> bool,
+    ) -> Result<Plan, LeadershipError> {
+        let (drain, record) =
+            Plan::record_drain(self.plan(), cluster, brokers, reason, is_selected)?;
+        self.save(record)?;
+        Ok(drain)
+    }
+
+    /// Forgets the drains since the record was `earlier`. They must have been undone.
+    pub(super) fn reset(
+        &mut self,
+        earlier: Option<Plan>,
+        cluster: &Cluster,
+    ) -> Result<(), LeadershipError> {
+        match earlier {
+            _ if earlier.as_ref() == self.plan() => Ok(()),
+            Some(plan) => self.save(plan),
+            None => self.save(klamm_plan::elect(cluster, [])?),
+        }
+    }
+
+    fn save(&mut self, plan: Plan) -> Result<(), LeadershipError> {
+        let saved = match self {
+            Self::Election(file) => file.save(&plan),
+            Self::Roll(roll, file) => {
+                roll.set_drain(plan);
+                file.save(roll)
+            }
+        };
+        saved.map_err(LeadershipError::Journal)
+    }
+}
+
+/// The drain of failed brokers. It is not paced, because clients may be failing.
+pub(crate) struct Evacuation {
+    pub(crate) brokers: BTreeSet<BrokerId>,
+    pub(crate) reason: DrainReason,
+    /// Whether to ignore lag, because the brokers will soon remove the other replicas from their
+    /// ISRs.
+    pub(crate) is_urgent: bool,
+    /// The brokers that have not caught up as followers, although no view shows a fault.
+    pub(crate) lagging: BTreeSet<BrokerId>,
+}
+
+impl Evacuation {
+    /// Drains the selected partitions, except those that [need their leader](Self::kept). `latest`
+    /// is the command's last view. Returns `None` if the cluster no longer has any of the brokers.
+    pub(crate) async fn run(
+        &self,
+        admin: &Admin,
+        mut record: DrainRecord<'_>,
+        latest: &View,
+        is_selected: impl Fn(&str, &Partition) -> bool,
+    ) -> Result<Option<Execution>, LeadershipError> {
+        let view = self.read_view(admin, latest).await?;
+        let cluster = &view.cluster;
+        // This includes a broker that is down, because its service manager may start it again.
+        let brokers = &self.brokers & &cluster.broker_ids();
+        if brokers.is_empty() {
+            return Ok(None);
+        }
+        let kept = self.kept(latest);
+        let plan = record.begin(cluster, &brokers, self.reason, |topic, index| {
+            let partition = cluster.partition(topic, index);
+            partition.is_some_and(|it| is_selected(topic, it))
+                && !kept.contains(&(topic.into(), index))
+        })?;
+        let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
+        let options = ExecuteOptions {
+            batch_size: NonZeroUsize::MAX,
+            leader_wait: (!self.is_urgent).then_some(Duration::ZERO),
+            recovery_wait: Duration::ZERO,
+            ..Default::default()
+        };
+        Box::pin(executor.run(options, |_| {})).await?;
+        Ok(Some(executor.finish()))
+    }
+
+    /// Returns the writable partitions that a drain would make unwritable. That takes a broker
+    /// which works as their leader, but would leave their ISRs as a follower.
+    pub(crate) fn kept(&self, latest: &View) -> BTreeSet<PartitionId> {
+        let cannot_follow = |id: &&BrokerId| {
+            latest.brokers.get(id).is_some_and(|it| match it.status {
+                BrokerStatus::Hung | BrokerStatus::Slow => !it.serves_no_follower,
+                BrokerStatus::Unreachable if it.is_refusing => false,
+                _ => self.lagging.contains(id),
+            })
+        };
+        let brokers = self.brokers.iter().filter(cannot_follow);
+        brokers.flat_map(|&id| latest.drain_blockers(id)).collect()
+    }
+
+    /// An urgent drain cannot wait for the offsets, so it keeps the faults that `latest` shows. A
+    /// follower that only stands still behind a failed broker has none.
+    async fn read_view(&self, admin: &Admin, latest: &View) -> Result<View, LeadershipError> {
+        let mut view = match self.is_urgent {
+            true => read_view(admin, ViewOptions::METADATA).await?,
+            false => read_view(admin, ViewOptions::default()).await?,
+        };
+        if view.cluster.id != latest.cluster.id {
+            let (planned, actual) = (latest.cluster.id.clone(), view.cluster.id);
+            return Err(PlanError::ForeignCluster { planned, actual }.into());
+        }
+        for (id, fault) in latest.faulty_brokers() {
+            let is_excused = fault.suspect.is_some_and(|it| self.brokers.contains(&it));
+            if self.is_urgent && !is_excused {
+                view.brokers.entry(id).and_modify(|it| it.clone_from(fault));
+            }
+        }
+        Ok(view.for_moves())
+    }
+}

@@ -1,0 +1,250 @@
+//! The last two steps of an admission: elects the candidate for one partition, watches it, and takes
+//! it back unless the candidate is admitted.
+
+use std::time::Duration;
+
+use klamm_plan::DrainReason;
+use tokio::time::{sleep, timeout};
+
+use super::judge::MAX_SILENCE;
+use super::take_back::{TakeBack, take_back};
+use super::traffic::Search;
+use super::trial::{Limits, Trial, TrialResult};
+use super::{
+    Admission, AdmissionResult, AdmissionStep, Candidate, Command, POLL_INTERVAL, Progress, Traffic,
+};
+use crate::{Admin, TopicPartition};
+
+/// The silence after which a second partition is elected, because a sticky producer may have moved
+/// on. The last election leaves the producers as long again.
+const SECOND_TRIAL_DELAY: Duration = Duration::from_secs(10);
+
+/// See [`admit`](super::admit).
+pub(super) async fn examine<C: Command>(
+    admin: &Admin,
+    command: &mut C,
+    mut candidate: Candidate,
+) -> Result<Option<Admission>, C::Error> {
+    let prepared = prepare(admin, command, &mut candidate).await;
+    let (search, limits, name, traffic) = match prepared {
+        Ok(prepared) => prepared,
+        Err(reason) => return Ok(Some(untested(&candidate, reason))),
+    };
+    if !command.may_elect(&name).await? {
+        return Ok(None);
+    }
+    let mut examination = Examination {
+        admin,
+        command,
+        candidate,
+        search,
+        limits,
+        trials: Vec::new(),
+    };
+    let result = match examination.begin_trial(name, traffic).await {
+        Ok(None) => examination.watch().await,
+        Ok(Some(result)) => Ok(result),
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(result) => examination.conclude(result).await,
+        Err(error) => {
+            // The command must not leave a partition with an untested leader, or be silent about it.
+            let unfinished = TrialResult::Undecided("its trial has not finished".to_owned());
+            match examination.conclude(unfinished).await? {
+                Some(admission) if admission.stranded.is_some() => Ok(Some(admission)),
+                _ => Err(error),
+            }
+        }
+    }
+}
+
+/// Chooses the first partition, or returns why a trial could have no result.
+async fn prepare(
+    admin: &Admin,
+    command: &impl Command,
+    candidate: &mut Candidate,
+) -> Result<(Search, Limits, TopicPartition, Traffic), &'static str> {
+    let view = command.view();
+    let search = Search::new(admin, view, candidate.broker, &candidate.partitions)?;
+    let watch = candidate.traffic.take();
+    let (name, traffic) = search.choose(view, watch, candidate.search_time).await?;
+    if traffic == Traffic::Idle && candidate.idle_test.is_none() {
+        return Err("its partitions are idle");
+    }
+    let limits = Limits::read(&search.broker, view, candidate.idle_test).await?;
+    Ok((search, limits, name, traffic))
+}
+
+/// Decides about a broker that could not be tested for `reason`.
+fn untested(candidate: &Candidate, reason: &str) -> Admission {
+    if !candidate.must_pass {
+        return Admission::new(candidate.broker, AdmissionResult::Untested, reason);
+    }
+    let detail = format!(
+        "it has failed a trial or a check, and cannot pass a trial now, because {reason}; an \
+         unpaced restore needs no trial"
+    );
+    Admission::new(candidate.broker, AdmissionResult::Deferred, detail)
+}
+
+struct Examination<'a, C> {
+    admin: &'a Admin,
+    command: &'a mut C,
+    candidate: Candidate,
+    search: Search,
+    limits: Limits,
+    /// At most two. The trial that has a result comes first.
+    trials: Vec<Trial>,
+}
+
+impl<C: Command> Examination<'_, C> {
+    /// Elects the candidate for `name`. Returns a result if that leaves nothing to watch.
+    async fn begin_trial(
+        &mut self,
+        name: TopicPartition,
+        traffic: Traffic,
+    ) -> Result<Option<TrialResult>, C::Error> {
+        let (view, leader) = (self.command.view(), self.search.broker.clone());
+        let Some(trial) = Trial::new(self.admin, view, leader, name, traffic, self.limits) else {
+            let deleted = "the topic of its trial was deleted".to_owned();
+            return Ok(Some(TrialResult::Undecided(deleted)));
+        };
+        self.trials.push(trial);
+        let trial = self.trials.last().expect("it has just been added");
+        if trial.needs_election() && !self.command.elect(trial).await? {
+            let detail = format!("its election for {} did not succeed", trial.name);
+            return Ok(Some(TrialResult::Undecided(detail)));
+        }
+        Ok(None)
+    }
+
+    /// Returns the first result of either trial.
+    async fn watch(&mut self) -> Result<TrialResult, C::Error> {
+        loop {
+            for index in 0..self.trials.len() {
+                if let Some(result) = self.trials[index].poll().await {
+                    self.trials.swap(0, index);
+                    return Ok(result);
+                }
+            }
+            if let Some(name) = self.find_second_partition().await?
+                && let Some(result) = self.begin_trial(name, Traffic::Steady).await?
+            {
+                return Ok(result);
+            }
+            (self.command).report(Progress::Watching(&self.trials[0].name));
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns a partition of the same topic that is being written while the first one is silent.
+    async fn find_second_partition(&mut self) -> Result<Option<TopicPartition>, C::Error> {
+        let [first] = &self.trials[..] else {
+            return Ok(None);
+        };
+        let due = SECOND_TRIAL_DELAY..MAX_SILENCE - SECOND_TRIAL_DELAY;
+        if !self.candidate.may_reorder || !due.contains(&first.silence()) {
+            return Ok(None);
+        }
+        let Some(name) = self.search.written_sibling(&first.name).await else {
+            return Ok(None);
+        };
+        // The first trial must not go unwatched while the command waits for a lagging replica.
+        let checked = timeout(self.limits.max_stall, self.command.may_elect(&name)).await;
+        Ok(checked.unwrap_or(Ok(false))?.then_some(name))
+    }
+
+    async fn conclude(self, result: TrialResult) -> Result<Option<Admission>, C::Error> {
+        let earlier_drains = self.command.drains().and_then(|it| it.plan().cloned());
+        let mut admission = self.judge(&result);
+        if admission.is_admitted() {
+            return Ok(Some(admission));
+        }
+        let mut take_backs = Vec::new();
+        for trial in &self.trials {
+            let reason = match admission.result {
+                AdmissionResult::Failed => DrainReason::FailedTrial,
+                _ => DrainReason::Maintenance,
+            };
+            let (command, may_reorder) = (&mut *self.command, self.candidate.may_reorder);
+            take_backs.push(match result.is_evidence() || trial.needs_election() {
+                true => take_back(self.admin, command, trial, &result, may_reorder, reason).await,
+                false => TakeBack::Unnecessary,
+            });
+        }
+        if let Some((trial, first)) = self.trials.first().zip(take_backs.first()) {
+            reconsider(&mut admission, &result, trial, first).await;
+        }
+        let has_failed = admission.result == AdmissionResult::Failed;
+        for (Trial { name, .. }, take_back) in self.trials.iter().zip(&take_backs) {
+            let cause = match take_back {
+                TakeBack::Failed(cause) => cause,
+                TakeBack::NoSuccessor => "no other replica may lead it",
+                _ => continue,
+            };
+            admission.detail += &format!("; {name} was not taken back, because {cause}");
+            // Without evidence against the broker, it is the best leader that the partition has.
+            if has_failed || *take_back != TakeBack::NoSuccessor {
+                admission.stranded.get_or_insert_with(|| name.clone());
+            }
+        }
+        if !has_failed && admission.stranded.is_none() {
+            let cluster = self.command.view().cluster.clone();
+            if let Some(mut record) = self.command.drains() {
+                record.reset(earlier_drains, &cluster)?;
+            }
+        }
+        let is_deleted = take_backs.iter().all(|it| *it == TakeBack::Deleted);
+        Ok((has_failed || !is_deleted).then_some(admission))
+    }
+
+    /// Decides from the trial alone.
+    fn judge(&self, result: &TrialResult) -> Admission {
+        let broker = self.candidate.broker;
+        match result {
+            TrialResult::Passed => {
+                let detail = format!("its followers replicate {}", self.trials[0].name);
+                Admission::new(broker, AdmissionResult::Passed, detail)
+            }
+            TrialResult::Untested(reason) => untested(&self.candidate, reason),
+            TrialResult::Failed(step, evidence) => {
+                Admission::new(broker, AdmissionResult::Failed, evidence).at(*step)
+            }
+            TrialResult::Undecided(evidence)
+            | TrialResult::NotLeading(evidence)
+            | TrialResult::PartlyStalled(_, evidence) => {
+                Admission::new(broker, AdmissionResult::Deferred, evidence)
+            }
+        }
+    }
+}
+
+/// Adds the evidence that the take-back of `trial` has produced.
+async fn reconsider(
+    admission: &mut Admission,
+    result: &TrialResult,
+    trial: &Trial,
+    take_back: &TakeBack,
+) {
+    let step = match (result, take_back) {
+        (TrialResult::PartlyStalled(stalled, _), &TakeBack::Moved(successor)) => {
+            if !trial.resumes_under(successor, stalled).await {
+                admission.detail += &format!(", nor from broker {successor}");
+                return;
+            }
+            admission.detail += &format!(", and resumed when broker {successor} took over");
+            AdmissionStep::Replication
+        }
+        (TrialResult::PartlyStalled(..), _) => {
+            admission.detail += "; either may be at fault";
+            return;
+        }
+        // The followers have confirmed that it was the leader.
+        (TrialResult::NotLeading(_), TakeBack::Moved(_) | TakeBack::Failed(_)) => {
+            AdmissionStep::Listeners
+        }
+        _ => return,
+    };
+    (admission.result, admission.step) = (AdmissionResult::Failed, Some(step));
+}

@@ -1,0 +1,119 @@
+//! The result of an admission.
+
+use std::fmt;
+
+use crate::{BrokerId, TopicPartition};
+
+/// What a paced run found out about a broker whose ISRs did not show that it works as a leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Admission {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The decision.
+    pub result: AdmissionResult,
+    /// The evidence for the decision, or the reason why there is none.
+    pub detail: String,
+    /// The partition of the trial, if the broker should have lost it again but still leads it.
+    /// Writes to it fail until the broker is drained or repaired.
+    pub stranded: Option<TopicPartition>,
+    /// The step that has found evidence against the broker, if that is why it was refused.
+    pub step: Option<AdmissionStep>,
+    /// The differences from the present leaders that have not deferred the broker, and the
+    /// comparisons that had no result.
+    pub warnings: Vec<String>,
+}
+
+/// A step of an [`Admission`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AdmissionStep {
+    /// The broker must not delete or reject records that the present leaders keep or accept.
+    Settings,
+    /// The broker must respond on the listeners that work on the present leaders.
+    Listeners,
+    /// The broker's followers must fetch from it.
+    Replication,
+    /// A partition that was written steadily must still receive records under the broker.
+    Producers,
+}
+
+/// The decision of an [`Admission`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AdmissionResult {
+    /// The broker committed records as the leader of one partition.
+    Passed,
+    /// The broker receives its leaderships without a result, for example because they are idle.
+    Untested,
+    /// The broker receives no leadership in this run, but is not drained. The fault may be another
+    /// broker's, or a difference may be intended.
+    Deferred,
+    /// The broker failed as the leader of one partition, and receives no other.
+    Failed,
+    /// The election's plan file has a drain of the broker that has not been restored.
+    Drained,
+}
+
+impl Admission {
+    pub(crate) fn new(broker: BrokerId, result: AdmissionResult, detail: impl ToString) -> Self {
+        Self {
+            broker,
+            result,
+            detail: detail.to_string(),
+            stranded: None,
+            step: None,
+            warnings: Vec::new(),
+        }
+    }
+
+    pub(super) fn at(mut self, step: AdmissionStep) -> Self {
+        self.step = Some(step);
+        self
+    }
+
+    /// Whether the broker may receive leaderships.
+    pub fn is_admitted(&self) -> bool {
+        matches!(
+            self.result,
+            AdmissionResult::Passed | AdmissionResult::Untested
+        )
+    }
+}
+
+impl AdmissionResult {
+    /// Returns a stable identifier for use in reports, such as `passed`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Passed => "passed",
+            Self::Untested => "untested",
+            Self::Deferred => "deferred",
+            Self::Failed => "failed",
+            Self::Drained => "drained",
+        }
+    }
+}
+
+impl AdmissionStep {
+    /// Returns a stable identifier for use in reports, such as `settings`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Settings => "settings",
+            Self::Listeners => "listeners",
+            Self::Replication => "replication",
+            Self::Producers => "producers",
+        }
+    }
+}
+
+impl fmt::Display for Admission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = match self.result {
+            AdmissionResult::Passed => "admitted",
+            AdmissionResult::Untested => "not tested",
+            _ => "not admitted",
+        };
+        let Self { broker, detail, .. } = self;
+        write!(f, "broker {broker} was {state} as a leader: {detail}")
+    }
+}

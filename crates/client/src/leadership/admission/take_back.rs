@@ -1,0 +1,183 @@
+//! Takes the partition of a trial back from the candidate.
+//!
+//! A new view of a large cluster could outlast the partition's ISR, so this reads only its topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+use klamm_plan::{Cluster, DrainReason, Partition};
+
+use super::trial::{Trial, TrialResult};
+use super::{Command, Progress};
+use crate::client::Route;
+use crate::leadership::moves::reorder::reorder;
+use crate::leadership::moves::request::{Outcome, elect};
+use crate::leadership::read::metadata::read_metadata;
+use crate::leadership::read::view::{evidence_timeout, forwarder};
+use crate::leadership::{LeadershipError, Poller};
+use crate::{Admin, BrokerId, ElectionType, TopicPartition, TopicSelection};
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The result of [`take_back`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TakeBack {
+    /// This broker leads the partition, which has its replica order from before the trial.
+    Moved(BrokerId),
+    /// The candidate does not lead the partition, or did so before the trial.
+    Unnecessary,
+    Deleted,
+    /// No follower that responds [may lead](klamm_plan::View::may_lead).
+    NoSuccessor,
+    /// The candidate may still lead the partition, for this reason.
+    Failed(String),
+}
+
+/// Moves the partition of `trial`, which has ended with `result`, to a follower that works. If that
+/// takes a temporary replica order, the command records it as a drain for `reason`.
+pub(super) async fn take_back(
+    admin: &Admin,
+    command: &mut impl Command,
+    trial: &Trial,
+    result: &TrialResult,
+    may_reorder: bool,
+    reason: DrainReason,
+) -> TakeBack {
+    let admin = forwarder(admin);
+    let mut successors = trial.successors().await;
+    if let TrialResult::PartlyStalled(stalled, _) = result {
+        successors.retain(|id| !stalled.contains(id));
+    }
+    let attempt = async {
+        let source = successors.iter().copied().find(|&id| trial.reaches(id));
+        let topic = read_topic(&admin, trial, source).await?;
+        let Some(latest) = find(&topic, &trial.name) else {
+            return Ok(TakeBack::Deleted);
+        };
+        if latest.leader != Some(trial.broker()) {
+            return Ok(TakeBack::Unnecessary);
+        }
+        let Some(&successor) = successors.iter().find(|id| latest.isr.contains(id)) else {
+            return Ok(TakeBack::NoSuccessor);
+        };
+        let mut order = trial.before.replicas.clone();
+        if order[0] != successor {
+            if !may_reorder {
+                return Err("the election has no plan file".into());
+            }
+            order.sort_by_key(|&id| id != successor);
+            order = record_order(command, trial, &topic, successor, reason)?.unwrap_or(order);
+        }
+        require_same_replicas(&admin, trial, latest).await?;
+        // After a cancellation, the command's change must not count as done.
+        command.report(Progress::TakingBack(&trial.name, &trial.before));
+        let moved = elect_first(&admin, trial, &order).await;
+        if moved.is_err() {
+            command.report(Progress::TakingBack(&trial.name, latest));
+        }
+        moved.map(|()| TakeBack::Moved(successor))
+    };
+    match attempt.await {
+        Ok(take_back) => take_back,
+        Err(_) if successors.is_empty() => TakeBack::NoSuccessor,
+        Err(cause) => TakeBack::Failed(cause.to_string()),
+    }
+}
+
+/// Records a drain of the trial's partition, and returns its replica order. A command without a
+/// plan file returns none.
+fn record_order(
+    command: &mut impl Command,
+    trial: &Trial,
+    topic: &Cluster,
+    successor: BrokerId,
+    reason: DrainReason,
+) -> Result<Option<Vec<BrokerId>>, Failure> {
+    let (broker, name) = (trial.broker(), &trial.name);
+    // The earlier drains in the file have other topics too.
+    let mut cluster = command.view().cluster.clone();
+    let Some(mut record) = command.drains() else {
+        return Ok(None);
+    };
+    cluster.topics.extend(topic.topics.clone());
+    if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
+        partition.isr = vec![broker, successor];
+    }
+    let is_selected = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
+    let drain = record.begin(&cluster, &[broker].into(), reason, is_selected)?;
+    match drain.moves() {
+        [change] if change.target[0] == successor => Ok(Some(change.target.clone())),
+        _ => Err(format!("broker {successor} cannot become its preferred leader").into()),
+    }
+}
+
+async fn require_same_replicas(
+    admin: &Admin,
+    trial: &Trial,
+    latest: &Partition,
+) -> Result<(), Failure> {
+    let names = Some(std::slice::from_ref(&trial.name));
+    let running = admin.list_partition_reassignments(names, Default::default());
+    let replicas = |it: &Partition| BTreeSet::from_iter(it.replicas.clone());
+    if !running.await?.is_empty() || replicas(latest) != replicas(&trial.before) {
+        return Err("a new replica order would replace its reassignment".into());
+    }
+    Ok(())
+}
+
+/// Elects the first replica of `order`, which the partition has only during that election.
+async fn elect_first(admin: &Admin, trial: &Trial, order: &[BrokerId]) -> Result<(), Failure> {
+    let (name, previous) = (&trial.name, &trial.before.replicas);
+    set_order(admin, name, order).await?;
+    let (names, outcomes) = (std::slice::from_ref(name), &mut BTreeMap::new());
+    let elected = elect(admin, ElectionType::Preferred, names, false, outcomes).await;
+    if order != *previous {
+        set_order(admin, name, previous).await?;
+    }
+    elected?;
+    if let Some(Outcome::Failed(error)) = outcomes.remove(name) {
+        return Err(format!("the election failed with {error}").into());
+    }
+    let is_done = |it: &Partition| it.leader != Some(trial.broker()) && it.replicas == *previous;
+    let source = trial.reaches(order[0]).then_some(order[0]);
+    let mut poller = Poller::new(evidence_timeout(admin));
+    while !find(&read_topic(admin, trial, source).await?, name).is_none_or(is_done) {
+        if !poller.tick().await {
+            return Err("the metadata does not show the new leader".into());
+        }
+    }
+    Ok(())
+}
+
+async fn set_order(
+    admin: &Admin,
+    name: &TopicPartition,
+    order: &[BrokerId],
+) -> Result<(), Failure> {
+    let orders = [(name.clone(), Some(order.to_vec()))].into();
+    let outcomes = &mut BTreeMap::new();
+    reorder(admin, &orders, false, outcomes).await?;
+    match outcomes.remove(name) {
+        Some(Outcome::Failed(error)) => Err(format!("reordering it failed with {error}").into()),
+        _ => Ok(()),
+    }
+}
+
+/// Reads the topic of a trial from `follower`, or else from the candidate. Any other broker may have
+/// metadata from before the trial, and is the last resort.
+async fn read_topic(
+    admin: &Admin,
+    trial: &Trial,
+    follower: Option<BrokerId>,
+) -> Result<Cluster, LeadershipError> {
+    let topic = TopicSelection::named([trial.name.topic.clone()]);
+    let source = follower.unwrap_or(trial.broker());
+    match read_metadata(admin, Route::Node(source), &topic).await {
+        Ok(cluster) => Ok(cluster),
+        Err(_) => read_metadata(admin, Route::Avoiding(source), &topic).await,
+    }
+}
+
+fn find<'c>(cluster: &'c Cluster, name: &TopicPartition) -> Option<&'c Partition> {
+    cluster.partition(&name.topic, name.partition.0)
+}
