@@ -150,7 +150,7 @@ fn explain_tls_alert(security: Option<&ClientSecurity>, mut error: VersionsError
 }
 
 /// Whether to retry with version 0. Servers before KIP-511 may close the connection on an unknown
-/// version of ApiVersions.
+/// version of ApiVersions, and some others reject it in a format that KIP-511 does not allow.
 fn may_need_version_0(error: &VersionsError) -> bool {
     let VersionsError::Net(NetError {
         cause, sent: true, ..
@@ -158,7 +158,7 @@ fn may_need_version_0(error: &VersionsError) -> bool {
     else {
         return false;
     };
-    matches!(cause, Cause::Closed { .. })
+    matches!(cause, Cause::Closed { .. } | Cause::Decode { .. })
 }
 
 /// Sends ApiVersions, starting at `version` and downgrading until the server accepts it.

@@ -98,6 +98,24 @@ async fn api_versions_falls_back_to_v0_if_the_error_lists_no_versions() {
 
 #[tokio::test(start_paused = true)]
 async fn api_versions_falls_back_to_v0_after_a_disconnect() {
+    falls_back_to_v0(|_| Reply::Close).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn api_versions_falls_back_to_v0_after_a_malformed_rejection() {
+    // KIP-511 requires version 0 for this response.
+    falls_back_to_v0(|version| {
+        let response = ApiVersionsResponse {
+            error_code: ErrorCode::UNSUPPORTED_VERSION.0,
+            api_keys: vec![ApiVersion::default()],
+            ..Default::default()
+        };
+        Reply::AnswerIn(version, response)
+    })
+    .await;
+}
+
+async fn falls_back_to_v0(reject: fn(i16) -> Reply<ApiVersionsResponse>) {
     let cluster = Cluster::new(1);
     let metadata = ApiVersion {
         api_key: 3,
@@ -111,7 +129,7 @@ async fn api_versions_falls_back_to_v0_after_a_disconnect() {
                 api_keys: vec![metadata.clone()],
                 ..Default::default()
             }),
-            _ => Reply::Close,
+            _ => reject(version),
         });
     cluster.admin().await;
     assert_eq!(
