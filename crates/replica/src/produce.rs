@@ -150,7 +150,8 @@ impl Replica {
         )
     }
 
-    fn check_writable(&self, acks: Acks) -> Result<(), ProduceError> {
+    /// Fails unless this replica is the leader and, for [`Acks::All`], has its min ISR.
+    pub fn check_writable(&self, acks: Acks) -> Result<(), ProduceError> {
         self.check(None, true)?;
         let Role::Leader(leader) = &self.role else {
             return Err(ReplicaError::NotLeader.into());

@@ -75,22 +75,26 @@ impl Invalid {
     }
 }
 
-/// Validates a partition's records. Returns the batch to append, which still lacks its offset and
+/// Extracts a partition's batch from a request. Every broker applies these rules, leader or not.
+pub(super) fn parse(records: Option<Bytes>, version: i16) -> Result<RecordBatch, Invalid> {
+    let batch = only_batch(records.unwrap_or_default())?;
+    if version < WITH_ZSTD && matches!(batch.header().compression(), Ok(Compression::Zstd)) {
+        return Err(Invalid::Codec);
+    }
+    Ok(batch)
+}
+
+/// Validates a batch as the leader. Returns the batch to append, which still lacks its offset and
 /// leader epoch.
-pub(super) fn check(
-    records: Option<Bytes>,
+pub(super) fn validate(
+    batch: RecordBatch,
     topic: &TopicSettings,
-    version: i16,
     now_ms: i64,
 ) -> Result<RecordBatch, Invalid> {
-    let batch = only_batch(records.unwrap_or_default())?;
     check_size(&batch, topic)?;
     batch.verify_crc()?;
     let header = *batch.header();
     check_header(&header)?;
-    if header.compression()? == Compression::Zstd && version < WITH_ZSTD {
-        return Err(Invalid::Codec);
-    }
     let max_timestamp = check_records(&batch, topic, now_ms)?;
     let stamp = match topic.append_time {
         true => (TimestampType::LogAppendTime, now_ms),

@@ -41,7 +41,7 @@ pub(crate) enum Produced {
 }
 
 /// The append result for one partition.
-struct Outcome {
+struct PartitionAppend {
     /// The topic's index in the request.
     topic: usize,
     answer: PartitionProduceResponse,
@@ -107,7 +107,8 @@ impl Replicas {
             .0
             .write(request.topic_data, &verifications, acks, version);
         if acks == Some(Acks::None) {
-            let is_good = |outcome: &Outcome| outcome.answer.error_code == ErrorCode::NONE.0;
+            let is_good =
+                |outcome: &PartitionAppend| outcome.answer.error_code == ErrorCode::NONE.0;
             return match outcomes.iter().all(is_good) {
                 true => Produced::NoResponse,
                 false => Produced::Close,
@@ -118,7 +119,7 @@ impl Replicas {
     }
 
     /// Waits until all batches are committed or the deadline passes.
-    async fn await_commits(&self, outcomes: &mut [Outcome], deadline: Instant) {
+    async fn await_commits(&self, outcomes: &mut [PartitionAppend], deadline: Instant) {
         let mut late = Vec::new();
         for (place, outcome) in outcomes.iter_mut().enumerate() {
             let Some((hosted, commitment)) = outcome.waiting.take() else {
@@ -183,7 +184,7 @@ impl Shared {
         verifications: &Verifications,
         acks: Option<Acks>,
         version: i16,
-    ) -> Vec<Outcome> {
+    ) -> Vec<PartitionAppend> {
         let context = self.context();
         let mut outcomes = Vec::new();
         for (place, topic) in topics.into_iter().enumerate() {
@@ -191,7 +192,7 @@ impl Shared {
             // Only coordinators may write to internal topics.
             let is_internal = known.is_some_and(|topic| is_internal_topic(topic.name()));
             for partition in topic.partition_data {
-                let mut outcome = Outcome {
+                let mut outcome = PartitionAppend {
                     topic: place,
                     answer: PartitionProduceResponse {
                         index: partition.index,
@@ -236,26 +237,35 @@ impl Shared {
         records: Option<Bytes>,
         parameters: AppendParameters<'_>,
         context: &ReplicaContext,
-        outcome: &mut Outcome,
+        outcome: &mut PartitionAppend,
     ) {
         let AppendParameters {
             acks,
             version,
             verifications,
         } = parameters;
-        let topic = self.with(hosted, context, |state| Ok(Arc::clone(&state.topic)));
-        let topic = match topic {
-            Ok(topic) => topic,
-            Err(error) => return outcome.answer.error_code = error.0,
-        };
-        // Validate without holding the replica lock.
-        let batch = match incoming::check(records, &topic, version, context.now_ms) {
+        let batch = match incoming::parse(records, version) {
             Ok(batch) => batch,
             Err(invalid) => return refuse(&mut outcome.answer, &invalid, version),
         };
         let guard = match verifications.result(&hosted.name.topic, hosted.place.index.0) {
             Ok(guard) => guard,
             Err(error) => return outcome.answer.error_code = error.0,
+        };
+        // Leadership and the min ISR precede validation, as in Apache Kafka. A former leader may have
+        // stricter settings, and only NOT_LEADER_OR_FOLLOWER makes a producer look for the new one.
+        let topic = self.with(hosted, context, |state| {
+            let writable = state.replica.check_writable(acks);
+            Ok(writable.map(|()| Arc::clone(&state.topic)))
+        });
+        let topic = match topic.and_then(|it| it.map_err(ErrorCode::from)) {
+            Ok(topic) => topic,
+            Err(error) => return outcome.answer.error_code = error.0,
+        };
+        // Validate without holding the replica lock.
+        let batch = match incoming::validate(batch, &topic, context.now_ms) {
+            Ok(batch) => batch,
+            Err(invalid) => return refuse(&mut outcome.answer, &invalid, version),
         };
         let append_time = batch.header().append_time();
         let written = self.with(hosted, context, |state| {
@@ -286,14 +296,14 @@ impl Shared {
     fn produce_response(
         &self,
         topics: Vec<(SmallString, Uuid)>,
-        outcomes: Vec<Outcome>,
+        outcomes: Vec<PartitionAppend>,
         version: i16,
         listener: &str,
     ) -> ProduceResponse {
         let image = self.image();
         let mut leaders: BTreeSet<BrokerId> = BTreeSet::new();
         let mut answers: BTreeMap<usize, Vec<PartitionProduceResponse>> = BTreeMap::new();
-        for Outcome {
+        for PartitionAppend {
             topic, mut answer, ..
         } in outcomes
         {

@@ -36,6 +36,15 @@ fn plain(timestamps: &[i64]) -> Bytes {
     batch(BatchOptions::default(), timestamps).into_bytes()
 }
 
+fn check(
+    records: Option<Bytes>,
+    topic: &TopicSettings,
+    version: i16,
+    now_ms: i64,
+) -> Result<RecordBatch, Invalid> {
+    validate(parse(records, version)?, topic, now_ms)
+}
+
 fn refused(records: Option<Bytes>, topic: &TopicSettings, version: i16) -> (ErrorCode, Vec<i32>) {
     let invalid = check(records, topic, version, NOW).unwrap_err();
     assert!(!invalid.to_string().is_empty());

@@ -163,6 +163,45 @@ async fn acks_all_is_rejected_below_min_isr() {
     assert!(values(&fetch(broker, 0, 0).await).is_empty());
 }
 
+#[tokio::test]
+async fn leadership_and_min_isr_are_checked_before_the_batch() {
+    let cluster = Cluster::start(1, "").await;
+    cluster.create(&[&[2, 1], &[1, 2], &[1]]);
+    cluster.configure("max.message.bytes", "100");
+    cluster.configure("min.insync.replicas", "2");
+    cluster.controller.elect(1, 1, &[1]);
+    let broker = cluster.replicas(1);
+    let valid = batch(&["a"]);
+    let too_large = batch(&[&"a".repeat(100)]);
+    let mut corrupt = valid.to_vec();
+    *corrupt.last_mut().unwrap() ^= 1;
+    let two_batches = [&valid[..], &valid[..]].concat();
+    for index in 0..3 {
+        cluster.hosts(1, index).await;
+    }
+    let (follower, below_min_isr) = (
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::NOT_ENOUGH_REPLICAS,
+    );
+    for (records, expected) in [
+        (
+            too_large,
+            [follower, below_min_isr, ErrorCode::MESSAGE_TOO_LARGE],
+        ),
+        (
+            corrupt.into(),
+            [follower, below_min_isr, ErrorCode::CORRUPT_MESSAGE],
+        ),
+        // The request itself is malformed.
+        (two_batches.into(), [ErrorCode::INVALID_RECORD; 3]),
+    ] {
+        for (index, expected) in (0..).zip(expected) {
+            let response = produce(broker, index, -1, records.clone()).await;
+            assert_eq!(code(response.error_code), expected, "partition {index}");
+        }
+    }
+}
+
 /// A partition's append must not wait until another partition's batch is committed.
 #[tokio::test]
 async fn produce_appends_to_all_partitions_before_waiting_for_replication() {
