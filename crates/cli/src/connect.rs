@@ -8,7 +8,7 @@ pub(crate) mod testing;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::leadership::LeadershipError;
+use klamm_client::leadership::{LeadershipError, PlatformError};
 use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
 use klamm_config::Properties;
 use klamm_net::{Cause, FrameError, OtherProtocol};
@@ -331,8 +331,24 @@ pub(crate) fn read_problem(error: LeadershipError) -> Problem {
     let what = "failed to read the cluster's state";
     match error {
         LeadershipError::Client(error) => client_problem(what, &error),
+        LeadershipError::Platform(error) => platform_problem(&error),
         error => Problem::failure(what).because(error.to_string()),
     }
+}
+
+/// Explains the refusal of a platform, which precedes any verdict or change.
+pub(crate) fn platform_problem(error: &PlatformError) -> Problem {
+    let next = match error {
+        PlatformError::Redpanda => "use Redpanda's own tool, rpk",
+        PlatformError::Observers { .. } => {
+            "use Confluent's tools for restarts and reassignments; to check the other topics, give \
+             klamm check --exclude-topic for each topic with observers"
+        }
+        _ => "use Apache Kafka 2.4 or later; a managed service may not permit this change",
+    };
+    Problem::failure("this cluster is not supported, and nothing was changed")
+        .because(error.to_string())
+        .next(next)
 }
 
 /// Runs a client command on a single-threaded runtime, which starts fastest.

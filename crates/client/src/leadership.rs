@@ -70,8 +70,8 @@ pub use read::progress::report_download;
 #[allow(deprecated, reason = "released functions")]
 pub use read::view::compat::{probe_brokers, read_cluster, read_quorum};
 pub use read::view::{
-    ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged, read_min_isr,
-    read_view,
+    PlatformError, ViewOptions, ViewPoller, compare_followers, confirm_quorum, observe_merged,
+    read_min_isr, read_view,
 };
 #[doc(hidden)]
 pub use read::voters::unreachable_voters;
@@ -143,6 +143,9 @@ pub enum LeadershipError {
     /// A paced run did not elect this broker. The other brokers have received their leaderships.
     #[error("{0}")]
     NotAdmitted(Admission),
+    /// The cluster runs on a platform that klamm would misjudge, or cannot change.
+    #[error(transparent)]
+    Platform(#[from] PlatformError),
 }
 
 impl LeadershipError {

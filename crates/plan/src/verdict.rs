@@ -208,6 +208,13 @@ impl View {
             .collect()
     }
 
+    /// Whether a problem of this kind is known to be [critical](FindingKind::is_critical). An ISR
+    /// below an [assumed min ISR](Self::assumes_default_min_isr) is not, because the topic may have a
+    /// lower one.
+    pub fn is_critical(&self, kind: FindingKind) -> bool {
+        kind.is_critical() && !(kind == FindingKind::UnderMinIsr && self.assumes_default_min_isr)
+    }
+
     /// Fails if one of `nodes` is known to be neither a broker nor a controller.
     pub fn require_nodes(&self, nodes: &BTreeSet<BrokerId>) -> Result<(), PlanError> {
         match &self.controllers {
@@ -233,8 +240,9 @@ impl View {
             if is_exposed(partition, nodes) || reported_isr.any(|id| unlisted.contains(id)) {
                 topics.insert(name);
                 needed.extend(partition.in_sync().filter(|id| !nodes.contains(id)));
-                let leader = partition.leader.filter(|id| nodes.contains(id));
-                failing_over.extend(leader.filter(|_| partition.isr.len() > 1));
+                if partition.isr.len() > 1 {
+                    failing_over.extend(partition.leader.filter(|id| nodes.contains(id)));
+                }
                 problems.extend(self.stop_problem(name, topic, partition, nodes));
             }
         }

@@ -67,9 +67,10 @@ pub(crate) struct CheckArgs {
 
     /// Assume the brokers' default min ISR instead of reading each topic's.
     ///
-    /// Use this for scheduled checks in ZooKeeper mode: while ZooKeeper is down, each request for a
-    /// topic's configuration blocks one of a broker's request handlers. Not with --stop, whose
-    /// verdict depends on each topic's own min ISR.
+    /// While ZooKeeper is down, each request for a topic's configuration blocks one of a broker's
+    /// request handlers. In ZooKeeper mode, --output prometheus therefore implies this flag, and
+    /// other scheduled checks need it. Not with --stop, whose verdict depends on each topic's own
+    /// min ISR.
     #[arg(long, conflicts_with = "stop")]
     no_topic_configs: bool,
 
@@ -189,6 +190,8 @@ impl CheckArgs {
         options.wait = self.wait;
         options.settle = self.settle;
         options.topic_configs = !self.no_topic_configs;
+        // Metrics are collected on a schedule.
+        options.zookeeper_topic_configs = self.output != Format::Prometheus;
         options
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Poller, Reassigner, read_view};
+use klamm_client::leadership::{Poller, Reassigner, ViewOptions, read_view};
 use klamm_plan::View;
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
@@ -275,7 +275,10 @@ async fn prepare(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Resul
 }
 
 async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
-    let view = reading(admin, out, read_view(admin, Default::default())).await;
+    // Listing and cancelling move no leadership.
+    let mut options = ViewOptions::default();
+    options.for_changes = false;
+    let view = reading(admin, out, read_view(admin, options)).await;
     let mut view = view.map_err(read_problem)?;
     let mut rows = select(&view, args)?;
     if args.cancel {

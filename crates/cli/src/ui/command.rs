@@ -60,6 +60,11 @@ pub(crate) fn servers() -> Option<String> {
     connection().as_ref().map(|it| it.servers.clone())
 }
 
+/// Whether this run connects to controllers.
+pub(crate) fn is_for_controllers() -> bool {
+    connection().as_ref().is_some_and(|it| it.is_controllers)
+}
+
 /// Builds a klamm command. `args` start with the subcommand, and must be [`quoted`].
 pub(crate) fn klamm(args: &str) -> String {
     format!("klamm {args}{}", flags(first_word(args)))

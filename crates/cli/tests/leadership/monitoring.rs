@@ -106,3 +106,34 @@ async fn lowered_min_isr_is_a_risk_only_for_checked_topics() {
         assert_eq!(advised(&f, flags).await, [""; 0], "{flags}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_known_min_isr_is_critical() {
+    let mut f = Fixture::new(&[&[1, 3]]).await;
+    f.kill(3).await;
+    for (flags, severity) in [("", "critical"), ("--no-topic-configs", "warning")] {
+        let series = format!(r#"kind="under_min_isr",severity="{severity}"}} 1"#);
+        f.expect(&format!("check --output prometheus {flags}"), 1, &series)
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scheduled_election_skips_only_unavailable_replicas() {
+    let mut f = Fixture::new(&[&[1, 2, 3], &[3, 2, 1]]).await;
+    f.create("single", &[&[3]]).await;
+    f.kill(3).await;
+    f.reassign(0, &[2, 1, 3]).await;
+    let elect = "elect --all-topic-partitions --pace --strict --plan @p";
+    let summary = "1 elected, 0 not needed, 0 failed, 2 skipped";
+    f.expect(&format!("{elect} --skip-unavailable"), 0, summary)
+        .await;
+    assert_eq!(f.counts().await, [0, 2, 0]);
+    f.expect(elect, 1, "2 failed").await;
+
+    let named = "elect --skip-unavailable --output plain --topic t --partition";
+    f.expect(&format!("{named} 1"), 0, "result=skipped error_code=80")
+        .await;
+    f.expect(&format!("{named} 1,9"), 1, "result=failed error_code=3")
+        .await;
+}

@@ -37,6 +37,9 @@ pub struct CheckOptions {
     pub settle: Duration,
     /// See [`ViewOptions::topic_configs`]. Without them, a stop is never verified.
     pub topic_configs: bool,
+    /// Whether [`Self::topic_configs`] also applies in ZooKeeper mode. The default is true. A
+    /// scheduled check turns this off, so that it reads them only where that is always safe.
+    pub zookeeper_topic_configs: bool,
 }
 
 impl Default for CheckOptions {
@@ -47,6 +50,7 @@ impl Default for CheckOptions {
             wait: None,
             settle: Duration::from_secs(10),
             topic_configs: true,
+            zookeeper_topic_configs: true,
         }
     }
 }
@@ -110,6 +114,14 @@ pub struct Check<'a> {
     has_failed: bool,
 }
 
+/// How an attempt reads the cluster.
+#[derive(Clone, Copy)]
+enum Attempt {
+    Poll,
+    /// The last poll would have ended the check, but was partial.
+    Confirm,
+}
+
 impl<'a> Check<'a> {
     /// Creates a check of all topics. Its wait begins now.
     pub fn new(options: CheckOptions) -> Self {
@@ -118,6 +130,8 @@ impl<'a> Check<'a> {
             gives_up: Box::new(|_| false),
             views: ViewPoller::new(ViewOptions {
                 topic_configs: options.topic_configs,
+                zookeeper_topic_configs: options.zookeeper_topic_configs,
+                for_changes: false,
                 ..ViewOptions::HEALTH
             }),
             retries: Poller::new(options.wait.unwrap_or_default()),
@@ -162,17 +176,20 @@ impl<'a> Check<'a> {
     /// Repeats the check until it passes or the wait expires. A check that passes when the wait
     /// expires still gets its time to settle. The outcome always rests on a view of the whole cluster.
     ///
-    /// Fails if the last attempt could not read the cluster, and at once if a node to stop is unknown.
+    /// Fails if the last attempt could not read the cluster, and at once if a node to stop is unknown
+    /// or the platform is not supported.
     pub async fn run(
         mut self,
         admin: &Admin,
         mut notify: impl FnMut(CheckEvent<'_>),
     ) -> Result<CheckOutcome, LeadershipError> {
-        let mut passing_since = None;
+        let (mut passing_since, mut next) = (None, Attempt::Poll);
         loop {
+            let attempt = std::mem::replace(&mut next, Attempt::Poll);
             let progress = |event| notify(CheckEvent::Progress(event));
-            let result = match report_download(admin, self.read(admin), progress).await {
+            let result = match report_download(admin, self.read(admin, attempt), progress).await {
                 Ok(view) => Ok(self.assess(admin, view).await?),
+                Err(error @ LeadershipError::Platform(_)) => return Err(error),
                 Err(error) => Err(error),
             };
             if result.as_ref().is_ok_and(|it| it.passed) {
@@ -197,7 +214,7 @@ impl<'a> Check<'a> {
                 }
                 return Ok(outcome);
             }
-            self.views.reset();
+            next = Attempt::Confirm;
         }
     }
 
@@ -219,8 +236,8 @@ impl<'a> Check<'a> {
     }
 
     /// Reads the view. If a voter is to stop, adds the voters that may be unable to vote.
-    async fn read(&mut self, admin: &Admin) -> Result<View, LeadershipError> {
-        let mut view = self.poll(admin).await?;
+    async fn read(&mut self, admin: &Admin, attempt: Attempt) -> Result<View, LeadershipError> {
+        let mut view = self.poll(admin, attempt).await?;
         let stop = &self.options.stop;
         if !matches!(&view.controllers, Controllers::Quorum(it) if !it.voters.is_disjoint(stop)) {
             return Ok(view);
@@ -230,7 +247,7 @@ impl<'a> Check<'a> {
         // The verdict must not rest on a view from before a probe that waited for a firewall.
         if !self.views.is_partial() && started.elapsed() > MAX_PROBE_TIME {
             self.views.reset();
-            view = self.poll(admin).await?;
+            view = self.poll(admin, Attempt::Poll).await?;
         }
         // These concern the whole quorum, even if the stop needs no replica on those nodes.
         let general = |it: Unverified| Unverified::new(None, it.subject, it.reason);
@@ -238,7 +255,7 @@ impl<'a> Check<'a> {
         Ok(view)
     }
 
-    async fn poll(&mut self, admin: &Admin) -> Result<View, LeadershipError> {
+    async fn poll(&mut self, admin: &Admin, attempt: Attempt) -> Result<View, LeadershipError> {
         let CheckOptions { stop, wait, .. } = &self.options;
         let query = Query {
             options: self.views.options,
@@ -248,7 +265,11 @@ impl<'a> Check<'a> {
             // This saves the poller's copy of the view.
             return query.read(admin).await;
         }
-        self.views.poll_query(admin, query, stop).await.cloned()
+        let view = match attempt {
+            Attempt::Poll => self.views.poll_query(admin, query, stop).await,
+            Attempt::Confirm => self.views.confirm_query(admin, query, stop).await,
+        };
+        view.cloned()
     }
 
     async fn assess(&self, admin: &Admin, mut view: View) -> Result<CheckOutcome, LeadershipError> {

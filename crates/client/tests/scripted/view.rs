@@ -6,6 +6,7 @@ mod evidence;
 mod large;
 mod offsets;
 mod pace;
+mod platforms;
 mod roll;
 mod states;
 mod unserved;

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use klamm_plan::FindingKind;
 use klamm_server::prometheus::{Descriptor, Kind, Samples};
 
-use super::report::{Report, severity};
+use super::report::Report;
 use crate::ui::escape::printable;
 
 /// The risks that only a topic's own configuration can show.
@@ -83,9 +83,9 @@ impl Metrics<'_> {
             "bootstrap,kind,severity",
             "Problems, which fail the check.",
         );
-        for &kind in FindingKind::PROBLEMS {
+        for (kind, severity) in &report.severities {
             let count = report.counts.get(kind.name()).unwrap_or(&0);
-            problems.with_labels(&[&bootstrap, &kind.name(), &severity(kind)], count);
+            problems.with_labels(&[&bootstrap, &kind.name(), severity], count);
         }
         let mut risks = self.begin(
             "klamm_check_risks",

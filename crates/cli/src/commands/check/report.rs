@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_client::leadership::CheckOutcome;
-use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified};
+use klamm_plan::{BrokerId, Cause, Controllers, Finding, FindingKind, Unverified, View};
 use serde::{Serialize, Serializer};
 
 use super::causes::Diagnosis;
@@ -32,6 +32,9 @@ pub(super) struct Report {
     brokers: Vec<BrokerRow>,
     /// The number of problems of each kind.
     pub(super) counts: BTreeMap<&'static str, usize>,
+    /// The severity of every kind of problem.
+    #[serde(skip)]
+    pub(super) severities: Vec<(FindingKind, &'static str)>,
     #[serde(flatten)]
     pub(super) risks: Risks,
     pub(super) cluster_id: String,
@@ -96,7 +99,8 @@ impl Report {
             };
             Diagnosis::new(view, cause, kinds, stop)
         });
-        let row = |(cause, finding)| ProblemRow::new(finding, kinds.range(..cause).count());
+        let row = |(cause, finding)| ProblemRow::new(view, finding, kinds.range(..cause).count());
+        let severities = FindingKind::PROBLEMS.iter();
         let is_unsupported = view.controllers == Controllers::Unknown;
         let quorum_checked = !is_unsupported && !matches!(view.controllers, Controllers::Denied(_));
         let warning =
@@ -112,6 +116,7 @@ impl Report {
             causes: causes.collect(),
             brokers: broker_rows(outcome),
             counts,
+            severities: severities.map(|&it| (it, severity(view, it))).collect(),
             assumes_default_min_isr: outcome.unfiltered().assumes_default_min_isr,
             risks: match stop {
                 [] => Risks::new(view, outcome.unfiltered(), &outcome.profiles, verdict),
@@ -245,7 +250,7 @@ impl Report {
 }
 
 impl ProblemRow {
-    fn new(finding: Finding, cause: usize) -> Self {
+    fn new(view: &View, finding: Finding, cause: usize) -> Self {
         let partition = finding.partition;
         let (topic, partition) = partition
             .map(|(name, index)| (name.to_string(), index))
@@ -256,7 +261,7 @@ impl ProblemRow {
             partition,
             detail: finding.detail,
             cause,
-            severity: severity(finding.kind),
+            severity: severity(view, finding.kind),
         }
     }
 
@@ -274,8 +279,8 @@ impl ProblemRow {
     }
 }
 
-pub(super) fn severity(kind: FindingKind) -> &'static str {
-    match kind.is_critical() {
+fn severity(view: &View, kind: FindingKind) -> &'static str {
+    match view.is_critical(kind) {
         true => "critical",
         false => "warning",
     }

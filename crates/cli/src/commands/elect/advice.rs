@@ -8,7 +8,7 @@ use super::args::ElectionType;
 use super::failure::{
     BAD_ADDRESS, FAULTY_BROKER, Failure, LAGGING, NOT_ADMITTED, NOT_ASKED, OUTCOME_UNKNOWN,
 };
-use crate::connect::client_problem;
+use crate::connect::{client_problem, platform_problem};
 use crate::engines::leadership::{not_serving_advice, refusal_problem, repair};
 use crate::ui::command;
 use crate::ui::errors::Problem;
@@ -82,8 +82,8 @@ const ADVICE: &[(i16, &str)] = &[
     (
         80,
         "The preferred replica cannot lead: its broker is down, or it is not in sync. Start \
-         the broker, wait until the replica is in the ISR ('klamm leaders --partitions \
-         --under-replicated'), then run the election again.",
+         the broker if it is down, wait until the replica is in the ISR ('klamm leaders \
+         --partitions --under-replicated'), then run the election again.",
     ),
     (
         83,
@@ -127,6 +127,7 @@ pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
             problem.next(advice_for_code(code.0))
         }
         LeadershipError::Client(cause) => client_problem(what, cause),
+        LeadershipError::Platform(cause) => platform_problem(cause),
         LeadershipError::NotServing { broker, .. } => problem.next(not_serving_advice(*broker)),
         LeadershipError::Degraded(_) => {
             problem.next("run 'klamm check', then repeat this command to finish")

@@ -16,15 +16,14 @@ use crate::ui::patterns::TopicArg;
 #[command(after_long_help = "\
 Examples:
   Give every partition back to its preferred leader, while applications run:
-    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
-        --all-topic-partitions --pace
+    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions \\
+        --pace --plan elect.json
 
   See what that would do:
-    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
-        --all-topic-partitions --dry-run
+    klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions --dry-run
 
   All partitions of some topics (quote patterns, or the shell expands them):
-    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
+    klamm elect --bootstrap-server kafka-1:9092 --pace --plan elect.json \\
         --topic 'orders.*' --topic payments
 
   One leaderless partition, accepting that records may be lost:
@@ -32,7 +31,7 @@ Examples:
         --topic orders.eu --partition 3
 
 Exit status:
-  0    everything was elected, or needed no election
+  0    everything was elected, needed no election, or was skipped
   1    a partition, a request or a new leader failed, or the prompt was declined
   2    invalid arguments or input files
   130  interrupted with Ctrl-C; partial results are reported
@@ -42,6 +41,7 @@ Formats of --output json and plain: docs/reference/klamm-elect.md")]
 pub(crate) struct ElectArgs {
     /// Election type (case-insensitive).
     #[arg(long, value_name = "TYPE", ignore_case = true)]
+    #[arg(default_value = "preferred")]
     pub(crate) election_type: ElectionType,
 
     /// Topic name or glob pattern. May be repeated.
@@ -70,6 +70,13 @@ pub(crate) struct ElectArgs {
     /// Leave out topics that match this name or pattern. May be repeated.
     #[arg(long, value_name = "PATTERN", help_heading = "Partitions")]
     pub(crate) exclude_topic: Vec<TopicArg>,
+
+    /// Skip partitions whose preferred replica is down or out of sync, instead of failing.
+    ///
+    /// Use this for a scheduled election, which would otherwise fail throughout a repair or a
+    /// reassignment. 'klamm check' reports those replicas.
+    #[arg(long, help_heading = "Partitions")]
+    pub(crate) skip_unavailable: bool,
 
     /// Save the plan of a preferred election here, for 'klamm apply'.
     ///

@@ -105,6 +105,8 @@ fn partitions(report: &Report, look: Look) -> String {
             (Outcome::Changed, false) => ("elected", Style::Good),
             (Outcome::Changed, true) => ("would elect", Style::Good),
             (Outcome::NotNeeded, _) => ("not needed", Style::Dim),
+            (_, false) if row.is_skipped => ("skipped", Style::Dim),
+            (_, true) if row.is_skipped => ("would skip", Style::Dim),
             (_, false) => ("failed", Style::Bad),
             _ if row
                 .failure()
@@ -171,7 +173,7 @@ fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
         .iter()
         .all(|(_, other)| other.message == failure.message);
     for (row, failure) in rows.iter().take(MAX_NAMED) {
-        let message = failure.message.filter(|_| !same_message);
+        let message = if same_message { None } else { failure.message };
         let detail = row
             .detail
             .as_deref()
@@ -183,7 +185,7 @@ fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
     if rows.len() > MAX_NAMED {
         let _ = writeln!(out, "  and {} more", rows.len() - MAX_NAMED);
     }
-    if let Some(message) = failure.message.filter(|_| same_message) {
+    if same_message && let Some(message) = failure.message {
         out.push_str(&wrapped(
             &format!("Server message: {}", printable(message)),
             "  ",
@@ -230,6 +232,7 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
         elected,
         not_needed,
         failed,
+        skipped,
     } = report.counts();
     let election = report.election.name();
     let mut text = if report.rows.is_empty() {
@@ -263,6 +266,12 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
             "{election} election: {elected} elected, {not_needed} not needed, {failed} failed{without_response}"
         )
     };
+    if skipped > 0 {
+        let _ = write!(
+            text,
+            ", {skipped} skipped (preferred replica down or out of sync)"
+        );
+    }
     if report.interrupted {
         text.push_str("; interrupted before the end");
     }
@@ -289,7 +298,8 @@ fn plain(row: &Row) -> String {
 }
 
 fn result_code_and_name(row: &Row) -> (&'static str, Option<i16>, &'static str) {
-    match row.failure() {
+    match Failure::of(&row.outcome) {
+        Some(failure) if row.is_skipped => ("skipped", failure.code, failure.name),
         Some(failure) => ("failed", failure.code, failure.name),
         None if row.outcome == Outcome::Changed => ("elected", Some(0), "NONE"),
         None => ("not_needed", Some(84), "ELECTION_NOT_NEEDED"),

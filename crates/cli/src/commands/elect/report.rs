@@ -38,6 +38,8 @@ pub(crate) struct Report {
 pub(crate) struct Row {
     pub(crate) partition: TopicPartition,
     pub(crate) outcome: Outcome,
+    /// Whether the outcome is a failure that `--skip-unavailable` accepts.
+    pub(crate) is_skipped: bool,
     pub(crate) before: Leader,
     pub(crate) after: Leader,
     /// The cause of a failure, derived from metadata.
@@ -60,6 +62,12 @@ pub(crate) struct Counts {
     pub(crate) elected: usize,
     pub(crate) not_needed: usize,
     pub(crate) failed: usize,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) skipped: usize,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl Leader {
@@ -91,6 +99,9 @@ impl Leader {
 
 impl Row {
     pub(crate) fn failure(&self) -> Option<Failure<'_>> {
+        if self.is_skipped {
+            return None;
+        }
         Failure::of(&self.outcome)
     }
 }
@@ -108,6 +119,7 @@ impl Report {
             match row.outcome {
                 Outcome::Changed => counts.elected += 1,
                 Outcome::NotNeeded => counts.not_needed += 1,
+                _ if row.is_skipped => counts.skipped += 1,
                 _ => counts.failed += 1,
             }
         }
@@ -124,6 +136,7 @@ pub(crate) fn report(
     interrupted: bool,
 ) -> Report {
     let row = |(partition, outcome): (TopicPartition, Outcome)| Row {
+        is_skipped: request.skip_unavailable && is_unavailable(&outcome),
         before: Leader::of(before, &partition),
         after: Leader::of(after, &partition),
         detail: Failure::of(&outcome).and_then(|failure| {
@@ -155,6 +168,11 @@ pub(crate) fn report(
             .zip(after)
             .map(|(before, after)| broker_rows(before, after)),
     }
+}
+
+/// Whether the preferred replica is down or out of sync.
+fn is_unavailable(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Failed(it) if it.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE)
 }
 
 /// The report of what an election would do. A `view` rules out the brokers that may not lead.

@@ -7,11 +7,16 @@ use klamm_client::leadership::WaveOptions;
 use klamm_client::{TopicPartition, TopicSelection};
 use klamm_plan::Cluster;
 
+use crate::ui::command;
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
 
 use super::args::{ElectArgs, ElectionType};
+
+const SELECT_ONE: &str =
+    "specify exactly one of --topic, --all-topic-partitions and --path-to-json-file";
 
 /// The validated arguments of `klamm elect`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +25,7 @@ pub(crate) struct Request {
     pub(crate) scope: Scope,
     pub(crate) excluded: Vec<TopicArg>,
     pub(crate) excluded_listeners: Vec<String>,
+    pub(crate) skip_unavailable: bool,
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
@@ -60,6 +66,7 @@ impl Request {
             scope,
             excluded: args.exclude_topic.clone(),
             excluded_listeners: args.exclude_listener.clone(),
+            skip_unavailable: args.skip_unavailable,
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
@@ -74,6 +81,11 @@ impl Request {
         {
             return Err(Problem::misuse(
                 "--wait and --plan require --election-type preferred",
+            ));
+        }
+        if request.election == ElectionType::Unclean && request.skip_unavailable {
+            return Err(Problem::misuse(
+                "--skip-unavailable requires --election-type preferred",
             ));
         }
         if request.election == ElectionType::Unclean && request.pace {
@@ -108,8 +120,12 @@ impl Request {
         options.strict = self.strict;
         options.pace = self.pace;
         options.excluded_listeners = self.excluded_listeners.iter().cloned().collect();
-        options.wait = self.wait.filter(|_| !self.dry_run).unwrap_or_default();
-        options.leader_wait = self.wait.filter(|_| self.checks_leaders());
+        if !self.dry_run {
+            options.wait = self.wait.unwrap_or_default();
+        }
+        if self.checks_leaders() {
+            options.leader_wait = self.wait;
+        }
         options
     }
 
@@ -173,7 +189,6 @@ impl Scope {
 }
 
 fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
-    let one_of = "--topic, --all-topic-partitions and --path-to-json-file";
     let has_topic = !args.topic.is_empty();
     let given = [
         (has_topic, "--topic"),
@@ -190,10 +205,7 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
             return Err(Problem::misuse("--partition without --topic")
                 .next("specify the topic with --topic"));
         }
-        [] => {
-            return Err(Problem::misuse("no partitions are selected")
-                .next(format!("specify exactly one of {one_of}")));
-        }
+        [] => return Err(missing_selection(args)),
         [flag] if !has_topic && args.partition.is_some() => {
             return Err(
                 Problem::misuse(format!("--partition cannot be used with {flag}"))
@@ -206,7 +218,7 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
                 "{} cannot be used together",
                 given.join(" and ")
             ))
-            .next(format!("specify exactly one of {one_of}")));
+            .next(SELECT_ONE));
         }
     }
     if args.all_topic_partitions {
@@ -216,6 +228,26 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
         return Ok(Scope::File((path.as_os_str() != "-").then(|| path.clone())));
     }
     topics(&args.topic, args.partition.as_ref())
+}
+
+/// Shows the recommended command, unless the other arguments rule out a paced election.
+fn missing_selection(args: &ElectArgs) -> Problem {
+    let problem = Problem::misuse("no partitions are selected");
+    if args.election_type == ElectionType::Unclean || command::is_for_controllers() {
+        return problem.next(SELECT_ONE);
+    }
+    let mut recommended = "elect --all-topic-partitions --pace --plan elect.json".to_owned();
+    for pattern in &args.exclude_topic {
+        recommended += &format!(" --exclude-topic {}", quoted(&pattern.to_string()));
+    }
+    if args.execution.dry_run {
+        recommended += " --dry-run";
+    }
+    problem
+        .next(format!(
+            "{SELECT_ONE}. This command returns all partitions to their preferred leaders"
+        ))
+        .commands(vec![command::klamm(&recommended)])
 }
 
 fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope, Problem> {

@@ -36,8 +36,10 @@ const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `klamm elect`.
 pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
+    // The target comes first, because a command in a usage error needs its connection flags.
+    let target = Target::new(&args.connection, out);
     let mut request = Request::new(args)?;
-    let target = Target::new(&args.connection, out)?;
+    let target = target?;
     if target.is_controllers() {
         request.check_for_controllers()?;
     }
@@ -206,7 +208,6 @@ async fn elect(
         }
     };
     let after = after.map(|cluster| request.scope.narrow(cluster));
-    let is_complete = election.is_complete();
     let refusals = refusals(&election, request);
     let report = Report {
         admissions: election.admissions().iter().map(Into::into).collect(),
@@ -224,6 +225,7 @@ async fn elect(
     }
     refusals.iter().for_each(|it| out.problem(it));
     shown?;
+    let is_complete = report.counts().failed == 0 && refusals.is_empty();
     Ok(match signal {
         Some(Interrupted(signal)) => Exit::Interrupted(signal),
         None if problem.is_some() || !is_complete => Exit::Failed,
@@ -265,11 +267,10 @@ async fn show_dry_run(
             note_backoff(Pacing::of(view), out);
         }
     }
-    let waves = request
-        .batch_size
-        .filter(|_| !request.pace)
-        .map(|size| planned.len().div_ceil(size.get()));
-    if let Some(waves @ 2..) = waves {
+    if !request.pace
+        && let Some(size) = request.batch_size
+        && let waves @ 2.. = planned.len().div_ceil(size.get())
+    {
         out.talk(&format!("It would take {waves} waves."));
     }
     Ok(())
@@ -287,7 +288,9 @@ async fn execute(
         return election.run_all(planned).await;
     }
     let mut waves = request.wave_options();
-    waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
+    if request.stop_if_degraded {
+        waves.baseline = before.cloned();
+    }
     let (mut progress, mut has_noted) = (Progress::new(out), false);
     let notify = move |event| {
         if let Event::Paced { pacing, .. } = event
@@ -371,7 +374,10 @@ async fn save_plan(
     let view = read_view(admin, ViewOptions::METADATA).await;
     let cluster = view.map_err(read_problem)?.for_moves().cluster;
     let drain = journal.stored().filter(|it| !it.drained().is_empty());
-    if let Some(drain) = drain.filter(|_| request.pace && !request.dry_run) {
+    if request.pace
+        && !request.dry_run
+        && let Some(drain) = drain
+    {
         drain.verify_cluster(&cluster).map_err(plan_problem)?;
         return Ok(journal.into_file());
     }

@@ -12,6 +12,7 @@ mod liveness;
 mod log_dirs;
 mod metadata;
 mod min_isr;
+mod platform;
 mod poller;
 mod quorum;
 mod refresh;
@@ -32,6 +33,7 @@ pub(crate) use identity::{Identity, identify, read_setting};
 pub(crate) use liveness::failure_reason;
 pub use metadata::observe_merged;
 pub use min_isr::read_min_isr;
+pub use platform::PlatformError;
 pub use poller::ViewPoller;
 pub use quorum::confirm_quorum;
 pub(crate) use quorum::{confirm_voters, fetch_age, find_replica};
@@ -67,6 +69,12 @@ pub struct ViewOptions {
     /// Turn this off for scheduled reads in ZooKeeper mode. While ZooKeeper is down, each request
     /// for a topic's configuration blocks one of a broker's request handlers.
     pub topic_configs: bool,
+    /// Whether the caller may change the cluster. The read then fails with a [`PlatformError`] if the
+    /// brokers lack an API for that, or if a topic has Confluent's observers. Otherwise, a view for
+    /// a health check also tolerates a denied list of reassignments. The default is true.
+    pub for_changes: bool,
+    /// Whether [`Self::topic_configs`] also applies in ZooKeeper mode.
+    pub(crate) zookeeper_topic_configs: bool,
     /// Whether a broker lists its replicas only if one of its log directories has failed. The other
     /// brokers keep the hidden partitions of the previous view, and get no log directories.
     pub(crate) only_failed_log_dirs: bool,
@@ -81,6 +89,8 @@ impl ViewOptions {
         replication: false,
         health: false,
         topic_configs: true,
+        for_changes: true,
+        zookeeper_topic_configs: true,
         only_failed_log_dirs: false,
         is_unprivileged: false,
     };
@@ -97,10 +107,15 @@ impl ViewOptions {
     pub(crate) fn unprivileged(replication: bool) -> Self {
         Self {
             replication,
-            topic_configs: false,
+            for_changes: false,
+            zookeeper_topic_configs: false,
             is_unprivileged: true,
             ..Self::METADATA
         }
+    }
+
+    fn reads_topic_configs(self, view: &View) -> bool {
+        self.topic_configs && (self.zookeeper_topic_configs || !view.uses_zookeeper)
     }
 }
 
@@ -115,7 +130,8 @@ impl Default for ViewOptions {
 }
 
 /// Reads all topics that the user may describe, the running reassignments, and the evidence about
-/// each broker. Requires DESCRIBE on the cluster.
+/// each broker. Requires DESCRIBE on the cluster. Fails with a [`PlatformError`] on a platform that
+/// the view would misrepresent.
 ///
 /// A broker counts as faulty only after a sixth of the client's API timeout, and by default at
 /// least five seconds. Afterwards, `admin` prefers the brokers with current metadata for requests
@@ -169,7 +185,12 @@ async fn read_scope(
     let known = previous.into_iter().flat_map(|view| &view.brokers);
     let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
     // Boxing keeps this large future out of those of all callers.
-    let (mut view, reader) = Box::pin(read_brokers(admin, options, scope, &known)).await?;
+    let (view, mut reader) = Box::pin(read_metadata(admin, scope, &known)).await?;
+    if previous.is_none() {
+        platform::require_supported(admin, &view, query).await?;
+    }
+    let evidence = add_evidence(admin, view, &mut reader, options, scope, &known);
+    let mut view = Box::pin(evidence).await?;
     if options.is_unprivileged {
         require_current(&mut view, &reader)?;
         return Ok(view);
@@ -184,7 +205,11 @@ async fn read_scope(
         find_starting(admin, &mut view).await;
     }
     if options.log_dirs {
-        let previous = previous.filter(|_| options.only_failed_log_dirs);
+        let previous = if options.only_failed_log_dirs {
+            previous
+        } else {
+            None
+        };
         log_dirs::read(&Brokers::responding(admin, &view), &mut view, previous).await;
     }
     if options.health {
@@ -193,7 +218,11 @@ async fn read_scope(
         match read_controllers(&brokers, reader, &mut view).await {
             Ok(()) => {}
             Err(error @ (ClientError::NotAuthorized { .. } | ClientError::Unsupported { .. })) => {
-                return Err(error.into());
+                if options.for_changes {
+                    return Err(error.into());
+                }
+                let subject = "that no reassignment is running";
+                view.unverified.push(Unverified::new(None, subject, error));
             }
             Err(error) => view.controllers = Controllers::Unavailable(error.to_string()),
         }
@@ -203,10 +232,9 @@ async fn read_scope(
     Ok(view)
 }
 
-/// Reads the metadata and each broker's status.
-async fn read_brokers<'a>(
+/// Reads the metadata, and finds the brokers that are stale or do not respond.
+async fn read_metadata<'a>(
     admin: &'a Admin,
-    options: ViewOptions,
     scope: &Scope,
     known: &[(&BrokerId, &BrokerState)],
 ) -> Result<(View, MetadataReader<'a>), ClientError> {
@@ -220,7 +248,18 @@ async fn read_brokers<'a>(
         }
         (reader.unreachable).extend((broker.status == BrokerStatus::Unreachable).then_some(id));
     }
-    let mut view = reader.read().await?;
+    Ok((reader.read().await?, reader))
+}
+
+/// Adds each broker's identity, settings and replication to the `view` that `reader` has returned.
+async fn add_evidence(
+    admin: &Admin,
+    mut view: View,
+    reader: &mut MetadataReader<'_>,
+    options: ViewOptions,
+    scope: &Scope,
+    known: &[(&BrokerId, &BrokerState)],
+) -> Result<View, ClientError> {
     let started = Instant::now();
     let identities = identity::verify(admin, &view).await;
     // A broker that has frozen since its metadata was read would otherwise count as responding.
@@ -232,7 +271,7 @@ async fn read_brokers<'a>(
     if options.replication {
         let brokers = Brokers::responding(admin, &view);
         // Without the topics' lists, a leftover throttle rate would excuse every stalled follower.
-        let reads_lists = options.topic_configs || options.is_unprivileged && !view.uses_zookeeper;
+        let reads_lists = options.reads_topic_configs(&view);
         let mut findings = replication::check(brokers, &view, scope, reads_lists).await;
         (findings.unapplied).retain(|id, _| options.health && !findings.faults.contains_key(id));
         let rejected = unserved::confirm(admin, &view, &findings.unapplied).await;
@@ -263,7 +302,7 @@ async fn read_brokers<'a>(
         }
     }
     view.unverified.extend(identities.unverified);
-    Ok((view, reader))
+    Ok(view)
 }
 
 /// Keeps the `earlier` evidence about a broker that one read can miss.

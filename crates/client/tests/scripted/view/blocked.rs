@@ -74,12 +74,18 @@ async fn hung_disk_blocks_few_handlers() {
     }
 }
 
-/// Returns the views of a scheduled check and of an election, each with a new client.
-async fn scheduled_views(cluster: &Cluster) -> [View; 2] {
+/// Returns the views of both forms of scheduled check and of an election, each with a new client.
+async fn scheduled_views(cluster: &Cluster) -> [View; 3] {
     let checked = check(&cluster.admin().await, |it| it.topic_configs = false).await;
     let admin = cluster.admin().await;
+    let monitored = check(&admin, |it| it.zookeeper_topic_configs = false).await;
+    let admin = cluster.admin().await;
     let election = Election::new(&admin, ElectionType::Preferred);
-    [checked.view, election.read_view().await.unwrap()]
+    [
+        checked.view,
+        monitored.view,
+        election.read_view().await.unwrap(),
+    ]
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,6 +14,15 @@ pub(super) fn set_offset(
     id: usize,
     offset: impl Fn(Duration) -> i64 + Send + 'static,
 ) {
+    set_offset_with_feature(cluster, id, "metadata.version", offset);
+}
+
+pub(super) fn set_offset_with_feature(
+    cluster: &Cluster,
+    id: usize,
+    feature: &'static str,
+    offset: impl Fn(Duration) -> i64 + Send + 'static,
+) {
     let start = Instant::now();
     cluster.broker(id).on(move |_, _: ApiVersionsRequest| {
         let offers = ApiKey::all().map(|api| ApiVersion {
@@ -25,7 +34,7 @@ pub(super) fn set_offset(
         Reply::Answer(ApiVersionsResponse {
             api_keys: offers.collect(),
             finalized_features: vec![FinalizedFeatureKey {
-                name: "metadata.version".into(),
+                name: feature.into(),
                 ..Default::default()
             }],
             finalized_features_epoch: offset(start.elapsed()),

@@ -23,6 +23,7 @@ fn row(topic: &str, partition: i32, outcome: Outcome, before: i32, after: i32) -
     Row {
         partition: TopicPartition::new(topic, partition),
         outcome,
+        is_skipped: false,
         before: leader(before),
         after: leader(after),
         detail: None,

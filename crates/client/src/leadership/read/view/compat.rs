@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{BrokerState, BrokerStatus, Cluster, Quorum};
 
-use super::{Scope, ViewOptions, confirm_voters, read_brokers, read_view};
+use super::{Scope, ViewOptions, add_evidence, confirm_voters, read_metadata, read_view};
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId};
 
@@ -33,9 +33,14 @@ pub async fn probe_brokers(
     cluster: &Cluster,
     brokers: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, BrokerState> {
-    let read = read_brokers(admin, ViewOptions::METADATA, &Scope::Everything, &[]).await;
+    let read = async {
+        let scope = &Scope::Everything;
+        let (view, mut reader) = read_metadata(admin, scope, &[]).await?;
+        add_evidence(admin, view, &mut reader, ViewOptions::METADATA, scope, &[]).await
+    };
+    let read = read.await;
     let state = |id| match &read {
-        Ok((view, _)) => match view.brokers.get(id) {
+        Ok(view) => match view.brokers.get(id) {
             Some(state) if cluster.brokers.contains_key(id) => state.clone(),
             _ => BrokerState::new(BrokerStatus::Silent, "it is not a live broker"),
         },

@@ -18,6 +18,9 @@ use crate::client::Route;
 use crate::leadership::observe;
 use crate::{Admin, ClientError, TopicSelection};
 
+/// Before this version of DescribeLogDirs, a denied request gets an empty response without an error.
+const WITH_ERROR_CODE: i16 = 3;
+
 /// Records each broker's log directories and hidden partitions in `view`, and marks the replicas
 /// in failed directories as offline.
 ///
@@ -30,6 +33,7 @@ pub(super) async fn read(brokers: &Brokers<'_>, view: &mut View, previous: Optio
     let mut responses: BTreeMap<_, _> = responses.join_all().await.into_iter().collect();
     for (&id, broker) in &mut view.brokers {
         let reason = match responses.remove(&id) {
+            Some(Ok(Some(dirs))) if dirs.is_empty() => "it reports no log directory".to_owned(),
             Some(Ok(Some(dirs))) => {
                 broker.log_dirs = Some(dirs);
                 continue;
@@ -99,7 +103,7 @@ async fn list_replicas(
     permits: Arc<Semaphore>,
 ) -> Result<Option<Vec<LogDir>>, ClientError> {
     let dirs = describe_log_dirs(&broker, Some(Vec::new())).await?;
-    if only_if_failed && dirs.iter().all(|dir| dir.error.is_none()) {
+    if only_if_failed && !dirs.is_empty() && dirs.iter().all(|dir| dir.error.is_none()) {
         return Ok(None);
     }
     let _permit = permits.acquire().await;
@@ -121,8 +125,7 @@ async fn describe_log_dirs(
     });
     let reply = reply.await?;
     ClientError::check::<DescribeLogDirsRequest>(&reply.server, reply.response.error_code, None)?;
-    if reply.response.results.is_empty() {
-        // Before version 3, a denied request gets an empty response without an error.
+    if reply.version < WITH_ERROR_CODE && reply.response.results.is_empty() {
         let (api, code) = (
             ApiKey::DESCRIBE_LOG_DIRS,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED,

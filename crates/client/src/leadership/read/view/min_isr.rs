@@ -61,7 +61,7 @@ pub(super) async fn read(
     view: &mut View,
     query: Query<'_>,
 ) -> Result<(), ClientError> {
-    if !query.options.topic_configs {
+    if !query.options.reads_topic_configs(view) {
         assume_defaults(view);
         return Ok(());
     }

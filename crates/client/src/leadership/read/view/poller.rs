@@ -55,12 +55,21 @@ impl ViewPoller {
         admin: &Admin,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<&View, LeadershipError> {
+        (self.confirm_query(admin, self.options.into(), watched)).await
+    }
+
+    pub(crate) async fn confirm_query(
+        &mut self,
+        admin: &Admin,
+        query: Query<'_>,
+        watched: &BTreeSet<BrokerId>,
+    ) -> Result<&View, LeadershipError> {
         if self.is_partial || self.view.is_none() {
             self.reset();
-            return self.poll(admin, watched).await;
+            return self.poll_query(admin, query, watched).await;
         }
         if self.is_large() && !watched.is_empty() {
-            return self.poll(admin, watched).await;
+            return self.poll_query(admin, query, watched).await;
         }
         Ok(self.view.as_ref().expect("a read has succeeded"))
     }

@@ -126,7 +126,8 @@ impl Refresher {
         focus: &Focus,
     ) -> Result<Reading, LeadershipError> {
         let query = query.into();
-        if let Some(previous) = previous.filter(|_| self.partial_until > Some(Instant::now()))
+        if self.partial_until > Some(Instant::now())
+            && let Some(previous) = previous
             && let Some(view) = self.read_partial(admin, query, previous, focus).await?
         {
             return Ok(Reading {

@@ -13,14 +13,12 @@ use klamm_protocol::BrokerId;
 
 use super::brokers::{Brokers, addresses, large_read_permits};
 use super::liveness::{Failure, list_brokers};
+use super::platform::is_metadata_feature;
 use crate::api::api_versions_request;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::leadership::read::metadata::observe;
 use crate::{Admin, ClientError, ServerAddress, TopicSelection, admin};
-
-/// Only a KRaft broker finalizes this feature. In ZooKeeper mode, the epoch is a znode's version.
-const KRAFT_FEATURE: &str = "metadata.version";
 
 /// How a round finds the brokers with current metadata.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,9 +71,10 @@ impl Round {
         brokers.timeout = timeout;
         let mut compares = method == Method::Comparison;
         // In ZooKeeper mode, the handshake shows already that there are no offsets.
-        let handshake = admin.client.pool().working(&origin.server);
-        compares |=
-            handshake.is_some_and(|it| !it.versions.finalized_features.contains_key(KRAFT_FEATURE));
+        if let Some(peer) = admin.client.pool().working(&origin.server) {
+            let mut features = peer.versions.finalized_features.keys();
+            compares |= !features.any(|name| is_metadata_feature(name));
+        }
         if !compares {
             round.ask(&mut brokers, None, &is_asked).await?;
             if round.offsets.len() < round.responded.len() {
@@ -186,13 +185,13 @@ impl Round {
         let has_advanced = earlier
             .iter()
             .any(|(id, it)| self.offsets.get(id) > Some(it));
+        if !has_advanced {
+            return BTreeSet::new();
+        }
         let unchanged = earlier
             .iter()
             .filter(|&(id, it)| self.offsets.get(id) == Some(it));
-        unchanged
-            .filter(|_| has_advanced)
-            .map(|(&id, _)| id)
-            .collect()
+        unchanged.map(|(&id, _)| id).collect()
     }
 
     /// Chooses one of the most advanced brokers, unless the round has read the topics already. The
@@ -217,6 +216,8 @@ async fn read_offset(broker: &Admin) -> Result<Option<i64>, ClientError> {
         Err(error) if Failure::new(&error).is_timeout() => return Err(error),
         Err(_) => return Ok(None),
     };
-    let is_kraft = (response.finalized_features.iter()).any(|it| it.name == KRAFT_FEATURE);
-    Ok(Some(response.finalized_features_epoch).filter(|&it| is_kraft && it >= 0))
+    // In ZooKeeper mode, the epoch is a znode's version.
+    let is_kraft = (response.finalized_features.iter()).any(|it| is_metadata_feature(&it.name));
+    let offset = response.finalized_features_epoch;
+    Ok((is_kraft && offset >= 0).then_some(offset))
 }

@@ -79,10 +79,10 @@ impl Throttles {
             let mut entries = lists.values().flat_map(BTreeMap::values);
             entries.any(|it| it.value.as_ref().is_some_and(|list| !list.is_empty()))
         });
-        let ends = replicas
-            .iter()
-            .flat_map(|(link, _)| [link.leader, link.follower]);
-        let ends = BTreeSet::from_iter(ends.filter(|_| needs_rates));
+        let mut ends = BTreeSet::new();
+        if needs_rates {
+            ends.extend(replicas.iter().flat_map(|(it, _)| [it.leader, it.follower]));
+        }
         let ends = Vec::from_iter(ends.into_iter().map(ConfigResource::broker));
         let keys = only([LEADER.rate, FOLLOWER.rate]);
         let rates = readable(admin.describe_configs(&ends, &keys).await);
