@@ -65,6 +65,39 @@ fn shared_key_follows_the_syntax_of_the_file() {
 }
 
 #[test]
+fn backslash_never_swallows_the_next_line() {
+    for marker in ["metadata.broker.list=a", "sasl.username=ops"] {
+        for key in ["client.id", "bootstrap.servers", "unknown", "# a comment"] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(
+                &file,
+                format!("{key}=a\\t\\\nsecurity.protocol=ssl\n{marker}"),
+            )
+            .unwrap();
+            let properties = klamm_client::properties::load_client(&file).unwrap();
+            let value = |key| properties.get(key).map(|it| it.value.as_str());
+            assert_eq!(value("security.protocol"), Some("ssl"), "{key}");
+            assert_eq!(value(key), (!key.starts_with('#')).then_some(r"a\t\"));
+        }
+    }
+}
+
+#[test]
+fn line_that_kcat_rejects_is_named_without_its_text() {
+    for line in [
+        "hunter2",
+        "=hunter2",
+        "a: hunter2",
+        "sasl.password hunter2=",
+    ] {
+        assert_eq!(
+            load(&format!("\n # comment\n{line}")).unwrap_err(),
+            "f:9: expected KEY=VALUE, because metadata.broker.list makes this a file for librdkafka"
+        );
+    }
+}
+
+#[test]
 fn supported_settings_cause_no_warning() {
     for lines in [
         "ssl.ca.location=@hashed",

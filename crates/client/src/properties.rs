@@ -27,6 +27,17 @@ pub enum LoadError {
     /// The file has a syntax error.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
+    /// A line of a file for librdkafka is not in kcat's syntax.
+    #[error("{file}:{line}: expected KEY=VALUE, because {key} makes this a file for librdkafka")]
+    #[non_exhaustive]
+    LibrdkafkaSyntax {
+        /// The file.
+        file: String,
+        /// The line; the first is 1.
+        line: usize,
+        /// A key in the file that only librdkafka has.
+        key: String,
+    },
 }
 
 /// Reads a properties file and [resolves](Properties::resolve) its config provider references
@@ -35,7 +46,7 @@ pub fn load(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
     load_with_overrides(path, &[])
 }
 
-/// Like [`load`], for a client's file. It reads the values of librdkafka's keys as kcat does, and
+/// Like [`load`], for a client's file. It reads a file for librdkafka as kcat does, and
 /// `metadata.broker.list` as `bootstrap.servers`.
 pub fn load_client(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
     let path = path.as_ref();

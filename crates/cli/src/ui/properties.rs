@@ -31,6 +31,11 @@ fn problem(path: &Path, flag: &str, error: LoadError) -> Problem {
         LoadError::Read { cause, .. } => Problem::misuse(format!("{name} cannot be read"))
             .because(cause.to_string())
             .next(format!("check the path given with {flag}")),
+        LoadError::LibrdkafkaSyntax { .. } => {
+            Problem::misuse(format!("{name} is not a valid file for librdkafka"))
+                .because(error.to_string())
+                .next("write each setting as KEY=VALUE on one line, as for kcat")
+        }
         error => Problem::misuse(format!("{name} is not a valid properties file"))
             .because(error.to_string())
             .next("correct that line; the format is that of java.util.Properties"),

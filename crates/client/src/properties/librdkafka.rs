@@ -4,7 +4,8 @@
 //! backslash is literal unless it precedes `:` or `=`. `java.util.Properties` would drop a
 //! password's backslashes, or join the next line to it.
 //!
-//! The lines of librdkafka's keys are rewritten in Java's syntax, so line numbers stay the same.
+//! Every line of a file for librdkafka has that syntax. In a file for both clients, only librdkafka's
+//! own keys do. Such lines are rewritten in Java's syntax, so line numbers stay the same.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +18,6 @@ use crate::ServerAddress;
 const BROKER_LIST: &str = "metadata.broker.list";
 const SERVERS: &str = "bootstrap.servers";
 
-/// The keys that both clients have. The file's other keys decide their syntax.
-const SHARED_KEYS: [&str; 3] = [
-    "ssl.key.password",
-    "ssl.keystore.location",
-    "ssl.keystore.password",
-];
 const JAVA_PREFIXES: [&str; 4] = [
     "sasl.jaas.config",
     "ssl.keystore.key",
@@ -33,23 +28,50 @@ const JAVA_PREFIXES: [&str; 4] = [
 /// Parses a client file, which may have the keys of librdkafka, of the Java client, or of both.
 pub(super) fn parse(file: &str, text: &str) -> Result<Properties, LoadError> {
     let lines = text.lines().flat_map(|line| line.split('\r'));
-    let mut keys = lines.clone().filter_map(split).map(|(key, _)| key);
     let has_prefix = |prefix: &str| lines.clone().any(|it| it.trim_start().starts_with(prefix));
-    let is_for_librdkafka = keys
-        .any(|key| ClientSecurity::is_librdkafka_key(key) && key != "sasl.mechanisms")
-        && !JAVA_PREFIXES.into_iter().any(has_prefix);
-    let is_literal = |key| {
-        ClientSecurity::is_librdkafka_key(key) || (is_for_librdkafka && SHARED_KEYS.contains(&key))
+    let mut keys = lines.clone().filter_map(split).map(|(key, _)| key);
+    let librdkafka_key = if JAVA_PREFIXES.into_iter().any(has_prefix) {
+        None
+    } else {
+        keys.find(|key| identifies_librdkafka(key))
     };
+    let is_for_librdkafka = librdkafka_key.is_some();
     let has_servers = has_prefix(SERVERS) || has_prefix("bootstrap.controllers");
 
-    let java = lines.clone().map(|line| match split(line) {
-        Some((BROKER_LIST, value)) if !has_servers => format!("{SERVERS}={}\n", with_ports(value)),
-        Some((SERVERS, value)) if is_for_librdkafka => format!("{SERVERS}={}\n", with_ports(value)),
-        Some((key, value)) if is_literal(key) => format!("{key}={}\n", to_java(value)),
-        _ => format!("{line}\n"),
-    });
-    Ok(Properties::parse(file, &String::from_iter(java))?)
+    let mut java = String::new();
+    for (line, number) in lines.clone().zip(1..) {
+        java += &match split(line) {
+            Some((BROKER_LIST, value)) if !has_servers => servers_line(value),
+            Some((SERVERS, value)) if is_for_librdkafka => servers_line(value),
+            Some((key, value)) if is_for_librdkafka || ClientSecurity::is_librdkafka_key(key) => {
+                format!("{key}={}\n", to_java(value))
+            }
+            _ => match librdkafka_key {
+                Some(key) if !is_blank_or_comment(line) => {
+                    return Err(LoadError::LibrdkafkaSyntax {
+                        file: file.to_owned(),
+                        line: number,
+                        key: key.to_owned(),
+                    });
+                }
+                _ => format!("{line}\n"),
+            },
+        };
+    }
+    Ok(Properties::parse(file, &java)?)
+}
+
+/// In a file for Java, `sasl.mechanisms` is a common misspelling.
+fn identifies_librdkafka(key: &str) -> bool {
+    key == BROKER_LIST || (ClientSecurity::is_librdkafka_key(key) && key != "sasl.mechanisms")
+}
+
+fn is_blank_or_comment(line: &str) -> bool {
+    (line.trim_ascii().chars().next()).is_none_or(|first| "#!".contains(first))
+}
+
+fn servers_line(list: &str) -> String {
+    format!("{SERVERS}={}\n", to_java(&with_ports(list)))
 }
 
 /// Fails if the file's two server lists have no address in common.
@@ -106,9 +128,12 @@ fn with_ports(list: &str) -> String {
     Vec::from_iter(servers).join(",")
 }
 
+/// Splits a `KEY=VALUE` line whose key both syntaxes read alike.
 fn split(line: &str) -> Option<(&str, &str)> {
     let (key, value) = line.split_once('=')?;
-    Some((key.trim_ascii(), value.trim_ascii()))
+    let key = key.trim_ascii();
+    let is_special = |c: char| c.is_whitespace() || "#!:\\".contains(c);
+    (!key.is_empty() && !key.contains(is_special)).then_some((key, value.trim_ascii()))
 }
 
 fn to_java(value: &str) -> String {
