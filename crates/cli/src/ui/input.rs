@@ -34,7 +34,12 @@ pub(crate) fn limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 
 /// The error for an input of more than `limit` bytes.
 pub(crate) fn too_long(limit: u64) -> io::Error {
-    io::Error::other(format!("the input exceeds the limit of {limit} bytes"))
+    const MIB: u64 = 1 << 20;
+    let limit = match limit % MIB {
+        0 => format!("{} MiB", limit / MIB),
+        _ => format!("{limit} bytes"),
+    };
+    io::Error::other(format!("the input exceeds the limit of {limit}"))
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             let cluster_id = described.cluster_id.unwrap_or_default();
             file.require_cluster(path, &cluster_id)?;
             let journal = journal::path(args, &cluster_id)?;
-            confirm(&admin, &targets, &journal, args, out).await
+            confirm(&admin, (path, &file), &targets, &journal, args, out).await
         });
         let mut reassigner = confirmed.await.map_err(interrupted)??;
         let mut summary = Summary::new(&reassigner);
@@ -100,6 +100,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
 /// Prepares the run, shows what it will do, and has the user confirm any new reassignment.
 async fn confirm<'a>(
     admin: &'a Admin,
+    (path, file): (&Path, &File),
     targets: &Targets,
     journal: &Path,
     args: &ReassignmentsArgs,
@@ -108,6 +109,7 @@ async fn confirm<'a>(
     let throttle = args.throttle.map(i64::unsigned_abs);
     let prepare = async |mut reassigner: Reassigner<'a>| {
         args.strict.enforce(&reassigner.view().unverified, out)?;
+        file.require_no_directory_move(path, reassigner.view())?;
         if let Err(error) = reassigner.prepare(targets, throttle).await {
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use klamm_plan::{Assignment, BrokerId, PartitionId};
+use klamm_plan::{Assignment, BrokerId, BrokerState, PartitionId, View};
 use serde::{Deserialize, Serialize};
 
 use crate::ui::errors::Problem;
@@ -11,7 +11,10 @@ use crate::ui::input;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const VERSION: u8 = 1;
-const MAX_BYTES: u64 = 256 << 20;
+/// The size limit: enough for 100,000 partitions with the longest topic names.
+pub(super) const MAX_BYTES: u64 = 32 << 20;
+/// The entry of `log_dirs` that leaves the choice to the broker.
+const ANY_DIRECTORY: &str = "any";
 
 /// The requested replicas of each partition.
 pub(super) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
@@ -94,28 +97,76 @@ impl File {
     pub(super) fn targets(&self, path: &Path) -> Result<Targets, Problem> {
         let mut targets = Targets::new();
         for entry in &self.partitions {
-            let invalid = |cause: &str, next: &str| {
-                Problem::misuse(format!("cannot execute {}", path.display()))
-                    .because(format!(
-                        "partition {}-{} {cause}",
-                        entry.topic, entry.partition
-                    ))
-                    .next(next)
-            };
-            if entry.log_dirs.iter().flatten().any(|dir| dir != "any") {
-                let next = "remove log_dirs, or use kafka-reassign-partitions.sh";
-                return Err(invalid(
-                    "names a log directory, which klamm does not support",
-                    next,
-                ));
-            }
-            let id = (entry.topic.as_str().into(), entry.partition);
             let replicas = entry.replicas.iter().copied().map(BrokerId).collect();
-            if targets.insert(id, replicas).is_some() {
-                return Err(invalid("is listed twice", "remove one of its entries"));
+            if targets.insert(entry.id(), replicas).is_some() {
+                let problem = entry.invalid(path, "is listed twice");
+                return Err(problem.next("remove one of its entries"));
             }
         }
         Ok(targets)
+    }
+
+    /// Fails unless every log directory that the file names is the one that its replica gets anyway.
+    /// Kafka's tool names them in the rollback file that it prints.
+    pub(super) fn require_no_directory_move(
+        &self,
+        path: &Path,
+        view: &View,
+    ) -> Result<(), Problem> {
+        for entry in &self.partitions {
+            let dirs = entry.log_dirs.as_deref().unwrap_or_default();
+            if dirs.iter().all(|dir| dir == ANY_DIRECTORY) {
+                continue;
+            }
+            if dirs.len() != entry.replicas.len() {
+                let problem = entry.invalid(path, "has different numbers of replicas and log_dirs");
+                return Err(problem.next("give each replica one entry, or remove log_dirs"));
+            }
+            for (&id, dir) in entry.replicas.iter().zip(dirs) {
+                // The plan rejects a broker that is down, with better advice.
+                let Some(broker) = view.brokers.get(&BrokerId(id)) else {
+                    continue;
+                };
+                if dir != ANY_DIRECTORY
+                    && certain_directory(broker, &entry.id()) != Some(Path::new(dir))
+                {
+                    let cause = format!(
+                        "may need a move to log directory {dir} of broker {id}, which klamm does \
+                         not support"
+                    );
+                    return Err(entry.invalid(path, &cause).next(
+                        "remove log_dirs to let the brokers choose, or use kafka-reassign-partitions.sh",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Entry {
+    fn id(&self) -> PartitionId {
+        (self.topic.as_str().into(), self.partition)
+    }
+
+    fn invalid(&self, path: &Path, cause: &str) -> Problem {
+        Problem::misuse(format!("cannot execute {}", path.display())).because(format!(
+            "partition {}-{} {cause}",
+            self.topic, self.partition
+        ))
+    }
+}
+
+/// Returns the log directory that has a broker's replica, or else the only one that can get it.
+fn certain_directory<'a>(broker: &'a BrokerState, id: &PartitionId) -> Option<&'a Path> {
+    let dirs = broker.log_dirs.as_ref()?;
+    if let Some(dir) = dirs.iter().find(|dir| dir.replicas.contains_key(id)) {
+        return Some(Path::new(&dir.path));
+    }
+    let mut open = (dirs.iter()).filter(|dir| dir.error.is_none() && !dir.is_cordoned);
+    match (open.next(), open.next()) {
+        (Some(only), None) => Some(Path::new(&only.path)),
+        _ => None,
     }
 }
 
@@ -125,4 +176,45 @@ pub(super) fn foreign_cluster(path: &Path, planned: &str, actual: &str) -> Probl
             "it is for cluster {planned}, but this is cluster {actual}"
         ))
         .next("check the bootstrap servers and the path")
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_plan::LogDir;
+
+    use super::*;
+    use crate::connect::testing::cluster;
+
+    #[test]
+    fn log_directory_is_accepted_only_if_it_needs_no_move() {
+        let mut view = View::new(cluster(&[1, 2, 3, 4, 5], &[("t", 0, 1, &[1], &[1])]));
+        let [a, b] = ["/a", "/b"].map(|path| {
+            let mut dir = LogDir::default();
+            dir.path = path.to_owned();
+            dir
+        });
+        let (mut hosting, mut cordoned) = (b.clone(), b.clone());
+        hosting.replicas.insert(("t".into(), 0), 0);
+        cordoned.is_cordoned = true;
+        let others = [Some(hosting), None, Some(b), Some(cordoned)];
+        for (broker, other) in view.brokers.values_mut().zip(others) {
+            broker.log_dirs = Some([a.clone()].into_iter().chain(other).collect());
+        }
+        for (replicas, dirs, is_accepted) in [
+            ("1,2,4", r#""/b","/a/","/a""#, true),
+            ("3,5", r#""any","any""#, true),
+            ("1", r#""/a""#, false),
+            ("2", r#""/b""#, false),
+            ("3", r#""/a""#, false),
+            ("4", r#""/b""#, false),
+            ("5", r#""/a""#, false),
+            ("1,2", r#""/b""#, false),
+        ] {
+            let entry = format!(r#""partition":0,"replicas":[{replicas}],"log_dirs":[{dirs}]"#);
+            let text = format!(r#"{{"partitions":[{{"topic":"t",{entry}}}]}}"#);
+            let file: File = serde_json::from_str(&text).unwrap();
+            let result = file.require_no_directory_move(Path::new("f"), &view);
+            assert_eq!(result.is_ok(), is_accepted, "{entry}");
+        }
+    }
 }
