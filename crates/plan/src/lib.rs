@@ -61,7 +61,10 @@ pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use maintenance::{Correction, MaintenanceRisk};
 pub use merge::{Difference, Snapshots};
-pub use placement::{Assignment, DiskSpace, PlacementObstacle, PlacementOptions, place_replicas};
+pub use placement::{
+    Assignment, DiskSpace, Filling, PlacementObstacle, PlacementOptions, fill_brokers,
+    place_replicas,
+};
 pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
 pub use planners::{BalanceOptions, Goal, balance, elect, transfer, transfer_partitions};
 pub use reassignment::{

@@ -1,5 +1,7 @@
-//! Places new replicas, to raise a replication factor or to replace brokers.
+//! Places new replicas, to raise a replication factor, to replace brokers, or to fill new ones.
 
+mod fill;
+mod shares;
 mod space;
 mod spread;
 
@@ -8,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::{BrokerId, SmallString};
 use thiserror::Error;
 
+pub use self::fill::{Filling, fill_brokers};
 pub use self::space::DiskSpace;
 use self::spread::{Draft, Spreader};
 use crate::{BrokerStatus, Partition, PartitionId, View};
@@ -28,7 +31,7 @@ pub struct PlacementOptions {
 pub struct Assignment {
     /// The partition.
     pub partition: PartitionId,
-    /// All replicas. A replacement has the position of the replica that it replaces.
+    /// All replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
     /// The replicas that are new.
     pub adding: Vec<BrokerId>,
@@ -83,6 +86,10 @@ pub enum PlacementObstacle {
          partition that is under its min ISR"
     )]
     UnderMinIsr,
+    /// A broker that is to be filled has no rack, although others do. Its replicas could end up in
+    /// any rack.
+    #[error("broker {0} has no broker.rack, although other brokers do")]
+    MissingRack(BrokerId),
 }
 
 /// A replica list in which `None` stands for a replica that has yet to be placed.
@@ -134,19 +141,25 @@ pub fn place_replicas(
         }
         spreader.fill(topic, &mut drafts);
         assignments.extend(changed.into_iter().zip(drafts).map(|(partition, draft)| {
-            let replicas = draft.slots.iter().flatten().copied();
-            Assignment {
-                partition: (name.clone(), partition.index),
-                replicas: replicas.clone().collect(),
-                adding: replicas
-                    .filter(|id| !partition.replicas.contains(id))
-                    .collect(),
-            }
+            let replicas = draft.slots.into_iter().flatten().collect();
+            Assignment::replacing((name.clone(), partition.index), partition, replicas)
         }));
     }
     match obstacles.is_empty() {
         true => Ok(assignments),
         false => Err(obstacles),
+    }
+}
+
+impl Assignment {
+    fn replacing(partition: PartitionId, now: &Partition, replicas: Vec<BrokerId>) -> Self {
+        let mut adding = replicas.clone();
+        adding.retain(|id| !now.replicas.contains(id));
+        Self {
+            partition,
+            replicas,
+            adding,
+        }
     }
 }
 

@@ -117,12 +117,20 @@ fn slow_follower(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
     })
 }
 
-/// Unlike the metadata, the log directories also list hidden and excluded partitions.
+impl BrokerState {
+    /// Whether the broker's log directories were read, and are all online and empty. Unlike the
+    /// metadata, they also list hidden and excluded partitions.
+    pub fn hosts_no_replica(&self) -> bool {
+        let is_empty = |dir: &crate::LogDir| dir.error.is_none() && dir.replicas.is_empty();
+        (self.log_dirs.as_ref()).is_some_and(|dirs| dirs.iter().all(is_empty))
+    }
+}
+
 fn empty_broker(id: BrokerId, broker: &BrokerState) -> Option<Finding> {
-    let mut dirs = broker.log_dirs.as_ref()?.iter();
-    let is_empty = dirs.all(|dir| dir.error.is_none() && dir.replicas.is_empty());
     let detail = || format!("broker {id} hosts no replica");
-    is_empty.then(|| Finding::general(FindingKind::EmptyBroker, detail()))
+    broker
+        .hosts_no_replica()
+        .then(|| Finding::general(FindingKind::EmptyBroker, detail()))
 }
 
 fn nearly_full_disks(id: BrokerId, broker: &BrokerState) -> impl Iterator<Item = Finding> {

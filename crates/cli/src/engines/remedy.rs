@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    BrokerId, Controllers, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
+    BrokerId, Controllers, PartitionId, PlacementObstacle, PlacementOptions, View, fill_brokers,
+    place_replicas,
 };
 
 use crate::ui::command;
@@ -74,6 +75,24 @@ pub(crate) fn add_replicas(view: &View, nodes: &BTreeSet<BrokerId>) -> Remedy {
     steps.push("--exclude-topic accepts an outage during the restart instead".to_owned());
     let advice = steps.join("; ");
     Remedy { advice, commands }
+}
+
+/// Returns the next step for the brokers that host no replica. `view` must have all topics.
+pub(crate) fn fill_empty_brokers(view: &View) -> Option<Remedy> {
+    let mut ids = BTreeSet::from_iter(view.brokers.keys().copied());
+    ids.retain(|&id| view.brokers[&id].hosts_no_replica() && view.accepts_replicas(id));
+    if ids.is_empty() {
+        return None;
+    }
+    let filling = fill_brokers(view, &ids, |_, _| true).ok()?;
+    let ids = Vec::from_iter(ids.iter().map(ToString::to_string));
+    let (list, file) = (ids.join(","), format!("add-{}.json", ids.join("-")));
+    let command = command::klamm(&format!("{GENERATE} --add-broker {list}"));
+    (!filling.assignments.is_empty()).then(|| Remedy {
+        advice: "unless an empty broker is being retired, give it its share of the replicas:"
+            .into(),
+        commands: vec![format!("{command} > {file}")],
+    })
 }
 
 /// Returns the next step in case a broker that is down never returns, unless its replicas are

@@ -140,6 +140,27 @@ async fn generated_file_unblocks_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_broker_is_filled_as_check_advises() {
+    let f = Fixture::new(&[&[1, 2], &[2, 1], &[1, 2]]).await;
+    f.expect("check", 0, "--generate --add-broker 3").await;
+    f.generate("--add-broker 3").await;
+    f.run("reassignments --execute @file --journal @journal --yes")
+        .await;
+    let partitions = f.partitions().await;
+    let slots = partitions
+        .iter()
+        .map(|it| it.replicas.iter().position(|id| id.0 == 3));
+    assert!(slots.eq([Some(0), None, Some(1)]), "{partitions:?}");
+    assert!(!f.run("check").await.contains("--add-broker"));
+    f.expect(
+        "reassignments --generate --add-broker 3",
+        0,
+        "already have their share",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn impossible_or_invalid_request_prints_no_file() {
     let mut f = Fixture::new(&[&[1, 3]]).await;
     f.create("lost", &[&[3], &[1]]).await;
@@ -148,6 +169,9 @@ async fn impossible_or_invalid_request_prints_no_file() {
     for (flags, status, text) in [
         ("--remove-broker 3", 1, "leader to copy from: lost-0"),
         ("--remove-broker 9", 1, "unknown node 9"),
+        ("--add-broker 9", 1, "unknown node 9"),
+        ("--add-broker 3", 1, "start broker 3"),
+        ("--add-broker 2 --remove-broker 3", 2, "cannot be used"),
         (
             "--replication-factor 3 --topic wide",
             1,

@@ -7,6 +7,7 @@ mod change;
 mod check;
 mod drain;
 mod eligibility;
+mod filling;
 mod format;
 mod maintenance;
 mod merge;

@@ -16,7 +16,7 @@ fn options(factor: usize, remove: &[i32]) -> PlacementOptions {
     options
 }
 
-fn cordon(view: &mut View, id: i32) {
+pub(crate) fn cordon(view: &mut View, id: i32) {
     let mut dir = LogDir::default();
     dir.is_cordoned = true;
     view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(vec![dir]);
@@ -153,7 +153,7 @@ fn impossible_placement_names_every_partition() {
 }
 
 /// Gives a broker a disk of 1,000 bytes, with replicas of the first partitions of `t`.
-fn set_disk(view: &mut View, id: i32, free: u64, sizes: &[u64]) {
+pub(crate) fn set_disk(view: &mut View, id: i32, free: u64, sizes: &[u64]) {
     let mut dir = LogDir::default();
     (dir.total_bytes, dir.usable_bytes) = (Some(1_000), Some(free));
     dir.replicas = ((0..).zip(sizes))
@@ -162,7 +162,7 @@ fn set_disk(view: &mut View, id: i32, free: u64, sizes: &[u64]) {
     view.brokers.get_mut(&BrokerId(id)).unwrap().log_dirs = Some(vec![dir]);
 }
 
-fn without_racks(brokers: i32, lists: &[&[i32]]) -> View {
+pub(crate) fn without_racks(brokers: i32, lists: &[&[i32]]) -> View {
     let mut cluster = cluster(brokers, lists);
     cluster.brokers.values_mut().for_each(|rack| *rack = None);
     View::new(cluster)
@@ -214,6 +214,32 @@ fn running_reassignments_reserve_space() {
         view.cluster.partition_mut("t", 0).unwrap().leader = leader;
         assert_eq!(view.disk_space()[&BrokerId(2)].pending_bytes, 300);
     }
+}
+
+#[test]
+fn fullest_open_log_directory_limits_the_space() {
+    let dir = |total: u64, free: u64, is_cordoned| {
+        let mut dir = LogDir::default();
+        (dir.total_bytes, dir.usable_bytes) = (Some(total), Some(free));
+        dir.is_cordoned = is_cordoned;
+        dir
+    };
+    let space = |dirs| {
+        let mut view = without_racks(1, &[]);
+        view.brokers.get_mut(&BrokerId(1)).unwrap().log_dirs = Some(dirs);
+        view.disk_space()[&BrokerId(1)]
+    };
+    let uneven = space(vec![
+        dir(9_000, 9_000, false),
+        dir(1_000, 200, false),
+        dir(1_000, 0, true),
+    ]);
+    assert_eq!(uneven.room(), 150);
+    let percents = [199, 200].map(|bytes| uneven.nearly_full_percent(bytes));
+    assert_eq!(percents, [None, Some(90)]);
+    assert_eq!(space(vec![dir(1_000, 40, false)]).room(), 0);
+    assert_eq!(space(vec![dir(1 << 40, 5_000, false)]).room(), 50);
+    assert_eq!(space(vec![dir(1 << 50, 11 << 30, false)]).room(), 1 << 30);
 }
 
 #[test]

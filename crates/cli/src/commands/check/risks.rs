@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::corrections;
 use super::steps::Steps;
-use crate::engines::remedy::{Remedy, add_replicas};
+use crate::engines::remedy::{Remedy, add_replicas, fill_empty_brokers};
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 
 /// The number of risks of one kind that the table shows.
@@ -64,6 +64,7 @@ impl Risks {
                 remedy.advice.insert_str(0, "before a roll, ");
                 steps.push(remedy);
             }
+            steps.extend(fill_empty_brokers(unfiltered));
             steps.extend(maintenance_steps(&maintenance));
         }
         Self {

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{ArgGroup, Args};
 use klamm_client::leadership::read_view;
 use klamm_plan::{
-    Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, place_replicas,
+    Assignment, BrokerId, PartitionId, PlacementObstacle, PlacementOptions, View, fill_brokers,
+    place_replicas,
 };
 
-use super::file::File;
+use super::file::{self, File};
 use super::volume::Volume;
 use super::{MAX_NAMED, ReassignmentsArgs, journal};
 use crate::connect::{Target, block_on, broker_target, read_problem};
@@ -37,7 +38,7 @@ const MAX_CHANGES: usize = 10_000;
 #[command(next_help_heading = "Generating")]
 #[command(group = ArgGroup::new("goal").multiple(true))]
 #[command(group = ArgGroup::new("generating")
-    .args(["generate", "replication_factor", "remove_broker", "exclude_topic"])
+    .args(["generate", "replication_factor", "remove_broker", "add_broker", "exclude_topic"])
     .multiple(true)
     .conflicts_with_all(["cancel", "stuck", "dry_run", "yes", "wait", "output", "execute", "journal"]))]
 pub(super) struct GenerateArgs {
@@ -58,6 +59,12 @@ pub(super) struct GenerateArgs {
     #[arg(group = "goal", requires = "generate")]
     remove_broker: Vec<BrokerId>,
 
+    /// Give this broker its share of the replicas and preferred leaders; may be repeated.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
+    #[arg(group = "goal", requires = "generate")]
+    #[arg(conflicts_with_all = ["replication_factor", "remove_broker"])]
+    add_broker: Vec<BrokerId>,
+
     /// Leave out topics that match this name or pattern; may be repeated.
     #[arg(long, value_name = "PATTERN", requires = "generate")]
     exclude_topic: Vec<TopicArg>,
@@ -75,7 +82,14 @@ pub(super) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
         let result = Interrupt::new().race(generate(args, &target, out)).await;
         result.map_err(|by| Problem::interrupted(by, NO_FILE))?
     })?;
-    show(&json_line(&file), out)?;
+    let json = json_line(&file);
+    if json.len() as u64 > file::MAX_BYTES {
+        let limit = file::MAX_BYTES >> 20;
+        return Err(Problem::failure(NO_FILE)
+            .because(format!("it would exceed the limit of {limit} MiB"))
+            .next("generate smaller files with --topic"));
+    }
+    show(&json, out)?;
     out.talk(instructions.trim_end());
     Ok(Exit::Done)
 }
@@ -95,9 +109,13 @@ async fn generate(
     journal::mention(args, &view.cluster.id, out);
     let file = File::new(&view.cluster.id, &assignments, overrides);
     if assignments.is_empty() {
-        let text = "nothing to execute: the selected partitions already have the requested \
-                    replicas, or are being reassigned to them";
-        return Ok((file, text.to_owned()));
+        let cause = if args.placement.add_broker.is_empty() {
+            "the selected partitions already have the requested replicas, or are being reassigned \
+             to them"
+        } else {
+            "the brokers already have their share, as far as their racks and disks allow"
+        };
+        return Ok((file, format!("nothing to execute: {cause}")));
     }
     let volume = Volume::new(&view, &assignments);
     volume.require_space(NO_FILE)?;
@@ -138,7 +156,10 @@ fn next_step(throttle: i64) -> String {
 /// Returns the file to which standard output is redirected. Only Linux reveals it.
 fn output_file() -> Option<String> {
     let path = std::fs::read_link("/proc/self/fd/1").ok()?;
-    path.to_str().filter(|_| path.is_file()).map(str::to_owned)
+    if !path.is_file() {
+        return None;
+    }
+    path.to_str().map(str::to_owned)
 }
 
 fn warn_if_too_low(view: &View, assignments: &[Assignment], factor: usize, out: &Output) {
@@ -157,13 +178,37 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
     let mut options = PlacementOptions::default();
     options.replication_factor = args.placement.replication_factor.unwrap_or_default();
     options.remove.extend(&args.placement.remove_broker);
-    view.require_nodes(&options.remove).map_err(plan_problem)?;
+    let new = BTreeSet::from_iter(args.placement.add_broker.iter().copied());
+    view.require_nodes(&(&options.remove | &new))
+        .map_err(plan_problem)?;
     validate_selection(args, view)?;
     let excluded = &args.placement.exclude_topic;
     warn_if_unmatched(view, excluded, out);
+    let is_selected = |name: &str, index| {
+        args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))
+    };
+    let refuse = |obstacles| {
+        let alternative = "--exclude-topic leaves a topic out instead";
+        refusal(NO_FILE, &obstacles, alternative)
+    };
+    if new.is_empty() {
+        warn_of_unused_brokers(view, &options.remove, out);
+        return place_replicas(view, &options, is_selected).map_err(refuse);
+    }
+    let filling = fill_brokers(view, &new, is_selected).map_err(refuse)?;
+    for id in filling.short_of_space {
+        out.warn(&format!(
+            "broker {id} may get less than its share, because further replicas would fill one of \
+             its log directories to 90%"
+        ));
+    }
+    Ok(filling.assignments)
+}
+
+fn warn_of_unused_brokers(view: &View, removed: &BTreeSet<BrokerId>, out: &Output) {
     let mut unused: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (&id, broker) in &view.brokers {
-        if !view.accepts_replicas(id) && !options.remove.contains(&id) {
+        if !view.accepts_replicas(id) && !removed.contains(&id) {
             let state = if view.is_cordoned(id) {
                 "cordoned"
             } else {
@@ -178,16 +223,6 @@ fn place(args: &ReassignmentsArgs, view: &View, out: &Output) -> Result<Vec<Assi
             abridged(ids, MAX_NAMED)
         ));
     }
-    let is_selected = |name: &str, index| {
-        args.selects(name, index) && !excluded.iter().any(|it| it.matches(name))
-    };
-    place_replicas(view, &options, is_selected).map_err(|obstacles| {
-        refusal(
-            NO_FILE,
-            &obstacles,
-            "--exclude-topic leaves a topic out instead",
-        )
-    })
 }
 
 /// Fails if a selected topic or partition does not exist, or if a topic that is selected by name
@@ -251,10 +286,13 @@ pub(super) fn refusal(
             format!("uncordon broker {id}, or generate with --remove-broker {id}")
         }
         PlacementObstacle::TooFewBrokers(_) => "add or repair brokers".to_owned(),
+        PlacementObstacle::MissingRack(id) => format!("set broker.rack, and restart broker {id}"),
+        PlacementObstacle::UnknownBroker(id) => format!("start broker {id}, or correct its id"),
+        PlacementObstacle::UnusableBroker(id) => {
+            format!("uncordon broker {id}, or repair it as 'klamm check' advises")
+        }
         PlacementObstacle::Hidden => "grant DESCRIBE on the topics".to_owned(),
-        PlacementObstacle::UnusableBroker(_)
-        | PlacementObstacle::OutOfSyncReplica(_)
-        | PlacementObstacle::UnderMinIsr => {
+        PlacementObstacle::OutOfSyncReplica(_) | PlacementObstacle::UnderMinIsr => {
             "repair the cluster as 'klamm check' advises".to_owned()
         }
         _ => "correct the file".to_owned(),
