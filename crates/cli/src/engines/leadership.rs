@@ -16,7 +16,9 @@ use klamm_plan::Cluster;
 pub(crate) use admission::{AdmissionRow, Trials, note_untested, refusal_problem, repair};
 pub(crate) use args::{CommonArgs, ExecutionArgs, StoredPlanArgs, epilogue};
 pub(crate) use journal::{Journal, open_problem, save_problem};
-pub(crate) use pace::{PaceArgs, not_serving_advice, note_backoff, warn_about_lag};
+pub(crate) use pace::{
+    PaceArgs, not_serving_advice, note_backoff, show_paced_time, warn_about_lag,
+};
 pub(crate) use scope::{Scope, brokers_in_rack, require_matches, warn_if_unmatched};
 pub(crate) use session::{Planned, Session, Source};
 

@@ -18,6 +18,8 @@ const BAR_WIDTH: usize = 20;
 /// The time between two updates of a paced run, on a terminal and in a log.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest remaining time that the progress of a paced run shows.
+const SHORTEST_SHOWN: Duration = Duration::from_secs(2);
 
 /// Runs `read`, and shows its progress if the cluster is large.
 pub(crate) async fn reading<T>(admin: &Admin, out: &Output, read: impl Future<Output = T>) -> T {
@@ -39,8 +41,8 @@ pub(crate) struct Progress<'a> {
     waves: usize,
     done: usize,
     total: usize,
-    /// When the paced elections began, and when their progress was last shown.
-    paced: Option<(Instant, Instant)>,
+    /// When the progress of paced elections was last shown.
+    paced: Option<Instant>,
     /// When the progress of a read was last printed as a line.
     logged_read: Instant,
 }
@@ -102,7 +104,12 @@ impl<'a> Progress<'a> {
             Event::Scheduled { waves, partitions } => {
                 (self.waves, self.total) = (waves, partitions)
             }
-            Event::Paced { done, total, .. } => self.show_paced(done, total),
+            Event::Paced {
+                done,
+                total,
+                time_left,
+                ..
+            } => self.show_paced(done, total, time_left),
             _ if self.waves <= 1 => {}
             Event::Pausing(pause) => self.draw_bar(&format!(", pausing {}", Shown(pause))),
             Event::WaveStarted => {
@@ -143,20 +150,18 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn show_paced(&mut self, done: usize, total: usize) {
+    fn show_paced(&mut self, done: usize, total: usize, time_left: Duration) {
         let (now, can_redraw) = (Instant::now(), self.out.can_redraw());
         let interval = if can_redraw {
             REDRAW_INTERVAL
         } else {
             LOG_INTERVAL
         };
-        let started = match self.paced.filter(|_| done > 0) {
-            Some((_, shown)) if now < shown + interval => return,
-            Some((started, _)) => started,
-            None => now,
-        };
-        self.paced = Some((started, now));
-        let left = time_left(done, total, now - started);
+        if done > 0 && self.paced.is_some_and(|shown| now < shown + interval) {
+            return;
+        }
+        self.paced = Some(now);
+        let left = left_suffix(time_left);
         if can_redraw {
             self.draw(&(bar(done, total, self.width()) + &left));
         } else {
@@ -207,15 +212,19 @@ fn bar(done: usize, total: usize, terminal_width: usize) -> String {
     )
 }
 
-/// Estimates the remaining time, as a suffix of the progress line.
-fn time_left(done: usize, total: usize, elapsed: Duration) -> String {
-    if done == 0 || done >= total {
+/// Formats the remaining time as a suffix of the progress line, unless it is too short to matter.
+fn left_suffix(time: Duration) -> String {
+    if time < SHORTEST_SHOWN {
         return String::new();
     }
-    let left = elapsed.mul_f64((total - done) as f64 / done as f64);
-    match left.as_secs().max(1) {
-        seconds @ ..120 => format!(", about {seconds} s left"),
-        seconds => format!(", about {} min left", seconds.div_ceil(60)),
+    format!(", {} left", approximate(time))
+}
+
+/// Formats an estimate, such as `about 20 s`.
+pub(crate) fn approximate(time: Duration) -> String {
+    match time.as_secs_f64().round().max(1.0) as u64 {
+        seconds @ ..120 => format!("about {seconds} s"),
+        seconds => format!("about {} min", seconds.div_ceil(60)),
     }
 }
 
@@ -231,10 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn time_left_follows_the_rate_so_far() {
-        let left = |done, total| time_left(done, total, Duration::from_secs(10));
-        assert_eq!(left(100, 300), ", about 20 s left");
-        assert_eq!(left(100, 5_000), ", about 9 min left");
-        assert_eq!([left(0, 5), left(5, 5)], ["", ""]);
+    fn time_left_is_rounded() {
+        let left = |millis| left_suffix(Duration::from_millis(millis));
+        assert_eq!(left(19_600), ", about 20 s left");
+        assert_eq!(left(490_000), ", about 9 min left");
+        assert_eq!([left(0), left(1_700)], ["", ""]);
     }
 }

@@ -126,10 +126,26 @@ async fn long_backoff_gets_one_note() {
                 let finished = klamm(&f.line(&format!("{command} {flags}"))).await;
                 let found = finished.stderr.matches("backoff.ms=50").count();
                 assert_eq!((finished.code, found), (Some(0), notes), "{finished}");
+                let has_time = finished.stderr.contains("would take about");
+                assert_eq!(has_time, flags.contains("--dry-run"), "{finished}");
             }
             assert_eq!(f.counts().await, goal);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_partitions_wait_for_no_backoff() {
+    // A round of written partitions would outlast the test.
+    let properties = [("replica.fetch.backoff.ms", "3600000")];
+    let f = Fixture::with(&[&[1, 2, 3] as &[i32]; 120], &properties).await;
+    let dry_run = klamm(&f.line("drain 1 --plan @p --pace --dry-run")).await;
+    assert!(
+        dry_run.stderr.contains(" s, apart from the admission"),
+        "{dry_run}"
+    );
+    f.run("drain 1 --plan @p --pace").await;
+    assert_eq!(f.counts().await, [0, 60, 60]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

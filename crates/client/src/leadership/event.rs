@@ -41,6 +41,8 @@ pub enum Event {
         total: usize,
         /// The brokers' backoff, which decides the size of the rounds.
         pacing: Pacing,
+        /// The expected duration of the other elections, apart from waits and admissions.
+        time_left: Duration,
     },
     /// Execution is waiting for brokers that [may not lead](klamm_plan::View::may_lead) yet.
     #[non_exhaustive]

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use klamm_client::leadership::Outcome;
-use klamm_client::{ErrorCode, PartitionError, TopicPartition};
+use klamm_client::{BrokerId, ErrorCode, PartitionError, TopicPartition};
 use klamm_plan::{Cluster, View, forecast_preferred, forecast_unclean};
 use serde::Serialize;
 
@@ -111,6 +111,20 @@ impl Report {
     pub(crate) fn replaced_leaders(&self) -> usize {
         let replaces = |row: &&Row| row.outcome == Outcome::Changed && row.before != Leader::None;
         self.rows.iter().filter(replaces).count()
+    }
+
+    /// Returns `before` with the leaders that the rows have afterwards.
+    pub(crate) fn apply_to(&self, before: &Cluster) -> Cluster {
+        let mut after = before.clone();
+        for row in &self.rows {
+            let name = &row.partition;
+            if let Leader::Broker(id) = row.after
+                && let Some(partition) = after.partition_mut(&name.topic, name.partition.0)
+            {
+                partition.leader = Some(BrokerId(id));
+            }
+        }
+        after
     }
 
     pub(crate) fn counts(&self) -> Counts {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::connect::{Target, client_problem, read_problem};
 use crate::engines::leadership::{
-    Journal, Trials, note_backoff, note_untested, refusal_problem, warn_about_lag,
+    Journal, Trials, note_backoff, note_untested, refusal_problem, show_paced_time, warn_about_lag,
 };
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
@@ -147,7 +147,7 @@ async fn elect(
         interrupt.race(warned).await.map_err(interrupted)?;
     }
     if let (true, Some(before)) = (request.dry_run, &before) {
-        let shown = show_dry_run(&election, args, request, &planned, before, out);
+        let shown = show_dry_run(&admin, &election, args, request, &planned, before, out);
         interrupt.race(shown).await.map_err(interrupted)??;
         return Ok(Exit::Done);
     }
@@ -247,6 +247,7 @@ fn refusals(election: &Election<'_>, request: &Request) -> Vec<Problem> {
 }
 
 async fn show_dry_run(
+    admin: &Admin,
     election: &Election<'_>,
     args: &ElectArgs,
     request: &Request,
@@ -265,6 +266,7 @@ async fn show_dry_run(
         unverified::warn(&view.unverified, out);
         if request.pace && forecast.replaced_leaders() > 0 {
             note_backoff(Pacing::of(view), out);
+            show_paced_time(admin, view, before, &forecast.apply_to(before), out).await;
         }
     }
     if !request.pace

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use klamm_client::BrokerId;
 use klamm_client::leadership::Pacing;
+use klamm_client::{Admin, BrokerId};
+use klamm_plan::{Cluster, View};
 
 use crate::ui::output::Output;
+use crate::ui::progress::approximate;
 
 /// The number of leader changes from which an unpaced election is likely to stall applications.
 const MANY_LEADERS: usize = 20;
@@ -17,8 +19,9 @@ pub(crate) struct PaceArgs {
     ///
     /// If the brokers' replica.fetch.backoff.ms is at most 100, each receives one leadership at a
     /// time, at about 10 per second. Otherwise leaders move in a few large rounds, which
-    /// --batch-size limits. Partitions without a working leader do not wait.
-    /// --wait and --timeout do not limit the total time.
+    /// --batch-size limits. In a move of over 100 leaders, the partitions that are not being written
+    /// move faster. Those without a working leader do not wait. --dry-run shows the expected time,
+    /// which --wait and --timeout do not limit.
     ///
     /// A broker that refuses connections is not elected. Neither is one that lags, unless a drain
     /// finds that all followers do. A broker that leads nothing is first tested with one partition
@@ -62,6 +65,23 @@ pub(crate) fn note_backoff(pacing: Pacing, out: &Output) {
          more than {millis} ms. With replica.fetch.backoff.ms=50 on all brokers, they move one at \
          a time, and applications barely notice. See docs/guides/moving-leadership.md."
     ));
+}
+
+/// Prints how long a paced run would take to change the leaders of `before` to those of `after`.
+pub(crate) async fn show_paced_time(
+    admin: &Admin,
+    view: &View,
+    before: &Cluster,
+    after: &Cluster,
+    out: &Output,
+) {
+    let time = Pacing::estimate(admin, view, before, after).await;
+    if !time.is_zero() {
+        out.talk(&format!(
+            "The paced elections would take {}, apart from the admission of a new leader.",
+            approximate(time)
+        ));
+    }
 }
 
 /// Warns about the `brokers` that a move elects although they lag.

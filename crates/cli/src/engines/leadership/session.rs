@@ -15,7 +15,7 @@ use super::journal::Journal;
 use super::render::Report;
 use super::{
     PaceArgs, Scope, Trials, conclude, execution_problem, note_backoff, note_untested,
-    refusal_problem, warn_about_lag,
+    refusal_problem, show_paced_time, warn_about_lag,
 };
 use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
@@ -192,6 +192,10 @@ impl<'a> Session<'a> {
             let forecast = executor.forecast_with(self.options());
             self.show(&Report::new(&forecast, self.scope.as_ref(), true))?;
             self.advise(&forecast);
+            if self.pace.pace {
+                let (before, after) = (&forecast.before, &forecast.after);
+                show_paced_time(admin, &forecast.view, before, after, self.out).await;
+            }
             return Ok(None);
         }
         if !self.args.yes && self.out.can_ask() {

@@ -7,10 +7,16 @@
 //! of a whole wave just after that read, because a replica list that was sent later could revert
 //! another tool's reassignment. A wave ends early if a round shows that the view is outdated.
 //!
+//! A large move first samples the logs (`quiet`). Written and quiet partitions then have waves and
+//! rounds of their own (`schedule`). The quiet ones move while the broker that gains or loses them
+//! all leads nothing that applications wait for: last in a drain, and otherwise first.
+//!
 //! A broker that is not known to work as a leader must first be admitted (`admit`).
 
 mod admit;
 mod probe;
+mod quiet;
+mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
@@ -21,20 +27,21 @@ use tokio::time::{Instant, sleep};
 
 pub(super) use self::admit::Terms;
 use self::probe::{NOT_LIVE, Probe, probe_leaders};
+use self::schedule::Schedule;
 use super::batched::Work;
 use super::find;
 use super::health::Gate;
-use super::pacing::{Pacing, ROUND_TIME, RoundSize};
+use super::pacing::{
+    Activity, LeaderChange, MAX_EXTRA_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
+};
 use super::request::{Outcome, elect};
 use crate::leadership::admission::DrainRecord;
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
-use crate::leadership::{Admission, Event, LeadershipError};
+use crate::leadership::{Admission, Event, LeadershipError, topic_partition};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
 
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
 const MIN_GAP: Duration = Duration::from_millis(30);
-/// The maximum additional pause after single elections whose leaders were slow to serve.
-const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
 /// The additional pause for each further partition that one old leader has lost, in multiples of the
 /// round's own duration.
 const ROUNDS_PER_FURTHER_CHANGE: f64 = 2.0;
@@ -60,6 +67,11 @@ pub(super) trait PacedWork: Work {
     /// Returns the file in which the drain of a failed broker is recorded, if there is one.
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
         None
+    }
+
+    /// Whether the changes take all leadership from some brokers.
+    fn is_drain(&self) -> bool {
+        false
     }
 
     /// Whether `change` would be skipped although its new leader may lead.
@@ -111,7 +123,7 @@ pub(super) async fn run_paced<W: PacedWork>(
         if std::mem::take(&mut is_first_read) {
             pacer.admit_proven(work, &gate, changes).await;
             let paced = changes.iter().filter(|it| work.must_wait(it));
-            pacer.round_size = RoundSize::first(paced.count());
+            pacer.schedule = Schedule::new(paced.count());
         }
         pacer.adapt(&reading, started.elapsed());
         pacer.verify_leaders(&reading.view)?;
@@ -141,10 +153,17 @@ pub(super) async fn run_paced<W: PacedWork>(
             }
             continue;
         }
+        let is_paced = work.must_wait(ready[0]);
+        if is_paced && pacer.schedule.needs_sample() {
+            remaining.splice(..0, ready);
+            let open = leader_changes(work, &remaining);
+            (pacer.schedule.sample(work.admin(), work.view(), &open)).await;
+            // The view is now too old for a wave.
+            continue;
+        }
         gate.begin::<W>(&ready);
-        if work.must_wait(ready[0]) {
-            pacer.total = pacer.done + ready.len() + remaining.len();
-            pacer.advance(0);
+        if is_paced {
+            pacer.begin_wave(work, &ready, &remaining);
             let open = work.apply_paced(&ready, &mut pacer).await?;
             remaining.splice(..0, open);
         } else {
@@ -160,12 +179,11 @@ pub(super) async fn run_paced<W: PacedWork>(
 pub(super) struct Pacer<N> {
     notify: N,
     pacing: Pacing,
-    round_size: RoundSize,
+    schedule: Schedule,
+    /// The activity of the current wave's partitions.
+    activity: Activity,
     done: usize,
     total: usize,
-    /// The number of leaders that were elected, and the time that their rounds took.
-    elected: usize,
-    elapsed: Duration,
     /// The brokers that have responded during this run, which rules out a firewall.
     reachable: BTreeSet<BrokerId>,
     /// The brokers that this run has elected.
@@ -173,11 +191,10 @@ pub(super) struct Pacer<N> {
     terms: Terms,
     /// Whether the last round's request was abandoned.
     has_timed_out: bool,
-    last_read_time: Duration,
+    /// The durations of the last two reads.
+    read_times: [Duration; 2],
     /// The most partitions that a view had.
     cluster_size: usize,
-    /// How many elections may follow a read.
-    wave_size: usize,
 }
 
 impl<N: FnMut(Event)> Pacer<N> {
@@ -185,18 +202,16 @@ impl<N: FnMut(Event)> Pacer<N> {
         Self {
             notify,
             pacing: Pacing::ASSUMED,
-            round_size: RoundSize::first(0),
+            schedule: Schedule::new(0),
+            activity: Activity::Written,
             done: 0,
             total: 0,
-            elected: 0,
-            elapsed: Duration::ZERO,
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
             terms,
             has_timed_out: false,
-            last_read_time: Duration::ZERO,
+            read_times: [Duration::ZERO; 2],
             cluster_size: 0,
-            wave_size: 0,
         }
     }
 
@@ -226,11 +241,11 @@ impl<N: FnMut(Event)> Pacer<N> {
         });
         let forwarder = Admin { client };
         // The wave holds whole rounds of this size, so a new size applies to the next wave.
-        let (size, mut needs_view) = (self.round_size, false);
+        let (rounds, mut needs_view) = (*self.schedule.rounds(self.activity), false);
         while !needs_view {
             let mut round = Vec::new();
             for queue in queues.values_mut() {
-                round.extend(queue.drain(..size.take(self.pacing, 1, queue.len())));
+                round.extend(queue.drain(..rounds.take(self.pacing, 1, queue.len())));
             }
             if round.is_empty() {
                 break;
@@ -257,9 +272,9 @@ impl<N: FnMut(Event)> Pacer<N> {
                 needs_view |= self
                     .wait_for_leaders(admin, view, &round, started, outcomes)
                     .await?;
-                self.elected += round.len();
-                self.elapsed += started.elapsed();
             }
+            let progress = self.schedule.rounds_mut(self.activity);
+            progress.record(requested, round.len(), started.elapsed());
             self.advance(requested);
         }
         Ok(queues.into_values().flatten().collect())
@@ -291,7 +306,18 @@ impl<N: FnMut(Event)> Pacer<N> {
         let is_verified = probes.iter().all(|(_, it)| matches!(it, Probe::Serving));
         let needs_view = record(probes, view, outcomes)?;
         if is_verified && let Some(largest) = counts.into_values().max() {
-            self.round_size.adapt(largest, requested_at.elapsed());
+            let rounds = self.schedule.rounds_mut(self.activity);
+            rounds.adapt(largest, requested_at.elapsed());
+        }
+        if self.activity == Activity::Quiet {
+            // The followers have nothing to fetch, so their backoff does not matter. The pause lets
+            // the brokers serve a record that has arrived after all.
+            let pause = match is_verified {
+                true => (requested_at.elapsed() / 2).min(MAX_EXTRA_GAP),
+                false => 2 * QUIET_ROUND_TIME,
+            };
+            sleep(pause).await;
+            return Ok(needs_view);
         }
         let backoff = self.pacing.backoff;
         match (self.pacing.has_large_rounds(), is_verified) {
@@ -319,22 +345,30 @@ impl<N: FnMut(Event)> Pacer<N> {
     }
 
     /// Moves the next wave to the front of `changes`, and returns its length. The changes that need
-    /// no pacing come first, in waves of their own.
+    /// no pacing come first, in waves of their own. The partitions of a wave have one activity.
     fn choose_wave<W: PacedWork>(
         &self,
         work: &W,
         changes: &mut Vec<&W::Change>,
         batch_size: NonZeroUsize,
     ) -> usize {
-        let (mut paced, urgent): (Vec<_>, Vec<_>) =
+        let (paced, urgent): (Vec<_>, Vec<_>) =
             changes.drain(..).partition(|it| work.must_wait(it));
-        let size = match urgent.is_empty() && !paced.is_empty() {
+        let (mut quiet, mut written): (Vec<_>, Vec<_>) = (paced.into_iter())
+            .partition(|it| self.schedule.activity(&name_of::<W>(it)) == Activity::Quiet);
+        let (activity, next, later) = if quiet.is_empty() || work.is_drain() && !written.is_empty()
+        {
+            (Activity::Written, &mut written, quiet)
+        } else {
+            (Activity::Quiet, &mut quiet, written)
+        };
+        let size = match urgent.is_empty() && !next.is_empty() {
             true => self
-                .arrange_rounds(&mut paced, |it| work.new_leader(it))
+                .arrange_rounds(activity, next, |it| work.new_leader(it))
                 .min(MAX_ELECTIONS_PER_REQUEST),
             false => urgent.len(),
         };
-        *changes = [urgent, paced].concat();
+        *changes = [&urgent[..], &next[..], &later[..]].concat();
         size.min(batch_size.get())
     }
 
@@ -342,13 +376,15 @@ impl<N: FnMut(Event)> Pacer<N> {
     /// Returns their length.
     fn arrange_rounds<C>(
         &self,
+        activity: Activity,
         changes: &mut [C],
         leader: impl Fn(&C) -> Option<BrokerId>,
     ) -> usize {
         let counts = count(changes.iter().map(&leader));
-        let share = |rounds, count| self.round_size.take(self.pacing, rounds, count);
+        let sizes = self.schedule.rounds(activity);
+        let share = |rounds, count| sizes.take(self.pacing, rounds, count);
         let length = |rounds| counts.values().map(|&it| share(rounds, it)).sum::<usize>();
-        let rounds = (self.wave_size / length(1)).max(1);
+        let rounds = (self.wave_size(activity) / length(1)).max(1);
         // The leaders take turns, so that a wave that is cut short still includes them all.
         let mut turns = BTreeMap::new();
         changes.sort_by_cached_key(|change| {
@@ -360,26 +396,37 @@ impl<N: FnMut(Event)> Pacer<N> {
         length(rounds)
     }
 
-    /// Adopts the pacing of `reading`, which took `read_time`, and sizes the waves.
+    /// Returns how many elections may follow a read.
+    fn wave_size(&self, activity: Activity) -> usize {
+        // A fixed share of the cluster keeps the cost of the reads per election constant. A large
+        // round takes long enough to deserve its own read.
+        let share = match activity == Activity::Written && self.pacing.has_large_rounds() {
+            true => 0,
+            false => (self.cluster_size / 20).clamp(25, 250),
+        };
+        // A single slow read is a sign of trouble, which must not postpone the next check.
+        let read_time = self.read_times[0].min(self.read_times[1]);
+        // Reads take at most a tenth of the time.
+        let elections = self.schedule.rounds(activity).elections_in(9 * read_time);
+        elections.clamp(share, MAX_WAVE)
+    }
+
+    /// Adopts the pacing of `reading`, which took `read_time`.
     fn adapt(&mut self, reading: &Reading, read_time: Duration) {
         self.pacing = Pacing::of(&reading.view);
         self.cluster_size = self
             .cluster_size
             .max(reading.view.cluster.partitions().count());
-        // A fixed share of the cluster keeps the cost of the reads per election constant. A large
-        // round takes long enough to deserve its own read.
-        let share = match self.pacing.has_large_rounds() {
-            true => 0,
-            false => (self.cluster_size / 20).clamp(25, 250),
-        };
-        // A single slow read is a sign of trouble, which must not postpone the next check.
-        let read_time = read_time.min(std::mem::replace(&mut self.last_read_time, read_time));
-        // Reads take at most a tenth of the time.
-        let elections = match self.elected {
-            0 => 0.0,
-            elected => (9 * read_time).div_duration_f64(self.elapsed) * elected as f64,
-        };
-        self.wave_size = (elections as usize).clamp(share, MAX_WAVE);
+        self.read_times = [self.read_times[1], read_time];
+    }
+
+    /// Prepares the rounds of a paced `wave`, and reports the progress.
+    fn begin_wave<W: PacedWork>(&mut self, work: &W, wave: &[&W::Change], later: &[&W::Change]) {
+        self.activity = self.schedule.activity(&name_of::<W>(wave[0]));
+        let open = [wave, later].concat();
+        self.schedule.count_open(&leader_changes(work, &open));
+        self.total = self.done + open.len();
+        self.advance(0);
     }
 
     /// Fails if a broker that this run has elected no longer works.
@@ -416,6 +463,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             done,
             total,
             pacing,
+            time_left: self.schedule.time_left(pacing),
         });
     }
 }
@@ -461,10 +509,22 @@ pub(super) fn require_admitted(admissions: &[Admission]) -> Result<(), Leadershi
     }
 }
 
-fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
-    let mut counts = BTreeMap::new();
-    items.for_each(|item| *counts.entry(item).or_default() += 1);
-    counts
+/// Describes those of `changes` that are paced.
+fn leader_changes<W: PacedWork>(work: &W, changes: &[&W::Change]) -> Vec<LeaderChange> {
+    let paced = changes.iter().filter(|it| work.must_wait(it));
+    let described = paced.map(|change| {
+        let name = name_of::<W>(change);
+        LeaderChange {
+            from: find(&work.view().cluster, &name).and_then(|it| it.leader),
+            to: work.new_leader(change),
+            name,
+        }
+    });
+    described.collect()
+}
+
+fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
+    topic_partition(&W::partition(change))
 }
 
 pub(super) fn preferred_leader(view: &View, id: &TopicPartition) -> Option<BrokerId> {

@@ -624,6 +624,10 @@ impl PacedWork for Executor<'_> {
             .insert(id(change), Outcome::Skipped(obstacle));
     }
 
+    fn is_drain(&self) -> bool {
+        !self.drained().is_empty()
+    }
+
     fn must_wait(&self, change: &Move) -> bool {
         let partition = self.view.cluster.partition(&change.topic, change.partition);
         matches!(self.step(change), Step::Change { elect: true, .. })

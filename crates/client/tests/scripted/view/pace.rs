@@ -1,6 +1,7 @@
 //! Paced elections that move the partitions of `t` from broker 3 to brokers 1 and 2 in turn.
 
 mod leaders;
+mod quiet;
 mod rounds;
 
 use std::collections::BTreeMap;

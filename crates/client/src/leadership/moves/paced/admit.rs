@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use klamm_plan::{DrainReason, Obstacle, Partition, View};
 
-use super::{PacedWork, Pacer};
+use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::{has_only_new_partitions, proven_leaders};
 use crate::leadership::admission::{
     Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Gate;
-use crate::leadership::{
-    Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome, topic_partition,
-};
+use crate::leadership::{Admission, AdmissionResult, Event, Execution, LeadershipError, Outcome};
 use crate::{BrokerId, TopicPartition};
 
 /// The time after which the partitions of a broker count as idle.
@@ -301,8 +299,4 @@ fn electable_leader<W: PacedWork>(work: &W, change: &W::Change) -> Option<Broker
     let (view, (topic, index)) = (work.view(), W::partition(change));
     let eligibility = view.may_lead(&topic, view.cluster.partition(&topic, index)?, broker);
     (eligibility.err().is_none_or(Obstacle::is_overridable)).then_some(broker)
-}
-
-fn name_of<W: Work>(change: &W::Change) -> TopicPartition {
-    topic_partition(&W::partition(change))
 }

@@ -96,7 +96,9 @@ async fn second_backoff_extends_the_rest() {
         set_end_offsets(&f.cluster, 3, move |index| {
             match elections.lock().unwrap().get(&index) {
                 Some(at) if at.elapsed() < 3 * SECOND => 9,
-                _ => 10,
+                Some(_) => 10,
+                // An unknown log end counts as written.
+                None => -1,
             }
         });
         f.run(api).await.assert_complete();
