@@ -317,8 +317,26 @@ impl EmbeddedCluster {
         }
     }
 
+    /// Replaces port 0 with a free port, so that the broker's listeners are the same at each start.
+    fn choose_broker_port(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let Some(broker) = self.brokers.get_mut(&id).filter(|it| it.port == 0) else {
+            return Ok(());
+        };
+        let address = self.hosts.bind_address(0);
+        let failed = |source| EmbeddedError::Listen {
+            id,
+            address: klamm_net::ServerAddress::new(address.ip().to_string(), 0),
+            source,
+        };
+        let socket = ports::reserve(address).map_err(failed)?;
+        broker.port = socket.local_addr().map_err(failed)?.port();
+        broker.reservation = Some(socket);
+        Ok(())
+    }
+
     /// Starts a broker without waiting until it is ready.
     async fn spawn_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.choose_broker_port(id)?;
         let properties = self.broker_properties(id)?;
         let workers = Workers::OneOf(self.brokers.len());
         let broker = self.brokers.get_mut(&id);
@@ -340,7 +358,6 @@ impl EmbeddedCluster {
         let _reservation = ports::take_for_start(&mut broker.reservation);
         let started = BrokerNode::start_on(settings, network, workers, self.fsync).await;
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
-        broker.port = node.addresses()[0].port();
         self.links.register(id, broker.port);
         self.metadata.follow(id, &node);
         broker.node = Some(node);
