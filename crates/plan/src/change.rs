@@ -126,7 +126,7 @@ fn effective_change(key: &str, before: &NodeProfile, after: &NodeProfile) -> Opt
 
 impl Change {
     fn between(kind: ChangeKind, key: &str, before: &str, after: &str) -> Option<Self> {
-        (!is_same(before, after)).then(|| Self {
+        (!is_same(key, before, after)).then(|| Self {
             kind,
             key: key.to_owned(),
             before: before.to_owned(),
@@ -171,7 +171,7 @@ impl Change {
     /// Whether `other` is this change on another node, which may have had another old value.
     pub fn is_like(&self, other: &Self) -> bool {
         (self.kind, &self.key) == (other.kind, &other.key)
-            && (self.kind == ChangeKind::Directory || self.after == other.after)
+            && (self.kind == ChangeKind::Directory || is_same(&self.key, &self.after, &other.after))
     }
 }
 

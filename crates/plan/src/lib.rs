@@ -31,6 +31,7 @@ mod eligibility;
 mod error;
 mod forecast;
 mod format;
+mod glob;
 mod maintenance;
 mod merge;
 mod placement;
@@ -57,6 +58,8 @@ pub use eligibility::Leadership;
 pub use error::PlanError;
 pub use forecast::{forecast_preferred, forecast_unclean};
 pub use format::FormatError;
+#[doc(hidden)]
+pub use glob::matches_glob;
 pub use klamm_protocol::BrokerId;
 pub use klamm_replica::{EpochLookup, LogHistory, LogPosition};
 pub use maintenance::{Correction, MaintenanceRisk};

@@ -1,6 +1,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use klamm_plan::matches_glob;
+
 /// A `--topic` argument: a name or a glob pattern.
 ///
 /// `*` matches zero or more characters and `?` matches one. Neither is valid in a topic name, so
@@ -86,7 +88,7 @@ impl TopicArg {
     pub(crate) fn matches(&self, topic: &str) -> bool {
         match self {
             Self::Name(name) => name == topic,
-            Self::Glob(pattern) => glob(pattern.as_bytes(), topic.as_bytes()),
+            Self::Glob(pattern) => matches_glob(pattern, topic),
         }
     }
 
@@ -118,34 +120,6 @@ pub(crate) fn any_matches(topics: &[TopicArg], topic: &str) -> bool {
 /// Whether no `--exclude-topic` argument matches `topic`.
 pub(crate) fn none_matches(excluded: &[TopicArg], topic: &str) -> bool {
     !excluded.iter().any(|arg| arg.matches(topic))
-}
-
-/// Whether all of `text` matches the glob `pattern`. Backtracks only to the last `*`, so the time
-/// is at most proportional to the product of their lengths.
-fn glob(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut p, mut t) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while t < text.len() {
-        match pattern.get(p) {
-            Some(b'*') => {
-                star = Some((p, t));
-                p += 1;
-            }
-            Some(&byte) if byte == b'?' || byte == text[t] => {
-                p += 1;
-                t += 1;
-            }
-            _ => match star {
-                Some((at, covered)) => {
-                    star = Some((at, covered + 1));
-                    p = at + 1;
-                    t = covered + 1;
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[p..].iter().all(|&byte| byte == b'*')
 }
 
 #[cfg(test)]

@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::value::{canonical_key, canonical_value, is_same, shown};
+use super::value::{UNITS, canonical_key, canonical_value, is_same, shown};
 use super::{Change, ChangeKind, ExpectationError, NodeProfile, SettingSource, release};
+use crate::matches_glob;
+
+const WILDCARDS: [char; 2] = ['*', '?'];
 
 /// A part of a declared change. It is parsed from, and displayed as, a value of `--expect`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +23,7 @@ pub enum Expectation {
     Directory,
     /// `KEY=VALUE`: a broker has this effective value. On a dedicated controller, it may change.
     Value(String, String),
-    /// `KEY`: this setting may change.
+    /// `KEY`: this setting may change. With `*` or `?`, every setting that matches may.
     Key(String),
 }
 
@@ -55,11 +58,36 @@ impl Expectations {
     /// Returns the expectations for a revert of this change. It cannot undo a replaced directory.
     #[must_use]
     pub fn reverted(&self) -> Self {
-        let remaining = self
-            .0
-            .get(&Expectation::Directory)
-            .unwrap_or(&Expectation::Nothing);
-        Self::from_iter((!self.is_empty()).then(|| remaining.clone()))
+        if self.is_empty() {
+            Self::default()
+        } else if self.0.contains(&Expectation::Directory) {
+            Self::from_iter([Expectation::Directory])
+        } else {
+            Self::from_iter([Expectation::Nothing])
+        }
+    }
+
+    /// Whether an expectation names the setting `key`, in any unit, or has a pattern that matches it.
+    pub fn covers_key(&self, key: &str) -> bool {
+        let key = canonical_key(key);
+        let in_other_units = UNITS.iter().filter(|it| it.1 == key).map(|it| it.0);
+        let mut spellings = in_other_units.chain([key]);
+        spellings.any(|key| {
+            self.iter()
+                .filter_map(Expectation::key)
+                .any(|it| matches_glob(it, key))
+        })
+    }
+
+    /// Whether a broker's `profile` proves that it has the whole change. Only values and a release
+    /// can be proven.
+    pub fn are_proven_by(&self, profile: &NodeProfile) -> bool {
+        let is_proven = |it: &Expectation| match it {
+            Expectation::Release(release) => profile.runs(release) == Some(true),
+            Expectation::Value(..) => it.unmet(profile, true).is_none(),
+            Expectation::Nothing | Expectation::Directory | Expectation::Key(_) => false,
+        };
+        !self.is_empty() && self.iter().all(is_proven)
     }
 
     /// Judges a restarted node by its `profile`, and by its `changes` since before the roll.
@@ -94,17 +122,14 @@ impl Expectations {
     }
 
     fn allows(&self, change: &Change) -> bool {
-        if change.kind == ChangeKind::Dynamic && change.hazard().is_none() {
-            return true;
+        let expects_release = self.iter().any(|it| matches!(it, Expectation::Release(_)));
+        match change.kind {
+            ChangeKind::Release => expects_release,
+            ChangeKind::Directory => self.0.contains(&Expectation::Directory),
+            ChangeKind::Default | ChangeKind::Unrecognized if expects_release => true,
+            ChangeKind::Dynamic if change.hazard().is_none() => true,
+            _ => self.covers_key(&change.key),
         }
-        self.iter().any(|it| match (it, change.kind) {
-            (
-                Expectation::Release(_),
-                ChangeKind::Release | ChangeKind::Default | ChangeKind::Unrecognized,
-            ) => true,
-            (Expectation::Directory, ChangeKind::Directory) => true,
-            _ => it.key().map(canonical_key) == Some(&change.key),
-        })
     }
 
     /// This requires no new value, because the other nodes may differ from this one.
@@ -138,6 +163,11 @@ impl FromIterator<Expectation> for Expectations {
 }
 
 impl Expectation {
+    /// Whether this is a pattern of keys.
+    pub fn is_pattern(&self) -> bool {
+        matches!(self, Self::Key(key) if key.contains(WILDCARDS))
+    }
+
     pub(super) fn key(&self) -> Option<&str> {
         match self {
             Self::Value(key, _) | Self::Key(key) => Some(key),
@@ -173,7 +203,7 @@ fn unmet_value(profile: &NodeProfile, key: &str, expected: &str) -> Option<Strin
         }
         _ => "",
     };
-    (!is_same(actual, expected)).then(|| {
+    (!is_same(key, actual, expected)).then(|| {
         format!(
             "{key} is {}, not {}{cause}",
             shown(key, actual),
@@ -199,6 +229,7 @@ impl FromStr for Expectation {
             },
             ("" | "none" | "directory", _) => Err(ExpectationError::Invalid),
             (key, _) if key.contains([' ', ',']) => Err(ExpectationError::Invalid),
+            (key, Some(_)) if key.contains(WILDCARDS) => Err(ExpectationError::PatternWithValue),
             (key, Some(value)) => Ok(Self::Value(key.to_owned(), value.to_owned())),
             (key, None) => Ok(Self::Key(key.to_owned())),
         }

@@ -72,6 +72,13 @@ impl NodeProfile {
         self.value_in(self.source(key)?, key)
     }
 
+    /// Iterates over the configured settings whose values are withheld, so that a change of them is
+    /// invisible. Kafka withholds secrets, and the keys that it does not know, such as a plugin's.
+    pub fn hidden_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.secret_keys.iter().map(String::as_str);
+        keys.filter(|key| self.source(key) != Some(SettingSource::Default))
+    }
+
     pub(super) fn source(&self, key: &str) -> Option<SettingSource> {
         let mut sources = self.settings.iter();
         sources.find_map(|(&source, values)| values.contains_key(key).then_some(source))
@@ -84,7 +91,7 @@ impl NodeProfile {
     /// Returns the value in the file, if a different dynamic value overrides it.
     pub(super) fn overridden(&self, key: &str) -> Option<&str> {
         let in_file = self.value_in(SettingSource::File, key)?;
-        (!is_same(in_file, self.value(key)?)).then_some(in_file)
+        (!is_same(key, in_file, self.value(key)?)).then_some(in_file)
     }
 
     /// Iterates over the keys, once for each of their sources.

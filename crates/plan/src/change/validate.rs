@@ -7,6 +7,7 @@ use thiserror::Error;
 use super::profile::may_have_credentials;
 use super::value::{UNITS, canonical_key, canonical_value, is_same};
 use super::{Expectation, Expectations, NodeProfile, SettingSource};
+use crate::matches_glob;
 
 /// The most edits by which a misspelt key differs from the right one.
 const MAX_EDITS: usize = 3;
@@ -16,11 +17,16 @@ const MAX_EDITS: usize = 3;
 #[non_exhaustive]
 pub enum ExpectationError {
     /// The text has none of the forms.
-    #[error("must be one of KEY=VALUE, KEY, release=MAJOR.MINOR, directory or none")]
+    #[error(
+        "must be one of KEY=VALUE, KEY, a pattern of keys, release=MAJOR.MINOR, directory or none"
+    )]
     Invalid,
     /// The release is not `MAJOR.MINOR`.
     #[error("a release must have the form release=4.4; Kafka does not report its patch version")]
     InvalidRelease,
+    /// A pattern of keys has a value.
+    #[error("a pattern allows any value; omit the value, or name one key")]
+    PatternWithValue,
     /// `none` is combined with a change.
     #[error("'none' cannot be combined with a change; any undeclared change fails anyway")]
     NotAlone,
@@ -48,8 +54,8 @@ pub enum ExpectationError {
 impl Expectations {
     /// Checks the expectations against each other, and against the `profiles` of the nodes.
     ///
-    /// Returns the keys that no node has yet, but that the restart may add: those of a listener,
-    /// a plugin or a new release.
+    /// Returns the keys and patterns that no node has yet, but that the restart may add: those of a
+    /// listener, a plugin or a new release.
     pub fn validate(&self, profiles: &[&NodeProfile]) -> Result<Vec<String>, ExpectationError> {
         self.require_consistency()?;
         let mut known = BTreeSet::from_iter(profiles.iter().flat_map(|it| it.keys()));
@@ -69,12 +75,12 @@ impl Expectations {
             if let Expectation::Value(_, value) = expectation {
                 require_type(key, value, profiles)?;
             }
-            if known.contains(key) {
+            if known.iter().any(|it| matches_glob(key, it)) {
                 continue;
             }
             let is_prefixed =
                 key.starts_with("listener.name.") && known.iter().any(|it| key.ends_with(it));
-            if !is_prefixed {
+            if !is_prefixed && !expectation.is_pattern() {
                 if let Some(similar) = most_similar(key, &known) {
                     return Err(ExpectationError::Misspelt(
                         key.to_owned(),
@@ -104,7 +110,7 @@ impl Expectations {
         for (key, value) in &required {
             if required
                 .iter()
-                .any(|it| it.0 == *key && !is_same(&it.1, value))
+                .any(|it| it.0 == *key && !is_same(key, &it.1, value))
             {
                 return Err(ExpectationError::Conflict((*key).to_owned()));
             }

@@ -337,3 +337,109 @@ fn expected_value_needs_the_type_of_its_default() {
         assert_eq!(result.is_ok(), is_valid, "{expected}");
     }
 }
+
+#[test]
+fn order_counts_only_where_kafka_uses_it() {
+    for (key, before, after, is_change) in [
+        (
+            "listener.security.protocol.map",
+            "A:SSL,B:PLAINTEXT",
+            "B:PLAINTEXT,A:SSL",
+            false,
+        ),
+        (
+            "listener.security.protocol.map",
+            "A:SSL,B:PLAINTEXT",
+            "B:SSL,A:PLAINTEXT",
+            true,
+        ),
+        (
+            "max.connections.per.ip.overrides",
+            "a:1,a:2",
+            "a:2,a:1",
+            true,
+        ),
+        ("listeners", "A://:1,B://:2", "B://:2,A://:1", false),
+        ("listeners", "A://:1,B://:2", "A://:1", true),
+        (
+            "log.cleanup.policy",
+            "compact,delete",
+            "delete,compact",
+            false,
+        ),
+        (
+            "listener.name.a.sasl.enabled.mechanisms",
+            "PLAIN,GSSAPI",
+            "GSSAPI,PLAIN",
+            false,
+        ),
+        ("log.dirs", "/a,/b", "/b,/a", true),
+        ("controller.listener.names", "A,B", "B,A", true),
+        ("listener.name.a.ssl.cipher.suites", "A,B", "B,A", true),
+        (
+            "group.consumer.assignors",
+            "uniform,range",
+            "range,uniform",
+            true,
+        ),
+    ] {
+        let [old, new] = [before, after].map(|it| format!("{key}={it}"));
+        let changes = profile(&new).changes_since(&profile(&old));
+        assert_eq!(!changes.is_empty(), is_change, "{old} -> {new}");
+        let judged = expect(&old).judge(&profile(&new), &[], true);
+        assert_eq!(judged.is_err(), is_change, "{old} -> {new}");
+    }
+}
+
+#[test]
+fn pattern_allows_only_matching_settings() {
+    for (pattern, after, passes) in [
+        (
+            "listener.name.x.*",
+            "listener.name.x.a=1 listener.name.x.b",
+            true,
+        ),
+        ("listener.name.x.*", "listener.name.y.a=1", false),
+        ("log.*.hours", "log.retention.hours=200", true),
+        ("a.?", "a.bc=1", false),
+        ("*", "a.b=1", true),
+        ("*", "directory=B", false),
+        ("*", "level=21", false),
+    ] {
+        let changes = profile(after).changes_since(&profile(""));
+        let judged = expect(pattern).judge(&profile(after), &changes, true);
+        assert_eq!(judged.is_ok(), passes, "{pattern}: {after}");
+    }
+    let unmatched = expect("log.* log.retension.* rsm*").validate(&[&profile("")]);
+    assert_eq!(unmatched.unwrap(), ["log.retension.*", "rsm*"]);
+    assert!("log.*=1".parse::<Expectation>().is_err());
+}
+
+#[test]
+fn only_values_and_a_release_can_be_proven() {
+    for (expected, node, is_proven) in [
+        ("a.b=1 release=4.4", "a.b=1", true),
+        ("a.b=1", "a.b=2", false),
+        ("release=4.4", "level=21", false),
+        ("release=4.10", "level=40", false),
+        ("a.b=1 c.d", "a.b=1", false),
+        ("a.b=1 directory", "a.b=1", false),
+        ("none", "", false),
+        ("", "", false),
+    ] {
+        assert_eq!(
+            expect(expected).are_proven_by(&profile(node)),
+            is_proven,
+            "{expected}"
+        );
+    }
+}
+
+#[test]
+fn only_configured_secrets_are_hidden_keys() {
+    let profile = profile("rsm.config.dir node:plugin.key a.b=1");
+    assert_eq!(
+        Vec::from_iter(profile.hidden_keys()),
+        ["plugin.key", "rsm.config.dir"]
+    );
+}
