@@ -19,8 +19,8 @@ use self::comparison::Comparison;
 pub use self::external::ExternalRestart;
 pub use self::listeners::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use self::node::{RollNode, RollState};
-use self::phase::Purpose;
 pub use self::phase::RollPhase;
+use self::phase::{CheckResult, Purpose};
 use self::progress::MissingEvidence;
 pub use self::progress::RollProgress;
 use crate::{BrokerStatus, Cause, Controllers, FormatError, Plan, PlanError, View};
@@ -72,7 +72,9 @@ impl RollPlan {
         let exists = |node: &RollNode| node.is_controller || brokers.contains(&node.id);
         nodes.retain(|node| node.is_touched() || named.is_empty() && exists(node));
         let mut selected = if named.is_empty() { &brokers } else { named }.clone();
-        selected.extend(voters.iter().filter(|_| controllers));
+        if controllers {
+            selected.extend(&voters);
+        }
         let count = selected.len();
         selected.retain(|&id| nodes.iter().all(|node| node.id != id));
         view.cluster.require_brokers(selected.difference(&voters))?;
@@ -98,6 +100,7 @@ impl RollPlan {
             repeated_after_ms: 0,
             finished_at_ms: None,
             failure: None,
+            last_checks: None,
             old_session: None,
             is_firewalled: false,
             led_nothing: false,
@@ -141,6 +144,7 @@ impl RollPlan {
             .iter_mut()
             .find(|it| it.id == id && it.is_touched());
         let node = node.ok_or(PlanError::NotRestarted(id))?;
+        node.record_checks();
         // An untested correction may be bad too, so its node must again precede the others.
         if node.is_repeated() && (RollPhase::Starting..RollPhase::Leading).contains(&node.phase()) {
             let cause = "the checks after its last restart did not finish";
@@ -157,15 +161,14 @@ impl RollPlan {
     /// Returns when the last node finished, in Unix milliseconds, if all nodes have. For a plan of
     /// klamm 0.3, this is when the last restart was requested.
     pub fn finished_at_ms(&self) -> Option<u64> {
-        let is_finished = self.nodes.iter().all(|it| it.state == RollState::Finished);
+        if self.drain.is_some() || self.nodes.iter().any(|it| it.state != RollState::Finished) {
+            return None;
+        }
         let times = self
             .nodes
             .iter()
             .map(|it| it.finished_at_ms.or(it.requested_at_ms));
-        times
-            .map(Option::unwrap_or_default)
-            .max()
-            .filter(|_| is_finished && self.drain.is_none())
+        times.map(Option::unwrap_or_default).max()
     }
 
     /// Returns a node that is to be [restarted again](Self::repeat) and is down. Its restart stops
@@ -232,9 +235,12 @@ impl RollPlan {
         }
         let interrupted = self.in_state(RollState::Restarting);
         let mut step: BTreeSet<_> = interrupted.map(|node| node.id).collect();
+        if !step.is_empty() {
+            return step;
+        }
         let mut pending: Vec<_> = self.in_state(RollState::Pending).collect();
         pending.sort_by_key(|&node| (Some(node.id) == active, !node.is_broker, &node.rack));
-        let Some((first, others)) = pending.split_first().filter(|_| step.is_empty()) else {
+        let Some((first, others)) = pending.split_first() else {
             return step;
         };
         let repeated = pending.iter().filter(|node| node.is_touched());

@@ -3,6 +3,7 @@
 mod advice;
 mod args;
 mod changes;
+mod intent;
 mod progress;
 mod report;
 mod shell;
@@ -18,7 +19,7 @@ use klamm_client::Admin;
 use klamm_client::leadership::{
     LeadershipError, Pacing, Poller, Roll, RollFile, RollPart, StopCause,
 };
-use klamm_plan::{BrokerStatus, PlanError, RollNode, RollState};
+use klamm_plan::{BrokerStatus, Expectation, PlanError, RollNode, RollState};
 
 use advice::{Advisor, consequence, extent};
 pub(crate) use args::RollArgs;
@@ -43,7 +44,9 @@ const UNCHANGED: &str = "no node was restarted";
 const RETRY_WINDOW: Duration = Duration::from_secs(60 * 60);
 
 pub(crate) fn run(args: &RollArgs, out: &Output) -> Result<Exit, Problem> {
-    if let Some(path) = args.plan.as_deref().filter(|_| args.status) {
+    if args.status
+        && let Some(path) = &args.plan
+    {
         return status::run(path, args.output, out);
     }
     let target = broker_target(&args.connection, out)?;
@@ -95,6 +98,7 @@ async fn roll(
     let steps = roll.forecast();
     let forecast = Report::new(roll.current_plan(), &steps, true);
     let (false, Some(path), Some(mut file)) = (args.dry_run, &args.plan, file) else {
+        intent::note_hidden_settings(args, &roll, out);
         return show(&forecast.render(args.output, out.look()), out).map(|()| Exit::Done);
     };
     let is_finished = |node: &&RollNode| node.state == RollState::Finished;
@@ -108,13 +112,15 @@ async fn roll(
     }
     if !steps.is_empty() && !args.yes && out.can_ask() {
         out.talk(forecast.render(Format::Table, out.talk_look()).trim_end());
+        out.talk(&intent::describe(args, &roll));
+        intent::note_hidden_settings(args, &roll, out);
         let confirmed = interrupt.race(out.confirm("Continue?")).await;
         if !confirmed.map_err(interrupted)? {
             return Err(Problem::failure(UNCHANGED).because("the roll was not confirmed"));
         }
     }
 
-    let mut progress = Progress::new(out);
+    let mut progress = Progress::new(args, out);
     let shell = Shell::new(args.parallel.get() == 1);
     let restart = |node: &_| {
         let command = args
@@ -142,11 +148,13 @@ async fn roll(
     for name in roll.removed_listeners() {
         out.warn(&format!("this roll has removed listener {name}"));
     }
-    if let Some(hazards) = changes::hazards(roll.current_plan()).filter(|_| args.expect.is_empty())
+    // A pattern may cover more than the operator had in mind.
+    if (args.expect.is_empty() || args.expect.iter().any(Expectation::is_pattern))
+        && let Some(hazards) = changes::hazards(roll.current_plan())
     {
         out.warn(&hazards);
     }
-    let (what, repeat) = ("the roll is incomplete", "repeat this command to continue");
+    let what = "the roll is incomplete";
     let result = match result {
         Ok(Ok(())) => Ok(Exit::Done),
         Ok(Err(LeadershipError::Roll { node, cause })) => {
@@ -154,11 +162,12 @@ async fn roll(
             Err(problem.unwrap_or_else(|by| Problem::interrupted(by, what).because(cause)))
         }
         Ok(Err(LeadershipError::Journal(error))) => Err(save_problem(path, &error)),
-        Ok(Err(error)) => Err(execution_problem(
-            &format!("{what}; {}", extent(&roll)),
-            repeat,
-            error,
-        )),
+        Ok(Err(error)) => {
+            let what = format!("{what}; {}", extent(&roll));
+            let problem =
+                execution_problem(&what, "remove the cause, and choose one command:", error);
+            Err(problem.commands(advisor.continuations(&roll)))
+        }
         Err(by) => {
             let problem = Problem::interrupted(by, format!("{what}; {}", extent(&roll)));
             Err(advisor.interrupted(problem, &roll))

@@ -14,6 +14,7 @@ mod failure;
 mod leaders;
 mod listeners;
 mod monitor;
+mod old_process;
 mod options;
 mod phases;
 mod restart;
@@ -288,7 +289,16 @@ impl<'a> Roll<'a> {
         topics: Topics,
         watched: &BTreeSet<BrokerId>,
     ) -> Result<View, LeadershipError> {
-        let mut view = self.views.poll(self.admin, watched).await?.clone();
+        let view = self.views.poll(self.admin, watched).await?.clone();
+        self.select_topics(view, topics).await
+    }
+
+    /// Reduces a new `view` to the `topics`, and reads the ELRs that a repeated restart depends on.
+    async fn select_topics(
+        &mut self,
+        mut view: View,
+        topics: Topics,
+    ) -> Result<View, LeadershipError> {
         recall_roles(&mut view, Some(&self.plan));
         self.plan.verify_cluster(&view)?;
         // A continued roll can begin with a node that an earlier run left down. A replica that
@@ -391,9 +401,13 @@ impl<'a> Roll<'a> {
                 && broker.is_none_or(|it| {
                     matches!(it.status, BrokerStatus::Unreachable | BrokerStatus::Silent)
                 });
-            if let Some(address) = self.addresses.get(&node.id).filter(|_| !is_in_doubt) {
+            if !is_in_doubt && let Some(address) = self.addresses.get(&node.id) {
                 let is_misdirected = broker.is_some_and(|it| it.is_misdirected);
-                node.host = valid_host(address).filter(|_| !is_misdirected);
+                node.host = if is_misdirected {
+                    None
+                } else {
+                    valid_host(address)
+                };
             }
             if let Some(rack) = view.cluster.brokers.get(&node.id) {
                 // A combined node may have been down and without replicas at first.

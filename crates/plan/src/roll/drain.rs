@@ -38,7 +38,7 @@ impl RollNode {
     pub fn drain_reason(&self) -> DrainReason {
         if self.state != RollState::Finished && self.endangers_records() {
             DrainReason::IncompleteLog
-        } else if self.failure.is_some() {
+        } else if self.has_failed_check() {
             DrainReason::FailedCheck
         } else {
             DrainReason::Maintenance

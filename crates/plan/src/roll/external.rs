@@ -32,12 +32,15 @@ struct LedPartition {
 impl ExternalRestart {
     /// Records the state of `node` in `view`.
     pub fn new(node: &RollNode, view: &View) -> Self {
-        let led = view.cluster.partitions().filter_map(|(name, _, it)| {
-            let epoch = it.leader_epoch.filter(|_| it.leader == Some(node.id))?;
+        let led = view
+            .cluster
+            .partitions()
+            .filter(|(.., it)| it.leader == Some(node.id));
+        let led = led.filter_map(|(name, _, it)| {
             Some(LedPartition {
                 topic: name.to_string(),
                 partition: it.index,
-                leader_epoch: epoch.0,
+                leader_epoch: it.leader_epoch?.0,
             })
         });
         Self {
@@ -99,8 +102,12 @@ impl RollPlan {
         let is_prepared = |it: &RollNode| it.external.is_some() || it.state == RollState::Restarted;
         let mut nodes = self.nodes.iter_mut();
         let node = nodes.find(|it| it.id == id && is_prepared(it));
-        node.ok_or(PlanError::NotPrepared(id))?
-            .enter(RollPhase::Starting);
+        let node = node.ok_or(PlanError::NotPrepared(id))?;
+        if node.phase() == RollPhase::Stopping {
+            // That failure was a missed restart.
+            node.failure = None;
+        }
+        node.enter(RollPhase::Starting);
         Ok(())
     }
 }

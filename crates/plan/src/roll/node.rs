@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::{Comparison, ExternalRestart, Purpose, RollPhase};
+use super::{CheckResult, Comparison, ExternalRestart, Purpose, RollPhase};
 use crate::{BrokerStatus, Controllers, PartitionId, View};
 
 /// A node in a [`RollPlan`](crate::RollPlan).
@@ -55,6 +55,9 @@ pub struct RollNode {
     /// The fault of this node that stopped the roll, until the node finishes or restarts again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// Unlike the phase and the failure, this outlasts the request for another restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_checks: Option<CheckResult>,
     /// The id of a fetch session in the old process, which the new process must lack. This field
     /// is only for `klamm-client`.
     #[doc(hidden)]
@@ -120,7 +123,10 @@ impl RollNode {
             BrokerStatus::Hung | BrokerStatus::Silent => was_in_sync && broker.suspect.is_none(),
             _ => false,
         };
-        Some(view.fault(self.id).filter(|_| has_failed)?.detail)
+        if !has_failed {
+            return None;
+        }
+        Some(view.fault(self.id)?.detail)
     }
 
     /// Whether the node serves in none of its roles.

@@ -37,6 +37,14 @@ pub(super) enum Purpose {
     Revert,
 }
 
+/// How the checks after a restart have ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum CheckResult {
+    Passed,
+    Failed,
+}
+
 impl RollPhase {
     /// Returns a stable identifier for use in reports, such as `in_sync`.
     pub fn name(self) -> &'static str {
@@ -75,6 +83,7 @@ impl RollNode {
         self.phase = (self.state == RollState::Restarted).then_some(phase);
         if phase == RollPhase::Verified {
             self.failure = None;
+            self.last_checks = None;
         } else {
             self.finished_at_ms = None;
         }
@@ -86,6 +95,33 @@ impl RollNode {
             self.enter(RollPhase::Starting);
         }
         self.failure = Some(cause);
+        self.record_checks();
+    }
+
+    /// Remembers the result of the node's checks, if they have one. A restart that has failed, or
+    /// has not happened, says nothing about the node.
+    pub(super) fn record_checks(&mut self) {
+        if self.state == RollState::Finished {
+            self.last_checks = Some(CheckResult::Passed);
+        } else if self.state == RollState::Restarted && self.failure.is_some() {
+            self.last_checks = Some(CheckResult::Failed);
+        }
+    }
+
+    /// Whether the node had passed its checks before its latest restart was requested, and has
+    /// failed none since. This method is only for `klamm-client`.
+    #[doc(hidden)]
+    pub fn was_verified(&self) -> bool {
+        self.last_checks == Some(CheckResult::Passed)
+    }
+
+    /// Whether the node has failed a check, and has not been verified since. This method is only
+    /// for `klamm-client`.
+    #[doc(hidden)]
+    pub fn has_failed_check(&self) -> bool {
+        // A plan of klamm 0.6 or earlier has only the failure.
+        self.last_checks == Some(CheckResult::Failed)
+            || self.state == RollState::Restarted && self.failure.is_some()
     }
 
     /// Whether the roll has ever requested a restart of this node, so that it may have the change.

@@ -315,3 +315,36 @@ fn refused_external_restart_blocks_only_if_its_node_is_unverified() {
         assert_eq!(plan.begin_external_restart(BrokerId(2)).is_err(), blocks);
     }
 }
+
+#[test]
+fn result_of_the_checks_outlasts_a_missed_restart() {
+    use klamm_plan::RollPhase::{Starting, Stopping, Verified};
+    let id = BrokerId(1);
+    for (phase, has_failed, result) in [
+        (Verified, false, (true, false)),
+        (Verified, true, (false, true)),
+        (Starting, true, (false, true)),
+        (Starting, false, (false, false)),
+        (Stopping, true, (false, false)),
+    ] {
+        let view = View::new(cluster(3, &[]));
+        let mut plan = RollPlan::new(&view, &[id].into(), false, None).unwrap();
+        plan.nodes[0].requested_at_ms = Some(1);
+        plan.nodes[0].enter(phase);
+        if has_failed {
+            plan.nodes[0].fail("fault".to_owned());
+        }
+        for _ in 0..2 {
+            plan.begin_external_restart(id).unwrap();
+            plan.nodes[0].enter(Stopping);
+            plan.nodes[0].fail("not restarted".to_owned());
+            plan = RollPlan::from_json(&plan.to_json()).unwrap();
+            let node = &plan.nodes[0];
+            assert_eq!(
+                (node.was_verified(), node.has_failed_check()),
+                result,
+                "{phase:?}"
+            );
+        }
+    }
+}

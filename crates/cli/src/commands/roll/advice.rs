@@ -7,9 +7,9 @@ use klamm_client::leadership::{
     Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
 };
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cause, Change, Hazard, RollNode, RollPhase, RollPlan, View};
+use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
-use super::args::{RollArgs, expect_flags, flag, id_list};
+use super::args::{RollArgs, expect_flags, id_list};
 use crate::connect::Target;
 use crate::engines::remedy::{Remedy, add_replicas, remove_broker};
 use crate::ui::command;
@@ -19,6 +19,9 @@ use crate::ui::table::abridged;
 
 /// The number of incomplete replicas that an error lists.
 const MAX_REPLICAS: usize = 30;
+
+/// The number of topics that a comment names.
+const MAX_TOPICS: usize = 5;
 
 pub(super) struct Advisor<'a> {
     pub(super) args: &'a RollArgs,
@@ -85,24 +88,10 @@ impl Advisor<'_> {
             commands.extend(self.replacements(roll.nodes()).await);
             format!("follow the advice of 'klamm check' and 'klamm check --stop {node}':")
         };
-        for choice in &advice.choices {
-            commands.extend(self.lines(choice));
-            if let RollChoice::Recopy(id) = *choice
-                && roll
-                    .current_plan()
-                    .node(id)
-                    .is_some_and(RollNode::may_be_compacted)
-            {
-                let comment = format!(
-                    "# klamm cannot verify that copy, so add --recopied {id} to this command"
-                );
-                commands.insert(commands.len() - 1, comment);
-            }
-        }
+        commands.extend(self.continuations(roll));
         let mut causes = vec![cause.to_owned()];
         causes.extend(roll.nodes().iter().filter_map(list_incomplete));
         causes.extend(roll.stop_cause().and_then(hint));
-        causes.extend(advice.waiver.and_then(describe_waiver));
         causes.push(extent(roll));
         Problem::failure(format!("the roll stopped at node {node}"))
             .because(causes.join("\n"))
@@ -128,9 +117,60 @@ impl Advisor<'_> {
         let checks = restarting.map(|id| format!("make sure that node {id} runs, then "));
         problem
             .next(String::from_iter(checks) + "choose one command:")
-            .commands(Vec::from_iter(
-                roll.advice().choices.iter().flat_map(|it| self.lines(it)),
-            ))
+            .commands(self.continuations(roll))
+    }
+
+    /// Returns the commands that continue a roll. The one that accepts the cause of the stop comes
+    /// last, unless that cause is only a harmless change that was not declared.
+    pub(super) fn continuations(&self, roll: &Roll<'_>) -> Vec<String> {
+        let advice = roll.advice();
+        let mut lines = Vec::new();
+        for choice in &advice.choices {
+            lines.extend(self.lines(choice));
+            if let RollChoice::Recopy(id) = *choice
+                && roll
+                    .current_plan()
+                    .node(id)
+                    .is_some_and(RollNode::may_be_compacted)
+            {
+                let comment = format!(
+                    "# klamm cannot verify that copy, so add --recopied {id} to this command"
+                );
+                lines.insert(lines.len() - 1, comment);
+            }
+        }
+        let accepting = advice.waiver.and_then(|it| self.accepting_lines(&it));
+        let accepting = accepting.unwrap_or_default();
+        match roll.stop_cause() {
+            Some(StopCause::Mismatch(it)) if is_harmless(it) => [accepting, lines].concat(),
+            _ => [lines, accepting].concat(),
+        }
+    }
+
+    /// Returns the command that continues with a `waiver`, below a comment that says what it accepts.
+    fn accepting_lines(&self, waiver: &Waiver) -> Option<Vec<String>> {
+        let mut comment = match waiver {
+            Waiver::ExcludeListener(name) => {
+                format!("if no client needs listener {name}, accept its faults and continue")
+            }
+            Waiver::ExcludeTopics(topics) => format!(
+                "to accept an outage of {} during each restart, continue without checking it",
+                abridged(topics, MAX_TOPICS)
+            ),
+            Waiver::Expect(_) => {
+                "if you intend this difference, accept it on every node and continue".to_owned()
+            }
+            Waiver::OmitStrict => {
+                "to accept the missing evidence, continue without --strict".to_owned()
+            }
+            _ => return None,
+        };
+        if self.args.part() != RollPart::Whole {
+            comment += "; use the same flags for the other nodes";
+        }
+        let args = self.args.with_waiver(waiver)?;
+        let options = RollChoice::Continue.options(&args.options())?;
+        Some(vec![format!("# {comment}"), args.command_for(&options)])
     }
 
     /// Returns the command of a choice, below a comment that says when it applies.
@@ -163,14 +203,7 @@ impl Advisor<'_> {
                 format!("after reverting the change, restart only {}", named(nodes))
             }
             RollChoice::Recopy(id) => {
-                let mut words = vec![format!("check --stop {id}")];
-                words.extend(
-                    self.args
-                        .exclude_topic
-                        .iter()
-                        .map(|it| flag("exclude-topic", &it.to_string())),
-                );
-                lines.push(command::klamm(&words.join(" ")));
+                lines.push(self.args.check_stop_command(*id));
                 format!(
                     "if that passes, stop broker {id}, move the directories of these partitions out of \
                      its log.dirs, start it, and continue"
@@ -236,6 +269,9 @@ fn hint(cause: &StopCause) -> Option<String> {
             consequence(hazardous.min_by_key(|it| it.hazard())?)?.to_owned()
         }
         StopCause::Hazard(change) => consequence(change)?.to_owned(),
+        StopCause::ListenerBroken(_) | StopCause::ListenerRemoved(_) => {
+            "a health check does not test this listener".to_owned()
+        }
         StopCause::Verification => NOT_REDIRECTED.to_owned(),
         _ => return None,
     })
@@ -275,28 +311,8 @@ fn list_incomplete(node: &RollNode) -> Option<String> {
     ))
 }
 
-fn describe_waiver(waiver: Waiver) -> Option<String> {
-    Some(match waiver {
-        Waiver::ExcludeListener(name) => {
-            let name = quoted(&name);
-            format!("a health check does not test it; --exclude-listener {name} accepts the fault")
-        }
-        Waiver::ExcludeTopics(topics) => {
-            let flags = topics.iter().map(|it| flag("exclude-topic", it));
-            format!(
-                "to accept this risk, add {}",
-                Vec::from_iter(flags).join(" ")
-            )
-        }
-        Waiver::Expect(expect) => {
-            format!(
-                "to accept this on every node, replace the --expect flags with: {}",
-                expect_flags(&expect).join(" ")
-            )
-        }
-        Waiver::OmitStrict => "to accept this, omit --strict".to_owned(),
-        _ => return None,
-    })
+fn is_harmless(mismatch: &Mismatch) -> bool {
+    mismatch.unmet.is_empty() && mismatch.unexpected.iter().all(|it| it.hazard().is_none())
 }
 
 /// Says which nodes have restarted, and which are drained.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use klamm_client::leadership::{RollFile, RollOptions, RollPart};
+use klamm_client::leadership::{RollFile, RollOptions, RollPart, Waiver};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Expectation, Expectations};
 
@@ -45,15 +45,19 @@ const WHOLE_ROLL: [&str; 8] = [
     mut_arg("bootstrap_controller", |arg| arg.hide(true)),
     after_long_help = "\
 Examples:
-  klamm roll --plan roll.json --bootstrap-server kafka-1:9092 \\
-      --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka'
+  klamm roll --dry-run --bootstrap-server kafka-1:9092,kafka-2:9092
+  klamm roll --plan roll.json --expect message.max.bytes=4000000 \\
+      --restart 'ssh \"$KLAMM_NODE_HOST\" sudo systemctl restart kafka' \\
+      --bootstrap-server kafka-1:9092,kafka-2:9092
   klamm roll --plan roll.json --status
+
+For a restart without a change, use --expect none.
 
 Exit status:
   0         every node passed, or this was a dry run; with --before, restart now
   1         a node or a command failed, or a wait expired; see the next step
   2         invalid arguments, an unreadable plan, or one finished over 1 h ago
-  128+N     interrupted by signal N; run the command again to continue
+  128+N     interrupted by signal N; run one of the printed commands
 
 Reference: docs/reference/klamm-roll.md"
 )]
@@ -75,9 +79,10 @@ pub(crate) struct RollArgs {
 
     /// Require this change, and stop at any other; may be repeated.
     ///
-    /// KEY=VALUE requires an effective value, and KEY lets a setting change. release=4.4 requires
-    /// a Kafka release, and lets defaults change. 'directory' allows an empty log directory, and
-    /// 'none' allows no change. This implies --drain.
+    /// KEY=VALUE requires an effective value. KEY, or a pattern of keys (* and ?), lets settings
+    /// change. release=4.4 requires a Kafka release, and lets defaults change. 'directory' allows
+    /// an empty log directory, and 'none' allows no change. This implies --drain. Without this flag,
+    /// a script spreads any change, even a shorter retention.
     #[arg(long, value_name = "CHANGE")]
     pub(super) expect: Vec<Expectation>,
 
@@ -152,7 +157,8 @@ pub(crate) struct RollArgs {
 
     /// How long the cluster must be stable after each restart, and after leadership has returned.
     ///
-    /// Below 10s, the roll does not stop for a broker that rejects the producers.
+    /// A time below 10s is meant for tests. The roll then does not stop for a broker that rejects the
+    /// producers, and shortens its waits for an idle partition and for DNS caches.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     settle: Duration,
 
@@ -179,6 +185,9 @@ pub(crate) struct RollArgs {
     pub(super) dry_run: bool,
 
     /// Do not prompt for confirmation. There is no prompt without a terminal.
+    ///
+    /// This also skips the prompts about a removed listener, and about a risky change in a roll
+    /// without --expect. Both then only cause a warning.
     #[arg(long)]
     pub(super) yes: bool,
 
@@ -251,6 +260,33 @@ impl RollArgs {
     /// Whether a topic must stay available.
     pub(super) fn is_checked(&self, topic: &str) -> bool {
         !self.exclude_topic.iter().any(|it| it.matches(topic))
+    }
+
+    /// Returns these arguments with the flags of a `waiver`.
+    pub(super) fn with_waiver(&self, waiver: &Waiver) -> Option<Self> {
+        let mut args = self.clone();
+        match waiver {
+            Waiver::ExcludeListener(name) => args.exclude_listener.push(name.clone()),
+            Waiver::ExcludeTopics(topics) => {
+                args.exclude_topic
+                    .extend(topics.iter().cloned().map(TopicArg::Name));
+            }
+            Waiver::Expect(expect) => args.expect = expect.iter().cloned().collect(),
+            Waiver::OmitStrict => args.evidence.strict = false,
+            _ => return None,
+        }
+        Some(args)
+    }
+
+    /// Returns the command that checks the stop of a node as this roll does.
+    pub(super) fn check_stop_command(&self, id: BrokerId) -> String {
+        let mut words = vec![format!("check --stop {id}")];
+        words.extend(
+            self.exclude_topic
+                .iter()
+                .map(|it| flag("exclude-topic", &it.to_string())),
+        );
+        command::klamm(&words.join(" "))
     }
 
     /// Returns this command with the selection of nodes and the expectations in `options`.

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use klamm_client::leadership::{RollEvent, WaitReason};
+use klamm_client::leadership::{RollEvent, RollWait, WaitReason, Waiver};
 use klamm_plan::{BrokerId, RollPhase, RollProgress};
 
 use super::advice::named;
+use super::args::{RollArgs, flag};
 use super::changes::Printed;
+use crate::ui::command;
 use crate::ui::output::Output;
 use crate::ui::table::{plural, printable};
 use crate::ui::unverified;
@@ -22,6 +24,7 @@ const SLOW_START: Duration = Duration::from_secs(60);
 
 /// Prints a line for each event. Nothing is redrawn, because the restart command prints too.
 pub(super) struct Progress<'a> {
+    args: &'a RollArgs,
     out: &'a Output,
     /// The steps that this run has begun.
     pub(super) steps: Vec<BTreeSet<BrokerId>>,
@@ -32,11 +35,14 @@ pub(super) struct Progress<'a> {
     phase_started: Instant,
     /// The reason of the latest wait in this phase of a step.
     waiting_for: Option<WaitReason>,
+    /// The remedy that was last printed in this phase.
+    remedy: Vec<String>,
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(out: &'a Output) -> Self {
+    pub(super) fn new(args: &'a RollArgs, out: &'a Output) -> Self {
         Self {
+            args,
             out,
             steps: Vec::new(),
             overall: RollProgress::default(),
@@ -45,6 +51,7 @@ impl<'a> Progress<'a> {
             next_report: Instant::now(),
             phase_started: Instant::now(),
             waiting_for: None,
+            remedy: Vec::new(),
         }
     }
 
@@ -104,6 +111,7 @@ impl<'a> Progress<'a> {
                         _ => "",
                     };
                     self.print(&format!("  waiting: {}{hint}", printable(&wait.detail)));
+                    self.print_remedy(&wait);
                     self.next_report = Instant::now() + REPORT_INTERVAL;
                 }
                 return;
@@ -126,6 +134,39 @@ impl<'a> Progress<'a> {
         self.phase_started = Instant::now();
         self.next_report = Instant::now() + pause;
         self.waiting_for = None;
+        self.remedy.clear();
+    }
+
+    /// Says once what ends a wait for a stop.
+    fn print_remedy(&mut self, wait: &RollWait) {
+        let remedy = match (&wait.waiver, wait.reason) {
+            (Some(Waiver::ExcludeTopics(topics)), _) => {
+                let flags = Vec::from_iter(topics.iter().map(|it| flag("exclude-topic", it)));
+                vec![
+                    format!(
+                        "to accept the outage, press Ctrl-C and continue with {}",
+                        flags.join(" ")
+                    ),
+                    "to add replicas instead, follow this check:".to_owned(),
+                    format!("  {}", self.args.check_stop_command(wait.node)),
+                ]
+            }
+            (_, WaitReason::UnsafeStop) => vec![
+                "if this lasts, follow these checks; the roll then continues by itself:".to_owned(),
+                format!("  {}", command::klamm("check")),
+                format!("  {}", self.args.check_stop_command(wait.node)),
+            ],
+            (_, WaitReason::Unverified) => {
+                vec!["to accept this, press Ctrl-C and continue without --strict".to_owned()]
+            }
+            _ => return,
+        };
+        if remedy != self.remedy {
+            for line in &remedy {
+                self.print(&format!("    {}", printable(line)));
+            }
+            self.remedy = remedy;
+        }
     }
 
     fn print(&self, line: &str) {

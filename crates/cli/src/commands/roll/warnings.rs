@@ -38,6 +38,9 @@ pub(super) fn print(args: &RollArgs, roll: &Roll<'_>, out: &Output) {
     if args.controllers && roll.view().controllers == Controllers::Unknown {
         out.warn("--controllers has no effect: the cluster has no KRaft quorum");
     }
+    if args.options().drain && roll.view().cluster.broker_ids().len() == 1 {
+        out.warn("--drain has no effect: the cluster has only one broker");
+    }
     for &id in &args.recopied {
         let node = roll.current_plan().node(id);
         if node.is_none_or(|it| it.incomplete_replicas().is_empty()) {

@@ -70,3 +70,14 @@ async fn parallel_roll_fails_no_write() {
         fs::remove_file(f.expand("@roll.json")).unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_broker_restarts_without_a_drain() {
+    let cluster = EmbeddedCluster::builder().brokers(1).skip_fsync();
+    let mut f = Fixture::on(cluster.start().await.unwrap(), &[&[1]]).await;
+    write_script(f.expand("@hook"), HOOK);
+    let text = f
+        .serve("--expect none --exclude-topic t --wait 30s", 0, 0, &[1])
+        .await;
+    assert!(text.contains("nothing visible changed on node 1"), "{text}");
+}

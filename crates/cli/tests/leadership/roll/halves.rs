@@ -48,6 +48,40 @@ async fn halves_enclose_one_restart_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn old_process_passes_only_if_it_needs_no_restart() {
+    let mut f = Fixture::rollable().await;
+    let partitions = f.partitions().await;
+    let (met, missed) = (
+        "--expect min.insync.replicas=2",
+        "still runs its old process, so",
+    );
+    let half = |part, flags| format!("{HALF} --no-pace --{part} 1 {flags}");
+    for (flags, code, text) in [
+        ("--expect min.insync.replicas=1", 1, missed),
+        ("--expect min.insync.replicas", 1, missed),
+        (met, 0, "already has the expected change"),
+        ("--expect none", 0, "this roll has already verified"),
+        ("--expect none --verify false", 1, "--verify command failed"),
+    ] {
+        f.run(&half("before", flags)).await;
+        assert_eq!(f.counts().await, [0, 3, 3]);
+        f.expect(&half("after", flags), code, text).await;
+        if !flags.contains("--verify") {
+            assert_eq!(f.partitions().await, partitions, "{flags}");
+        }
+    }
+
+    // A broker that has failed keeps its drain, and needs a new process.
+    f.run(&half("before", met)).await;
+    f.expect(&half("after", met), 1, missed).await;
+    assert_eq!(f.counts().await, [0, 3, 3]);
+    f.restart_node(BrokerId(1)).await;
+    // The broker's port was chosen by the system, and must not count as a change.
+    f.run(&half("after", met)).await;
+    assert_eq!(f.partitions().await, partitions);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leader_epochs_replace_a_missing_fetch_session() {
     let mut f = Fixture::rollable_with(&[("max.incremental.fetch.session.cache.slots", "0")]).await;
     let after = format!("{HALF} --after 1");

@@ -221,3 +221,27 @@ async fn dry_run_warns_of_a_blocked_step() {
     f.expect("roll 1 --dry-run", 0, "node 1 cannot stop now")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_single_replica_topic_names_its_remedy() {
+    let mut f = Fixture::rollable().await;
+    let mut terminal = Terminal::start(
+        &f.line(&format!("{ROLL} 1 2 --settle 0s --no-pace --expect none")),
+        (400, 60),
+    );
+    terminal.expect("Expected changes: none").await;
+    terminal
+        .expect("Drain: each broker before its restart")
+        .await;
+    f.create("single", &[&[2]]).await;
+    terminal.press(&format!("y{}", crate::support::ENTER)).await;
+    let request = eventually("a restart", async || Request::next(f.cluster.dir())).await;
+    f.restart_node(request.node).await;
+    request.exit(0);
+    terminal
+        .expect("press Ctrl-C and continue with --exclude-topic single")
+        .await;
+    terminal.press(CTRL_C).await;
+    terminal.expect("# to accept an outage of single").await;
+    terminal.expect("--exclude-topic single --no-pace").await;
+}

@@ -71,12 +71,10 @@ fn client_for(
 ) -> Option<Admin> {
     let timeout = evidence_timeout(admin);
     if let Some(address) = view.cluster.addresses.get(&id) {
-        let responds = view.status(id).is_some_and(BrokerStatus::responds);
-        return Some(pinned(
-            admin,
-            address.parse().ok().filter(|_| responds)?,
-            timeout,
-        ));
+        if !view.status(id).is_some_and(BrokerStatus::responds) {
+            return None;
+        }
+        return Some(pinned(admin, address.parse().ok()?, timeout));
     }
     let voter = quorum?.voters.iter().find(|it| it.id == id)?;
     // A pooled connection to a controller would receive requests that only brokers serve.

@@ -122,7 +122,11 @@ impl Roll<'_> {
     }
 
     fn waiver(&self) -> Option<Waiver> {
-        match self.stop_cause()? {
+        let Some(cause) = self.stop_cause() else {
+            return self.waive_too_few_replicas();
+        };
+        match cause {
+            StopCause::Expired(WaitReason::UnsafeStop) => self.waive_too_few_replicas(),
             StopCause::ListenerBroken(name) | StopCause::ListenerRemoved(name) => {
                 Some(Waiver::ExcludeListener(name.clone()))
             }
@@ -143,5 +147,17 @@ impl Roll<'_> {
             }
             _ => None,
         }
+    }
+
+    /// Excludes the topics that have too few replicas for one of the remaining stops. They have been
+    /// created or changed since the roll was planned.
+    pub(super) fn waive_too_few_replicas(&self) -> Option<Waiver> {
+        let waiting = self.select(|it| it.phase() <= RollPhase::Stopping);
+        let blockers = self.latest_view().roll_blockers(&waiting).into_keys();
+        let topics = blockers
+            .filter(|it| (self.is_checked)(it))
+            .map(|it| it.to_string());
+        let topics = BTreeSet::from_iter(topics);
+        (!topics.is_empty()).then_some(Waiver::ExcludeTopics(topics))
     }
 }

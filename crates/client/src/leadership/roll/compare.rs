@@ -75,7 +75,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     }
 
     /// Reads a profile. Only a roll without expectations proceeds with the reason for its absence.
-    async fn await_profile(
+    pub(super) async fn await_profile(
         &mut self,
         id: BrokerId,
     ) -> Result<Result<NodeProfile, String>, LeadershipError> {
@@ -129,6 +129,16 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 format!("the {subject} of node {id}"),
                 "Kafka does not report it",
             );
+        }
+        let hidden = Vec::from_iter(profile.hidden_keys()).join(", ");
+        if !hidden.is_empty() && !self.roll.options.expect.is_empty() {
+            // The subject names no node, so that nodes with the same keys share one note.
+            let subject = format!("the values of {hidden}");
+            let reason =
+                "Kafka hides secrets and the settings of plugins, so klamm cannot compare them";
+            self.emit(RollEvent::Inconclusive(Unverified::new(
+                None, subject, reason,
+            )));
         }
     }
 

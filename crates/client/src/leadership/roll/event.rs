@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use klamm_plan::{Change, Mismatch, RollPhase, RollProgress, Unverified};
 use klamm_protocol::BrokerId;
 
+use super::Waiver;
+
 /// A progress notification of a [`Roll`](super::Roll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -89,6 +91,8 @@ pub struct RollWait {
     pub reason: WaitReason,
     /// A description for operators.
     pub detail: String,
+    /// How another run can avoid this wait, if it will not end by itself.
+    pub waiver: Option<Waiver>,
 }
 
 /// The kinds of [`RollWait`].
@@ -139,6 +143,7 @@ impl WaitReason {
             node,
             reason: self,
             detail: detail.to_string(),
+            waiver: None,
         }
     }
 }

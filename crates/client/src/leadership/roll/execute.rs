@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use klamm_plan::{Obstacle, Operation, Plan, Step, Unverified, View};
+use klamm_plan::{Obstacle, Operation, Plan, PlanError, Step, Unverified, View};
+use klamm_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::run::{Run, first};
 use super::{Roll, RollEvent, StopCause};
+use crate::error::is_authorization;
 use crate::leadership::{
     AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
 };
+use crate::{ClientError, ElectLeadersError, TopicPartition};
 
 /// Why leadership has not moved.
 pub(super) enum Setback {
@@ -20,13 +23,45 @@ pub(super) enum Setback {
 
 impl<E: Into<LeadershipError>> From<E> for Setback {
     fn from(error: E) -> Self {
-        match error.into() {
-            error @ (LeadershipError::Roll { .. } | LeadershipError::Journal(_)) => {
-                Self::Stop(error)
-            }
-            error => Self::Retry(error.to_string()),
+        let error = error.into();
+        if is_permanent(&error) {
+            Self::Stop(error)
+        } else {
+            Self::Retry(error.to_string())
         }
     }
+}
+
+/// Whether another attempt would fail in the same way. Each attempt plans its moves from a new view,
+/// so an error about the state of a broker or a partition is not permanent.
+fn is_permanent(error: &LeadershipError) -> bool {
+    match error {
+        LeadershipError::Client(cause)
+        | LeadershipError::Election(ElectLeadersError::Call { cause, .. }) => match cause {
+            ClientError::Unsupported { .. } | ClientError::Stopped => true,
+            cause => cause.code().is_some_and(is_refusal),
+        },
+        LeadershipError::Election(ElectLeadersError::Partition { error, .. }) => {
+            is_refusal(error.code)
+        }
+        LeadershipError::Election(ElectLeadersError::NotAuthorized { .. })
+        | LeadershipError::Plan(PlanError::ForeignCluster { .. } | PlanError::Unrestored(_))
+        | LeadershipError::Platform(_)
+        | LeadershipError::Journal(_)
+        | LeadershipError::Roll { .. } => true,
+        _ => false,
+    }
+}
+
+/// Whether the controller refuses such a request, whatever the state of the partition.
+fn is_refusal(code: ErrorCode) -> bool {
+    is_authorization(code)
+        || matches!(
+            code,
+            ErrorCode::INVALID_REQUEST
+                | ErrorCode::POLICY_VIOLATION
+                | ErrorCode::UNSUPPORTED_VERSION
+        )
 }
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
@@ -129,6 +164,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                 }
                 Outcome::Skipped(Obstacle::UnknownPartition) => {}
                 _ if execution.is_settled(change, outcome) => {}
+                Outcome::Failed(error) => {
+                    let partition = TopicPartition::new(change.topic.clone(), change.partition);
+                    let error = error.clone();
+                    return Err(ElectLeadersError::Partition { partition, error }.into());
+                }
                 _ => {
                     return Err(Setback::Retry(Execution::describe_omission(
                         change, outcome,

@@ -61,7 +61,8 @@ impl Watch {
             node.is_down(view),
             status == Some(BrokerStatus::Unreachable),
         );
-        let address = address.filter(|_| !is_down && (!is_hidden || was_reachable));
+        let may_respond = !is_down && (!is_hidden || was_reachable);
+        let address = if may_respond { address } else { None };
         let (admin, address) = (forwarder(admin), address.cloned());
         let presence = Box::new(Presence::new(admin.clone(), id, &view.cluster));
         let is_tunneled = !view.brokers.values().any(|it| it.status.responds());
@@ -79,7 +80,7 @@ impl Watch {
                 } else if is_voter_only {
                     Evidence::Controller(admin, address.zip(stream.and_then(Result::ok)))
                 } else {
-                    let address = address.filter(|_| is_reachable);
+                    let address = if is_reachable { address } else { None };
                     let probe = Probe::new(&admin, id, address.as_ref(), None).await;
                     let mut probe = probe.filter(|it| it.is_identified || is_tunneled);
                     if let Some(probe) = &mut probe {
@@ -103,7 +104,11 @@ impl Watch {
         view: &View,
     ) -> impl Future<Output = Self> + use<> {
         let (admin, id, old_session) = (forwarder(admin), node.id, node.old_session);
-        let voter = address.filter(|_| !node.is_broker).cloned();
+        let voter = if node.is_broker {
+            None
+        } else {
+            address.cloned()
+        };
         let mut presence = Box::new(Presence::new(admin.clone(), id, &view.cluster));
         async move {
             let evidence = loop {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{Assessment, BrokerStatus, Finding, PartitionId, RollNode, Unverified, View};
+use klamm_plan::{
+    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, Unverified, View,
+};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 
@@ -24,10 +26,14 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         &mut self,
         id: BrokerId,
     ) -> Result<Option<Watch>, LeadershipError> {
-        // The repair proceeds even if this drain is incomplete.
+        // The repair proceeds even if this drain is incomplete, or the controller refuses it.
         if self.node_mut(id).endangers_records()
             && !self.roll.drained().contains(&id)
             && let Err(Setback::Stop(error)) = self.drain(&[id].into()).await
+            && matches!(
+                error,
+                LeadershipError::Roll { .. } | LeadershipError::Journal(_)
+            )
         {
             return Err(error);
         }
@@ -162,7 +168,11 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
 impl Roll<'_> {
     /// Without a drain, Kafka's automatic rebalancer could elect a broker before its comparison.
+    /// If the cluster has no other broker, there is nothing to drain to.
     fn needs_drain(&self, step: &BTreeSet<BrokerId>) -> bool {
+        if self.latest_view().cluster.broker_ids().is_subset(step) {
+            return false;
+        }
         self.options.drain
             || !self.options.expect.is_empty()
             || !self.select(RollNode::endangers_records).is_disjoint(step)
@@ -195,7 +205,7 @@ impl Roll<'_> {
         }
         let first = first(step);
         let assessment = self.assess_stop(step, view);
-        if let Some((_, finding)) = assessment.problems.first() {
+        if let Some((cause, finding)) = assessment.problems.first() {
             if let Some(partition) = &finding.partition
                 && self.without_successor(first, view).contains(partition)
             {
@@ -206,7 +216,11 @@ impl Roll<'_> {
                 );
                 return Err(WaitReason::NoSuccessor.at(first, detail));
             }
-            return Err(cannot_stop(first, finding));
+            let mut wait = cannot_stop(first, finding);
+            if *cause == Cause::TooFewReplicas {
+                wait.waiver = self.waive_too_few_replicas();
+            }
+            return Err(wait);
         }
         self.require_evidence(first, &assessment.unverified)?;
         Ok(assessment.unverified)
@@ -285,11 +299,10 @@ impl Roll<'_> {
         unverified: &mut Vec<Unverified>,
         view: &View,
     ) -> Result<View, RollWait> {
-        if self.views.is_partial() {
-            self.views.reset();
-        }
-        let latest = self.read(Topics::Checked, step).await;
-        let mut latest = latest.map_err(|error| WaitReason::Unreadable.at(first, error))?;
+        let unreadable = |error| WaitReason::Unreadable.at(first, error);
+        let latest = self.views.confirm(self.admin, step).await;
+        let latest = latest.map_err(unreadable)?.clone();
+        let mut latest = (self.select_topics(latest, Topics::Checked).await).map_err(unreadable)?;
         let mut missing = self.check_step(step, &latest)?;
         missing.retain(|item| !unverified.contains(item));
         unverified.append(&mut missing);
@@ -304,13 +317,12 @@ impl Roll<'_> {
     /// Fails in a strict roll if evidence is missing. A node that is to be restarted again is
     /// exempt, because its fault may be the cause.
     fn require_evidence(&self, node: BrokerId, unverified: &[Unverified]) -> Result<(), RollWait> {
+        if !self.options.strict {
+            return Ok(());
+        }
         let repeated = self.nodes().iter().filter(|it| it.is_repeat_pending());
         let counts = |item: &&Unverified| repeated.clone().all(|it| item.broker != Some(it.id));
-        match unverified
-            .iter()
-            .find(counts)
-            .filter(|_| self.options.strict)
-        {
+        match unverified.iter().find(counts) {
             Some(item) => Err(WaitReason::Unverified.at(node, format!("not verified: {item}"))),
             None => Ok(()),
         }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{RollNode, RollPhase, RollState, Unverified};
+use klamm_plan::{RollNode, RollState};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
-use super::exit_proof::{Mark, Probe, connect};
+use super::exit_proof::connect;
 use super::run::Run;
-use super::{RollEvent, StopCause, WaitReason};
+use super::{RollEvent, WaitReason};
 use crate::leadership::{LeadershipError, Poller};
 use crate::retry::Deadline;
 
@@ -18,7 +18,7 @@ use crate::retry::Deadline;
 const ADDRESS_CACHE_TIME: Duration = Duration::from_secs(60);
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
-    /// Takes `step` to [`RollPhase::InSync`].
+    /// Takes `step` to [`RollPhase::InSync`](klamm_plan::RollPhase::InSync).
     pub(super) async fn await_sync(
         &mut self,
         step: &BTreeSet<BrokerId>,
@@ -33,8 +33,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             self.preview(&self.view.clone(), |_| true).await?;
         }
         for node in &nodes {
-            self.require_new_process(node).await?;
-            self.corroborate_external_restart(node)?;
+            self.check_process(node).await?;
         }
         Ok(())
     }
@@ -71,62 +70,6 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         Ok(())
     }
 
-    /// Fails if the fetch session of the old process has survived, as after a mere pause.
-    async fn require_new_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
-        let (id, mut poller) = (node.id, Poller::new(self.roll.options.wait));
-        while node.old_session.is_some()
-            && let address = self.roll.addresses.get(&id).filter(|_| node.is_reachable)
-            && let Some(mut probe) =
-                Probe::new(self.roll.admin, id, address, node.old_session).await
-        {
-            match probe.poll().await {
-                Mark::Lost => break,
-                Mark::Found => return Err(self.reject_old_process(node)),
-                Mark::Unreachable | Mark::Unknown => {
-                    let detail = format!("broker {id} does not serve Fetch requests");
-                    self.retry(&mut poller, WaitReason::NotInSync.at(id, detail))
-                        .await?;
-                }
-            }
-        }
-        self.node_mut(id).old_session = None;
-        Ok(())
-    }
-
-    fn reject_old_process(&mut self, node: &RollNode) -> LeadershipError {
-        let id = node.id;
-        self.node_mut(id).enter(RollPhase::Stopping);
-        let detail = match node.external {
-            Some(_) => format!("broker {id} still runs its old process, so it has not restarted"),
-            None => format!("broker {id} has returned with its old process"),
-        };
-        self.fail(id, StopCause::Restart, detail)
-    }
-
-    /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
-    /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
-    fn corroborate_external_restart(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
-        let Some(before) = &node.external else {
-            return Ok(());
-        };
-        let was_down = before.was_down || node.is_down(&self.roll.view);
-        if !was_down && before.has_old_epochs(&self.view) {
-            return Err(self.reject_old_process(node));
-        }
-        let has_changed = self.previews.get(&node.id) == Some(&true);
-        if !was_down && !has_changed && !before.has_new_epochs(&self.view) {
-            let subject = format!("that node {} has a new process", node.id);
-            let reason = match node.old_session {
-                Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
-                None => "klamm has no fetch session by which to recognize the old one",
-            };
-            let note = Unverified::new(Some(node.id), subject, reason);
-            self.emit(RollEvent::Inconclusive(note));
-        }
-        self.node_mut(node.id).external = None;
-        Ok(())
-    }
-
     /// Starts the time for which clients may cache the old addresses of the restarted brokers.
     pub(super) async fn note_new_addresses(&mut self) {
         let restarted = self.roll.plan.in_state(RollState::Restarted);
@@ -158,7 +101,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let (elapsed, moved) = moved.unzip();
         let cache_time = self.roll.options.shorten(ADDRESS_CACHE_TIME);
         let deadline = Deadline::after(cache_time.saturating_sub(elapsed.unwrap_or_default()));
-        while let Some(id) = moved.filter(|_| !deadline.is_over()) {
+        while let Some(id) = moved
+            && !deadline.is_over()
+        {
             let left = klamm_net::seconds(deadline.left());
             let detail =
                 format!("clients may use the old address of broker {id} for another {left}");

@@ -2,7 +2,9 @@
 
 use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan};
 use klamm_client::leadership::{Roll, RollFile, RollOptions, RollPart, StopCause, WaitReason};
-use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
 use klamm_protocol::messages::describe_quorum::Listener;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
@@ -218,4 +220,37 @@ async fn broker_lost_between_halves_delays_the_next_stop() {
         f.run().await,
         Some(StopCause::Expired(WaitReason::UnsafeStop))
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_transient_error_is_retried() {
+    for (code, is_permanent) in [
+        (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, true),
+        (ErrorCode::POLICY_VIOLATION, true),
+        (ErrorCode::UNSUPPORTED_VERSION, true),
+        (ErrorCode::NOT_CONTROLLER, false),
+        (ErrorCode::UNKNOWN_SERVER_ERROR, false),
+    ] {
+        let cluster = healthy(&modern(), 1);
+        let mut f = Fixture::new(&cluster, 1).await;
+        for server in &cluster.brokers {
+            server.on(move |_, _: AlterPartitionReassignmentsRequest| {
+                Reply::Answer(AlterPartitionReassignmentsResponse {
+                    error_code: code.0,
+                    ..Default::default()
+                })
+            });
+        }
+        f.options.drain = true;
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = RollFile::open(dir.path().join("roll.json")).unwrap();
+        let mut roll = Roll::plan(&f.admin, f.options, |_| true, None)
+            .await
+            .unwrap();
+        let started = Instant::now();
+        let restart = |_: &_| async { panic!("no node may restart") };
+        let error = roll.run(&mut file, restart, |_| {}).await.unwrap_err();
+        assert!(error.to_string().contains(&code.to_string()), "{error}");
+        assert_eq!(started.elapsed() < WAIT / 10, is_permanent, "{error}");
+    }
 }

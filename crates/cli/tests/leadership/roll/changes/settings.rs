@@ -199,3 +199,25 @@ async fn compacted_broker_copies_from_an_intact_leader() {
         3
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_printed_command_accepts_a_harmless_change() {
+    let mut c = Campaign::start(0, Change::None, "plugin.bucket=a").await;
+    let admin = c.create_topic().await;
+    c.properties = "plugin.bucket=b\nnum.partitions=3\nmessage.max.bytes=5000";
+    let line = format!("klamm {}", c.roll_line("1 2 --expect 'message.*'"));
+    let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(1), vec![1]), "{text}");
+
+    let line = text.lines().find(|it| it.contains("klamm roll")).unwrap();
+    let (code, text, restarted) = c.roll(&admin, line, Change::None, 1).await;
+    assert_eq!((code, restarted), (Some(0), vec![2]), "{text}");
+    assert!(
+        text.contains("not verified: the values of plugin.bucket"),
+        "{text}"
+    );
+    assert_eq!(
+        usable_cluster(&admin).await.leader_counts()[&BrokerId(1)],
+        1
+    );
+}

@@ -40,7 +40,9 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
     };
     let mut found_at = Instant::now();
     loop {
-        if let Some(address) = presence.address().filter(|_| probe.is_direct) {
+        if probe.is_direct
+            && let Some(address) = presence.address()
+        {
             probe.address = address;
         }
         // A whole restart can fit into the timeout of a poll.
@@ -77,7 +79,8 @@ pub(super) async fn ended(probe: Option<&mut Probe>, presence: &mut Presence) {
 /// Waits until a broker without a probe of its own leaves the cluster. If it leads nothing, the
 /// only trace of a restart during an outage is a new process at the end of the `tunnel`.
 async fn left(tunnel: Option<&mut Probe>, presence: &mut Presence) {
-    let mut tunnel = tunnel.filter(|_| presence.led().next().is_none());
+    let is_leader = presence.led().next().is_some();
+    let mut tunnel = if is_leader { None } else { tunnel };
     while presence.is_listed() && !(presence.had_outage && presence.has_departed()) {
         if let Some(probe) = &mut tunnel {
             match probe.poll().await {

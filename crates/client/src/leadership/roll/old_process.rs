@@ -1,0 +1,131 @@
+//! Detects a node that still runs its old process, and decides whether it may keep it.
+//!
+//! Deployment tools restart only the nodes that they have changed. A repeated deployment must
+//! nevertheless get past the nodes that already have the change.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{ChangeKind, DrainReason, RollNode, RollPhase, Unverified};
+
+use super::exit_proof::{Mark, Probe};
+use super::run::Run;
+use super::{RollEvent, StopCause, WaitReason};
+use crate::leadership::{LeadershipError, Poller};
+
+impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Fails unless `node`, which is in sync, has a new process or needs none.
+    pub(super) async fn check_process(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let id = node.id;
+        if !self.has_old_session(node).await? && !self.has_old_epochs(node) {
+            self.note_unconfirmed_restart(node);
+        } else if node.external.is_none() {
+            let detail = format!("broker {id} has returned with its old process");
+            return Err(self.reject_old_process(node, detail));
+        } else if let Some(reason) = self.reason_to_keep_process(node).await? {
+            let note = Unverified::new(Some(id), format!("a restart of broker {id}"), reason);
+            self.emit(RollEvent::Inconclusive(note));
+        } else {
+            self.undo_maintenance_drain(node).await?;
+            let detail = format!("broker {id} still runs its old process, so it has not restarted");
+            return Err(self.reject_old_process(node, detail));
+        }
+        let node = self.node_mut(id);
+        node.old_session = None;
+        node.external = None;
+        Ok(())
+    }
+
+    /// Whether the fetch session of the old process has survived, as after a mere pause.
+    async fn has_old_session(&mut self, node: &RollNode) -> Result<bool, LeadershipError> {
+        if node.old_session.is_none() {
+            return Ok(false);
+        }
+        let (id, mut poller) = (node.id, Poller::new(self.roll.options.wait));
+        let known = self.roll.addresses.get(&id).cloned();
+        let address = if node.is_reachable { known } else { None };
+        while let Some(mut probe) =
+            Probe::new(self.roll.admin, id, address.as_ref(), node.old_session).await
+        {
+            match probe.poll().await {
+                Mark::Lost => break,
+                Mark::Found => return Ok(true),
+                Mark::Unreachable | Mark::Unknown => {
+                    let detail = format!("broker {id} does not serve Fetch requests");
+                    self.retry(&mut poller, WaitReason::NotInSync.at(id, detail))
+                        .await?;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the leader epochs disprove a restart that nothing has watched.
+    fn has_old_epochs(&self, node: &RollNode) -> bool {
+        !self.was_down(node)
+            && (node.external.as_ref()).is_some_and(|it| it.has_old_epochs(&self.view))
+    }
+
+    fn was_down(&self, node: &RollNode) -> bool {
+        node.external.as_ref().is_some_and(|it| it.was_down) || node.is_down(&self.roll.view)
+    }
+
+    /// A full cache evicts an idle fetch session, so its loss alone does not prove a restart that
+    /// nothing has watched. The cluster must have lost the broker too, or a setting have changed.
+    fn note_unconfirmed_restart(&mut self, node: &RollNode) {
+        let Some(before) = &node.external else {
+            return;
+        };
+        let has_changed = self.previews.get(&node.id) == Some(&true);
+        if self.was_down(node) || has_changed || before.has_new_epochs(&self.view) {
+            return;
+        }
+        let subject = format!("that node {} has a new process", node.id);
+        let reason = match node.old_session {
+            Some(_) => "its fetch session is gone, but no leader epoch confirms the restart",
+            None => "klamm has no fetch session by which to recognize the old one",
+        };
+        let note = Unverified::new(Some(node.id), subject, reason);
+        self.emit(RollEvent::Inconclusive(note));
+    }
+
+    /// Says why the old process needs no restart, if so. It must still pass all other checks.
+    async fn reason_to_keep_process(
+        &mut self,
+        node: &RollNode,
+    ) -> Result<Option<&'static str>, LeadershipError> {
+        if node.was_verified() {
+            return Ok(Some(
+                "it still runs the process that this roll has already verified",
+            ));
+        }
+        if !node.has_failed_check()
+            && let Ok(profile) = self.await_profile(node.id).await?
+            && self.roll.options.expect.are_proven_by(&profile)
+        {
+            return Ok(Some(
+                "it still runs its old process, which already has the expected change",
+            ));
+        }
+        Ok(None)
+    }
+
+    /// Restores a broker that was drained only for the restart that it has missed.
+    ///
+    /// An earlier run may have restarted the broker without checking it. It therefore stays drained
+    /// if a restart has changed its settings, and otherwise gets the usual tests.
+    async fn undo_maintenance_drain(&mut self, node: &RollNode) -> Result<(), LeadershipError> {
+        let changes = node.changes().unwrap_or_default();
+        let has_changed = changes.iter().any(|it| it.kind != ChangeKind::Dynamic);
+        if self.roll.plan.drain_reason(node.id) != Some(DrainReason::Maintenance) || has_changed {
+            return Ok(());
+        }
+        let step = BTreeSet::from([node.id]);
+        self.test(&step).await?;
+        self.return_leadership(&step).await
+    }
+
+    fn reject_old_process(&mut self, node: &RollNode, detail: String) -> LeadershipError {
+        self.node_mut(node.id).enter(RollPhase::Stopping);
+        self.fail(node.id, StopCause::Restart, detail)
+    }
+}
