@@ -21,7 +21,18 @@
       run_once: true
       check_mode: false
       changed_when: false
+      failed_when: false
       when: klamm_plan is not exists
+      register: klamm_dry_run
+
+    # Ansible prints a failed command as one long line. Each command therefore leaves its failure to
+    # the next task, which prints klamm's lines.
+    - name: Stop if klamm refuses the roll
+      ansible.builtin.debug:
+        msg: "{{ klamm_dry_run.stderr_lines or klamm_dry_run.msg }}"
+      run_once: true
+      failed_when: true
+      when: klamm_dry_run is not skipped and klamm_dry_run.rc != 0
 
     - name: Read the plan
       ansible.builtin.command:
@@ -31,8 +42,16 @@
       run_once: true
       check_mode: false
       changed_when: false
+      failed_when: false
       when: klamm_plan is exists
       register: klamm_status
+
+    - name: Stop if the plan is unreadable
+      ansible.builtin.debug:
+        msg: "{{ klamm_status.stderr_lines or klamm_status.msg }}"
+      run_once: true
+      failed_when: true
+      when: klamm_status is not skipped and klamm_status.rc != 0
 
     - name: Put the failed and the unfinished nodes first
       vars:
@@ -59,12 +78,14 @@
       delegate_to: localhost
       become: false
       changed_when: true
+      failed_when: false
       register: klamm_before
 
     # Ansible hides the output of a command that succeeds, including what klamm could not verify.
-    - name: Show klamm's drain and warnings
+    - name: Show klamm's drain and warnings, and stop if it has failed
       ansible.builtin.debug:
-        msg: "{{ klamm_before.stderr_lines }}"
+        msg: "{{ klamm_before.stderr_lines or klamm_before.msg }}"
+      failed_when: klamm_before.rc != 0
       when: not ansible_check_mode
 
     - name: Apply the change, and restart the node
@@ -76,9 +97,11 @@
       delegate_to: localhost
       become: false
       changed_when: true
+      failed_when: false
       register: klamm_after
 
-    - name: Show klamm's notes and warnings
+    - name: Show klamm's notes and warnings, and stop if it has failed
       ansible.builtin.debug:
-        msg: "{{ klamm_after.stderr_lines }}"
+        msg: "{{ klamm_after.stderr_lines or klamm_after.msg }}"
+      failed_when: klamm_after.rc != 0
       when: not ansible_check_mode

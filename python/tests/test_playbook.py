@@ -66,7 +66,7 @@ def test_play_stops_at_a_missed_restart_and_resumes_there(
 
     status, output = play(klamm_cluster, tmp_path, broken_node=2)
     assert (status, restarted(output)) == (2, [1]), output
-    assert "broker 2 still runs its old process" in output
+    assert re.search(r'(?m)^ +" +cause: broker 2 still runs its old process', output), output
 
     status, output = play(klamm_cluster, tmp_path, broken_node=None)
     assert (status, restarted(output)) == (0, [2, 1, 3]), output
