@@ -73,9 +73,13 @@ def test_verify_script_fails_only_a_rejecting_broker(
 
     def passes(node: int, roles: str = "broker") -> bool:
         variables = os.environ | {"KLAMM_NODE_ID": str(node), "KLAMM_NODE_ROLES": roles}
-        return subprocess.call("./verify.sh", cwd=tmp_path, env=variables, timeout=120) == 0
+        command = ["./verify.sh", "roll-check"]
+        return subprocess.call(command, cwd=tmp_path, env=variables, timeout=120) == 0
 
     # Node 4 leads no partition, so it passes only as a controller.
     assert [node for node in (1, 2, 3, 4) if passes(node)] == [1, 3]
     assert passes(4, "controller")
     assert len(klamm_cluster.records("roll-check")) == 2
+
+    klamm_cluster.fail_requests(3, "Fetch", "TOPIC_AUTHORIZATION_FAILED", until_healed=True)
+    assert not passes(3)
