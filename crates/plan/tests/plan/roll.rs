@@ -2,7 +2,8 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::{
-    BrokerId, BrokerStatus, Controllers, PlanError, Quorum, RollPhase, RollPlan, RollState, View,
+    BrokerId, BrokerStatus, Controllers, DrainReason, Plan, PlanError, Quorum, RollPhase, RollPlan,
+    RollState, View,
 };
 
 use crate::{cluster, ids};
@@ -182,6 +183,30 @@ fn overlapping_drains_restore_in_any_order() {
         assert_eq!(cluster.topics, view.cluster.topics);
         assert_eq!(roll.drained(), [].into());
     }
+}
+
+#[test]
+fn only_a_failed_broker_needs_a_trial() {
+    let view = view();
+    let (mut roll, cluster) = (plan(&view, &[], false, None), &view.cluster);
+    let failed = |roll: &RollPlan| {
+        let stored = RollPlan::from_json(&roll.to_json()).unwrap();
+        stored.export_drain().unwrap().failed_leaders()
+    };
+    roll.begin_drain(cluster, &ids(&[1, 2]), |_, _| true)
+        .unwrap();
+    assert_eq!(failed(&roll), ids(&[]));
+
+    let reason = DrainReason::FailedTrial;
+    let recorded = Plan::record_drain(roll.drain(), cluster, &ids(&[1]), reason, |_, _| true);
+    roll.set_drain(recorded.unwrap().1);
+    roll.begin_drain(cluster, &ids(&[1]), |_, _| true).unwrap();
+    assert_eq!(failed(&roll), ids(&[1]));
+
+    roll.nodes[1].fail("crash".to_owned());
+    assert_eq!(failed(&roll), ids(&[1, 2]));
+    roll.finish_restore(&ids(&[1]));
+    assert_eq!(failed(&roll), ids(&[2]));
 }
 
 #[test]
