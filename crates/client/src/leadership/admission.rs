@@ -35,7 +35,7 @@ pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};
 pub(super) use self::steady::TrafficWatch;
-use self::traffic::Traffic;
+use self::traffic::{Search, Traffic};
 pub(super) use self::trial::Trial;
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId, TopicPartition};
@@ -101,11 +101,18 @@ pub(super) async fn admit<C: Command>(
     command: &mut C,
     candidate: Candidate,
 ) -> Result<Option<Admission>, C::Error> {
-    let broker = candidate.broker;
+    let (view, broker) = (command.view(), candidate.broker);
+    let search = Search::start(admin, view, &candidate).await;
     let mut warnings = Vec::new();
-    if let Some(accepted) = &candidate.accepted {
+    if let Some(mut accepted) = candidate.accepted.clone() {
+        // The followers' own evidence rules out a firewall, and so allows a drain.
+        if let Ok(search) = &search
+            && search.has_traffic()
+        {
+            (accepted.listeners).extend(search.broker.inter_broker_listener().await);
+        }
         let incoming = [(broker, candidate.partitions.clone())].into();
-        let comparison = compare(admin, command.view(), &incoming, accepted).await;
+        let comparison = compare(admin, view, &incoming, &accepted).await;
         if candidate.is_strict
             && let Some(refusal) = comparison.refusal(broker)
         {
@@ -113,6 +120,6 @@ pub(super) async fn admit<C: Command>(
         }
         warnings = comparison.into_warnings();
     }
-    let admission = Box::pin(examine(admin, command, candidate)).await?;
+    let admission = Box::pin(examine(admin, command, candidate, search)).await?;
     Ok(admission.map(|it| Admission { warnings, ..it }))
 }

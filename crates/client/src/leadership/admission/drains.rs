@@ -23,7 +23,7 @@ pub(crate) enum DrainRecord<'a> {
 }
 
 impl DrainRecord<'_> {
-    pub(super) fn plan(&self) -> Option<&Plan> {
+    pub(crate) fn plan(&self) -> Option<&Plan> {
         match self {
             Self::Election(file) => file.plan(),
             Self::Roll(roll, _) => roll.drain(),

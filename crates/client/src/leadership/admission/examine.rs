@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use klamm_plan::DrainReason;
+use klamm_plan::{DrainReason, View};
 use tokio::time::{sleep, timeout};
 
 use super::judge::MAX_SILENCE;
@@ -24,8 +24,9 @@ pub(super) async fn examine<C: Command>(
     admin: &Admin,
     command: &mut C,
     mut candidate: Candidate,
+    search: Result<Search, &'static str>,
 ) -> Result<Option<Admission>, C::Error> {
-    let prepared = prepare(admin, command, &mut candidate).await;
+    let prepared = prepare(command.view(), &mut candidate, search).await;
     let (search, limits, name, traffic) = match prepared {
         Ok(prepared) => prepared,
         Err(reason) => return Ok(Some(untested(&candidate, reason))),
@@ -61,14 +62,12 @@ pub(super) async fn examine<C: Command>(
 
 /// Chooses the first partition, or returns why a trial could have no result.
 async fn prepare(
-    admin: &Admin,
-    command: &impl Command,
+    view: &View,
     candidate: &mut Candidate,
+    search: Result<Search, &'static str>,
 ) -> Result<(Search, Limits, TopicPartition, Traffic), &'static str> {
-    let view = command.view();
-    let search = Search::new(admin, view, candidate.broker, &candidate.partitions)?;
-    let watch = candidate.traffic.take();
-    let (name, traffic) = search.choose(view, watch, candidate.search_time).await?;
+    let mut search = search?;
+    let (name, traffic) = search.choose(view, candidate.traffic.take()).await?;
     if traffic == Traffic::Idle && candidate.idle_test.is_none() {
         return Err("its partitions are idle");
     }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
 use crate::leadership::observe;
-use crate::leadership::read::view::{Brokers, forwarder};
+use crate::leadership::read::view::{Brokers, forwarder, read_setting};
 use crate::{Admin, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +39,19 @@ impl Replica {
         let client = forwarder(admin).client.pinned_to(address.clone());
         let admin = Admin { client };
         Some(Self { id, address, admin })
+    }
+
+    /// Reads one of the broker's settings.
+    pub(super) async fn setting(&self, key: &'static str) -> Option<String> {
+        read_setting(self.admin.clone(), self.id, key).await
+    }
+
+    /// Reads the name of the listener to which the broker's followers connect.
+    pub(super) async fn inter_broker_listener(&self) -> Option<String> {
+        match self.setting("inter.broker.listener.name").await {
+            Some(name) if !name.is_empty() => Some(name),
+            _ => self.setting("security.inter.broker.protocol").await,
+        }
     }
 
     /// Reads the state of a partition, if this broker responds as its leader.

@@ -7,7 +7,7 @@ use klamm_plan::{Partition, View};
 use tokio::time::{Instant, sleep_until};
 
 use super::sample::Replica;
-use super::{POLL_INTERVAL, TrafficWatch};
+use super::{Candidate, POLL_INTERVAL, TrafficWatch};
 use crate::{Admin, BrokerId, ReplicaOffset, TopicPartition};
 
 /// How a partition was written just before its election.
@@ -31,49 +31,58 @@ type Growth = BTreeMap<TopicPartition, i64>;
 pub(super) struct Search {
     pub(super) broker: Replica,
     suitable: BTreeMap<TopicPartition, Partition>,
+    /// The time after which they count as idle.
+    timeout: Duration,
+    written: Growth,
     /// The log ends at the last call of [`Self::written_sibling`].
     sibling_ends: LogEnds,
 }
 
 impl Search {
-    /// Finds those `partitions` that suit a trial of broker `id`, or returns why there is none.
-    pub(super) fn new(
+    /// Finds the partitions that suit a trial of `candidate`, or returns why there is none.
+    pub(super) async fn start(
         admin: &Admin,
         view: &View,
-        id: BrokerId,
-        partitions: &[TopicPartition],
+        candidate: &Candidate,
     ) -> Result<Self, &'static str> {
+        let id = candidate.broker;
         let broker = Replica::new(admin, view, id).ok_or("klamm cannot connect to it")?;
-        let suitable: BTreeMap<_, _> = (partitions.iter())
+        let suitable: BTreeMap<_, _> = (candidate.partitions.iter())
             .filter_map(|name| Some((name.clone(), find_suitable(view, id, name)?.clone())))
             .collect();
         if suitable.is_empty() {
             return Err("it has no replicated partition to lead");
         }
-        Ok(Self {
+        let mut search = Self {
             broker,
             suitable,
+            timeout: candidate.search_time,
+            written: Growth::new(),
             sibling_ends: LogEnds::new(),
-        })
+        };
+        search.written = search.find_written().await?;
+        Ok(search)
     }
 
-    /// Chooses the first partition. All of them count as idle if none grows within `timeout`, which
-    /// saves the wait for the `watch`.
+    pub(super) fn has_traffic(&self) -> bool {
+        !self.written.is_empty()
+    }
+
+    /// Chooses the first partition. Idle ones do not wait for the `watch`.
     pub(super) async fn choose(
-        &self,
+        &mut self,
         view: &View,
         watch: Option<TrafficWatch>,
-        timeout: Duration,
     ) -> Result<(TopicPartition, Traffic), &'static str> {
-        let mut written = self.find_written(timeout).await?;
         let steady = match watch {
-            Some(watch) if !written.is_empty() => watch.finish().await,
+            Some(watch) if self.has_traffic() => watch.finish().await,
             _ => BTreeSet::new(),
         };
         if !steady.is_empty() {
             // The watch may have taken ten seconds.
-            written = self.find_written(timeout).await?;
+            self.written = self.find_written().await?;
         }
+        let written = &self.written;
         let traffic = |name| match (steady.contains(name), written.contains_key(name)) {
             (true, _) if !written.is_empty() => Traffic::Steady,
             (_, true) => Traffic::Written,
@@ -129,9 +138,10 @@ impl Search {
         topic.filter(move |it| *it != name)
     }
 
-    /// Returns once a partition has grown, or after `timeout`. The first one that grows may be a poor
+    /// Returns once a partition has grown, or after the timeout. The first one that grows may be a poor
     /// test, so a better one gets a little more time.
-    async fn find_written(&self, timeout: Duration) -> Result<Growth, &'static str> {
+    async fn find_written(&self) -> Result<Growth, &'static str> {
+        let timeout = self.timeout;
         let names = Vec::from_iter(self.suitable.keys().cloned());
         let first = self.broker.log_ends(&names).await;
         let started = Instant::now();

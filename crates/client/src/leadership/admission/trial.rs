@@ -11,7 +11,6 @@ use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
 use super::sample::{READ_TIMEOUT, Replica, follower_ends};
 use super::{AdmissionStep, POLL_INTERVAL, Traffic};
 use crate::leadership::Pacing;
-use crate::leadership::read::view::read_setting;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
@@ -63,8 +62,7 @@ impl Limits {
         view: &View,
         idle_test: Option<Duration>,
     ) -> Result<Self, &'static str> {
-        let max_lag =
-            read_setting(leader.admin.clone(), leader.id, "replica.lag.time.max.ms").await;
+        let max_lag = leader.setting("replica.lag.time.max.ms").await;
         let max_lag = (max_lag.and_then(|it| it.parse::<u32>().ok()))
             .map_or(DEFAULT_MAX_LAG, |it| Duration::from_millis(it.into()));
         // A healthy follower can back off twice after an election.

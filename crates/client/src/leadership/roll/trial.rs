@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, Plan, RollNode, RollPhase, Unverified, View, drained_brokers};
+use klamm_plan::{
+    Obstacle, PartitionId, RollNode, RollPhase, Step, Unverified, View, drained_brokers,
+};
 use klamm_protocol::BrokerId;
 
 use super::execute::Setback;
@@ -126,11 +128,19 @@ impl Roll<'_> {
 
     /// Returns the partitions that broker `id` leads or is to lead.
     pub(super) fn partitions_of(&self, view: &View, id: BrokerId) -> Vec<TopicPartition> {
-        let moves = self.plan.drain().into_iter().flat_map(Plan::moves);
-        let drained: BTreeSet<PartitionId> = moves
-            .filter(|it| it.original[0] == id)
-            .map(|it| (it.topic.clone(), it.partition))
-            .collect();
+        let mut drained = BTreeSet::<PartitionId>::new();
+        if let Some(drain) = self.plan.drain() {
+            for change in drain.moves().iter().filter(|it| it.original[0] == id) {
+                // Another tool's later order takes precedence.
+                let step = drain.step(change, &view.cluster);
+                if !matches!(
+                    step,
+                    Step::Blocked(Obstacle::Reordered | Obstacle::Reassigned)
+                ) {
+                    drained.insert((change.topic.clone(), change.partition));
+                }
+            }
+        }
         let own = view.cluster.partitions().filter(|&(name, _, it)| {
             [it.leader, it.preferred_leader()].contains(&Some(id))
                 || drained.contains(&(name.clone(), it.index))

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{DrainReason, Obstacle, Partition, View};
+use klamm_plan::{DrainReason, Obstacle, Partition, Plan, View};
 
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::{has_only_new_partitions, proven_leaders};
@@ -232,7 +232,7 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
 /// broker's admission.
 ///
 /// A later run completes an interrupted drain. The broker may have been repaired by then, so that
-/// run takes no leadership from it.
+/// run takes only the leaderships from it that the file lists already.
 async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
     let (reason, has_just_failed) = match refusal_of(work, broker).result {
         AdmissionResult::Failed => (DrainReason::FailedTrial, true),
@@ -248,7 +248,13 @@ async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
         is_urgent: true,
         lagging: BTreeSet::new(),
     };
-    let is_selected = |_: &str, it: &Partition| has_just_failed || it.leader != Some(broker);
+    let moves = record.plan().filter(|it| !it.is_restore()).map(Plan::moves);
+    let listed = BTreeSet::from_iter(
+        (moves.into_iter().flatten()).map(|it| (it.topic.clone(), it.partition)),
+    );
+    let is_selected = |topic: &str, it: &Partition| {
+        has_just_failed || it.leader != Some(broker) || listed.contains(&(topic.into(), it.index))
+    };
     let cause = match evacuation.run(&admin, record, &latest, is_selected).await {
         Ok(execution) => execution.as_ref().and_then(first_omission),
         Err(error) => Some(error.to_string()),
