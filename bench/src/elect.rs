@@ -23,6 +23,7 @@ mod ledger;
 mod logs;
 mod method;
 mod namespace;
+pub(crate) mod reassign;
 mod roll;
 mod secured;
 mod setup;

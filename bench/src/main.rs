@@ -54,6 +54,8 @@ enum Benchmark {
     Fixture(fixture::Options),
     /// The outage that producers and consumers see when a broker fails
     Outage(outage::Options),
+    /// The time and the client impact of retiring a broker with `klamm reassignments --execute`
+    Reassign(elect::reassign::Options),
     /// The toolkit's downloads, CPU time and memory on a mock of a large cluster
     Scale(scale::Options),
     /// `klamm check` on a healthy cluster, and `klamm recover` on offline partitions
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
         Benchmark::Elect(options) => elect::run(&options, &mut report),
         Benchmark::Fixture(options) => fixture::run(&options, &mut report),
         Benchmark::Outage(options) => outage::run(&options, &mut report),
+        Benchmark::Reassign(options) => elect::reassign::run(&options, &mut report),
         Benchmark::Scale(options) => scale::run(&options, &mut report),
         Benchmark::Toolkit(options) => toolkit::run(&options, &mut report),
     };

@@ -86,9 +86,14 @@ pub(crate) fn klamm_tool(subcommand: &str) -> Vec<String> {
     vec![binary, subcommand.to_owned()]
 }
 
-/// Apache Kafka's tool with the options of its own start script.
+/// Apache Kafka's election tool.
 pub(crate) fn apache_tool() -> Vec<String> {
-    words(&Java::prepared().command_with_script_options(APACHE_TOOL, &["-Xmx256M"]))
+    apache_command(APACHE_TOOL)
+}
+
+/// One of Apache Kafka's tools, with the options of its own start script.
+pub(crate) fn apache_command(class: &str) -> Vec<String> {
+    words(&Java::prepared().command_with_script_options(class, &["-Xmx256M"]))
 }
 
 fn words(command: &Command) -> Vec<String> {

@@ -66,6 +66,8 @@ enum Scenario {
     ElectShort,
     /// `roll` of one broker, at the sizes of `check`
     Roll,
+    /// `reassignments --generate --add-broker` for a 31st broker, with 10,000 and 100,000 partitions
+    Generate,
     /// The download rate of a waiting `roll`, at 100 brokers and 100,000 partitions
     Waiting,
     /// `check` at 100 brokers and 100,000 partitions
@@ -156,10 +158,12 @@ impl Scenario {
             Self::Million => (200, 1_000_000),
             // These elections run one at a time, with a pause after each.
             Self::ElectShort => (30, 30_000),
+            Self::Generate => (31, 100_000),
             _ => (30, 90_000),
         };
         Spec {
             brokers: options.brokers.unwrap_or(brokers),
+            empty_brokers: (self == Self::Generate).into(),
             partitions: options.partitions.unwrap_or(partitions),
             load,
             backoff_ms: match self {
@@ -173,6 +177,7 @@ impl Scenario {
         match self {
             Self::Check | Self::Large | Self::Million => Command::Check,
             Self::Drain => Command::Drain,
+            Self::Generate => Command::Generate,
             Self::Elect | Self::ElectShort => Command::Elect,
             Self::Roll => Command::Roll(Wait {
                 lead_in: Duration::ZERO,

@@ -39,7 +39,7 @@ pub(super) struct Cluster {
 }
 
 impl Direction {
-    fn order(self, partition: i32) -> [u32; 3] {
+    pub(super) fn order(self, partition: i32) -> [u32; 3] {
         let [first, second] = if partition % 2 == 0 { [1, 2] } else { [2, 1] };
         match self {
             Self::Away => [first, second, PREFERRED],

@@ -17,7 +17,7 @@ pub(super) const HOST: &str = "127.0.0.1";
 pub(super) const DEFAULT_BACKOFF_MS: u32 = 1_000;
 
 /// Each partition has one replica in each rack.
-const RACKS: usize = 3;
+pub(super) const RACKS: usize = 3;
 const PARTITIONS_PER_TOPIC: u32 = 20;
 /// Kafka's default `metadata.max.idle.interval.ms`.
 const NO_OP_INTERVAL_MS: i64 = 500;
@@ -28,6 +28,8 @@ const INITIAL_LOG_END: i64 = 1_000_000_000;
 #[derive(Clone, Copy)]
 pub(super) struct Spec {
     pub(super) brokers: i32,
+    /// How many of the last brokers host no replica.
+    pub(super) empty_brokers: i32,
     pub(super) partitions: u32,
     pub(super) load: Load,
     pub(super) backoff_ms: u32,
@@ -111,8 +113,9 @@ impl Cluster {
             sessions: HashMap::new(),
             final_fetch: None,
         }));
+        let hosts = 1..=spec.brokers - spec.empty_brokers;
         let racks: [Vec<i32>; RACKS] =
-            std::array::from_fn(|it| (1..=spec.brokers).filter(|&id| rack(id) == it).collect());
+            std::array::from_fn(|it| hosts.clone().filter(|&id| rack(id) == it).collect());
         let (mut rng, mut topics) = (fastrand::Rng::with_seed(1), Vec::new());
         for first in (0..spec.partitions).step_by(PARTITIONS_PER_TOPIC as usize) {
             let count = PARTITIONS_PER_TOPIC.min(spec.partitions - first) as i32;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use super::apis;
-use super::cluster::{Cluster, Spec, Status};
+use super::cluster::{Cluster, RACKS, Spec, Status};
 use super::mock::Mock;
 use super::traffic::Traffic;
 use crate::process::{self, Sample};
@@ -26,6 +26,7 @@ pub(super) enum Command {
     Check,
     Drain,
     Elect,
+    Generate,
     Roll(Wait),
 }
 
@@ -59,11 +60,15 @@ impl Command {
             Self::Check => "check",
             Self::Drain => "drain",
             Self::Elect => "elect",
+            Self::Generate => "reassignments",
             Self::Roll(_) => "roll",
         }
     }
 
     pub(super) fn measure(self, binary: &Path, spec: Spec, extra: &[String]) -> Result<Cost> {
+        if ((spec.brokers - spec.empty_brokers) as usize) < RACKS {
+            return Err("a rack has no broker for its replicas; raise --brokers".into());
+        }
         let mut mock = Mock::start(spec)?;
         let state = apis::read_state(mock.cluster())?;
         let led = mock
@@ -82,7 +87,7 @@ impl Command {
         let directory = tempfile::tempdir()?;
         let [plan, restarts] = ["plan.json", "restarts"].map(|it| directory.path().join(it));
         let mut words = vec![binary.display().to_string(), self.name().to_owned()];
-        words.extend(self.arguments(&plan, &restarts));
+        words.extend(self.arguments(spec, &plan, &restarts));
         words.extend(["--bootstrap-server".to_owned(), mock.address(spec.brokers)]);
         words.extend_from_slice(extra);
 
@@ -108,11 +113,14 @@ impl Command {
                 format!("the roll must restart only broker {BROKER}, and only once").into(),
             );
         }
+        if let Self::Generate = self {
+            require_share(&words, spec)?;
+        }
         self.verify(&mock.cluster().read(), led)?;
         Ok(cost)
     }
 
-    fn arguments(self, plan: &Path, restarts: &Path) -> Vec<String> {
+    fn arguments(self, spec: Spec, plan: &Path, restarts: &Path) -> Vec<String> {
         let (broker, plan) = (&BROKER.to_string(), &plan.display().to_string());
         // The command returns at once, so that the roll itself must wait for the broker.
         let restart = &format!("echo $KLAMM_NODE_ID >>'{}'", restarts.display());
@@ -124,6 +132,7 @@ impl Command {
                 "--all-topic-partitions",
                 "--pace",
             ],
+            Self::Generate => &["--generate", "--add-broker", &spec.brokers.to_string()],
             Self::Roll(_) => &[broker, "--plan", plan, "--restart", restart, "--settle=1s"],
         };
         words.iter().map(|&word| word.to_owned()).collect()
@@ -132,7 +141,7 @@ impl Command {
     /// Checks the final state of a cluster in which [`BROKER`] first led `led` partitions.
     pub(super) fn verify(self, cluster: &Cluster, led: usize) -> Result<()> {
         let (leaders, elections) = match self {
-            Self::Check => (led, 0),
+            Self::Check | Self::Generate => (led, 0),
             Self::Drain => (0, led),
             Self::Elect | Self::Roll(_) => (led, led),
         };
@@ -143,7 +152,7 @@ impl Command {
         let unread = cluster.partitions().filter(|it| match self {
             Self::Check => !it.was_read(),
             Self::Roll(_) => it.replicas.contains(&BROKER) && !it.was_read(),
-            Self::Drain | Self::Elect => false,
+            Self::Drain | Self::Elect | Self::Generate => false,
         });
         for (what, found, expected) in [
             ("elections", cluster.elections, elections),
@@ -165,6 +174,21 @@ impl Command {
         }
         Ok(())
     }
+}
+
+/// Generates the file once more, and checks that it gives the new broker most of its share. The
+/// broker's rack may hold less than the average.
+fn require_share(words: &[String], spec: Spec) -> Result<()> {
+    let output = std::process::Command::new(&words[0])
+        .args(&words[1..])
+        .output()?;
+    let file: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let moved = file["partitions"].as_array().map_or(0, Vec::len);
+    let share = spec.partitions as usize * RACKS / spec.brokers as usize;
+    if moved < share / 2 {
+        return Err(format!("found {moved} moves, but expected about {share}").into());
+    }
+    Ok(())
 }
 
 /// Takes the broker through a restart, once the restart command has created the file `request`.

@@ -17,6 +17,7 @@ use super::command::{Command, Wait};
 
 const SPEC: Spec = Spec {
     brokers: 3,
+    empty_brokers: 0,
     partitions: 2_010,
     load: Load::Idle,
     backoff_ms: DEFAULT_BACKOFF_MS,
