@@ -1,7 +1,7 @@
 use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
 
-use crate::java::{Peer, PeerError, Value, json};
+use crate::java::{Peer, PeerError, Release, Value, json};
 
 use crate::nodes::Nodes;
 use crate::spec::Spec;
@@ -32,7 +32,7 @@ impl Cluster {
     pub(crate) fn start(spec: &Spec) -> Self {
         let admin_peer = AdminPeer(Mutex::new(Peer::start()));
         let nodes = Nodes::start(spec, |nodes| {
-            admin_peer.quorum_leader(nodes).is_some()
+            (spec.release == Release::ZooKeeper || admin_peer.quorum_leader(nodes).is_some())
                 && admin_peer.unfenced_brokers(nodes) == nodes.broker_ids()
         });
         Self { nodes, admin_peer }

@@ -17,3 +17,21 @@ pub use serde_json::{Value, json};
 pub fn parse(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|e| panic!("{text:?} is not valid JSON: {e}"))
 }
+
+/// Returns the class path of Apache Kafka 3.9 and the helper classes, for
+/// [`Spec::classpath`](crate::Spec::classpath). The first call downloads the jars.
+///
+/// # Panics
+/// If the download fails.
+pub fn classpath_3_9() -> String {
+    let list = crate::prepared(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/guard/prepare"
+    ));
+    let jars = std::fs::read_to_string(&list).expect("the script has written the class path");
+    format!(
+        "{}:{}",
+        jars.trim(),
+        list.with_file_name("classes").display()
+    )
+}

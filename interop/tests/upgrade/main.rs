@@ -8,8 +8,8 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitCode, Stdio};
 
-use klamm_harness::java::{Value, json};
-use klamm_harness::{Cluster, Role, Spec, Test, prepared};
+use klamm_harness::java::{Value, classpath_3_9, json};
+use klamm_harness::{Cluster, Role, Spec, Test};
 
 const TOPIC: &str = "orders";
 
@@ -42,14 +42,14 @@ fn correct_and_finalize(cluster: &Cluster) {
 }
 
 fn revert(cluster: &Cluster) {
-    let (revert, old) = ("1,2 --again 1,2 --expect none", old_classpath());
+    let (revert, old) = ("1,2 --again 1,2 --expect none", classpath_3_9());
     assert_eq!(roll(cluster, revert, |_| Some(&old)), (0, vec![1, 2]));
     check(cluster, ["3.9"; 3], &[]);
 }
 
 /// Runs an upgrade that misses node 2, and then `proceed`. Every record must be read once.
 fn after_stopped_upgrade(proceed: fn(&Cluster)) {
-    let old = old_classpath();
+    let old = classpath_3_9();
     let cluster = &Spec::separate(3, 3)
         .classpath(&old)
         .role_property(Role::Broker, "min.insync.replicas", "2")
@@ -83,17 +83,6 @@ fn after_stopped_upgrade(proceed: fn(&Cluster)) {
     println!("{audit}");
     assert_eq!([&audit["missing"], &audit["aborted_seen"]], [0; 2]);
     assert_eq!(audit["seen_again"], initial["seen_again"]);
-}
-
-/// Returns the jars of Apache Kafka 3.9, which the guard's suite downloads, and the helper classes.
-fn old_classpath() -> String {
-    let list = prepared(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/guard/prepare"));
-    let jars = fs::read_to_string(&list).unwrap();
-    format!(
-        "{}:{}",
-        jars.trim(),
-        list.with_file_name("classes").display()
-    )
 }
 
 fn klamm(cluster: &Cluster, args: &str) -> Command {
