@@ -60,7 +60,7 @@ fn read_list(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
             input::limited(std::io::stdin(), file::MAX_BYTES),
         ),
     };
-    let text = bytes.and_then(input::text).map_err(|error| {
+    let text = bytes.and_then(input::json_text).map_err(|error| {
         Problem::misuse(format!("{name} cannot be read"))
             .because(error.to_string())
             .next("check what is given with --path-to-json-file")

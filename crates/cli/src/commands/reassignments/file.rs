@@ -10,6 +10,8 @@ use crate::ui::errors::Problem;
 use crate::ui::input;
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
+const EXAMPLE: &str =
+    r#"{"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}"#;
 const VERSION: u8 = 1;
 /// The size limit: enough for 100,000 partitions with the longest topic names.
 pub(super) const MAX_BYTES: u64 = 32 << 20;
@@ -71,7 +73,7 @@ impl File {
     }
 
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
-        let text = input::file(path, MAX_BYTES).and_then(input::text);
+        let text = input::file(path, MAX_BYTES).and_then(input::json_text);
         let cause = match text.and_then(|text| Ok(serde_json::from_str::<Self>(&text)?)) {
             Ok(file) => match file.version {
                 None | Some(VERSION) => return Ok(file),
@@ -82,7 +84,9 @@ impl File {
         Err(
             Problem::misuse(format!("failed to read {}", path.display()))
                 .because(cause)
-                .next("pass the file that klamm reassignments --generate printed"),
+                .next(format!(
+                    "pass the file that --generate printed, or plain JSON such as {EXAMPLE}"
+                )),
         )
     }
 
@@ -131,7 +135,7 @@ impl File {
                     && certain_directory(broker, &entry.id()) != Some(Path::new(dir))
                 {
                     let cause = format!(
-                        "may need a move to log directory {dir} of broker {id}, which klamm does \
+                        "may need a move to log directory '{dir}' of broker {id}, which klamm does \
                          not support"
                     );
                     return Err(entry.invalid(path, &cause).next(
