@@ -75,7 +75,10 @@ pub use read::view::{
 };
 #[doc(hidden)]
 pub use read::voters::unreachable_voters;
-pub use reassign::{ReassignError, ReassignReport, Reassigner};
+pub use reassign::{
+    CancelResult, Cancellation, Incompatibility, ReassignError, ReassignEvent, ReassignOptions,
+    ReassignReport, Reassigner,
+};
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,
     compare_replicas,

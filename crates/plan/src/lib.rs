@@ -74,6 +74,8 @@ pub use reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentJournal, ReassignmentPlan, ReassignmentState,
     TemporaryConfig, UnrecordedMinIsr,
 };
+#[doc(hidden)]
+pub use reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
 pub use recovery::{
     JournalEntry, RecoveryElection, RecoveryJournal, RecoveryObstacle, RecoveryOptions,
     RecoveryPlan, RecoveryReplica, ReplicaLogs, ReplicaState, plan_recovery,

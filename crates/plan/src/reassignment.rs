@@ -3,12 +3,17 @@
 mod configs;
 mod execution;
 mod journal;
+mod meter;
+mod relocation;
+mod schedule;
+mod window;
 
 use klamm_protocol::BrokerId;
 
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 pub use execution::{ReassignmentPlan, ReassignmentState};
 pub use journal::{ReassignmentJournal, UnrecordedMinIsr};
+pub use schedule::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
 
 use crate::{Partition, PartitionId, Reassignment, View};
 

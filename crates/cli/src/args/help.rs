@@ -14,8 +14,9 @@ const ELECTS: &str = "for production clusters. Any leader change can delay produ
 const RESTARTS: &str = "for production clusters. Even a graceful stop can lose acks=1 records.";
 const RECOVERS: &str = "for production clusters. An unclean election can lose acks=all records \
     and cannot be undone, so run --dry-run first.";
-const CANCELS: &str = "for production clusters. Only --cancel changes the cluster. It discards \
-    the data that the new replicas have copied.";
+const REASSIGNS: &str = "for production clusters. --execute moves replicas and leaders, which can \
+    lose acks=1 records. --cancel discards the data that the new replicas have copied. Listing and \
+    --generate change nothing.";
 const CHANGES_VOTERS: &str = "for production clusters. Removing a voter can reduce the number of \
     failures that the quorum tolerates.";
 const GUARD: &str = "experimental. The guard can pause the broker with SIGSTOP and reset its \
@@ -50,7 +51,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
         &[
             ("roll", RESTARTS),
             ("recover", RECOVERS),
-            ("reassignments", CANCELS),
+            ("reassignments", REASSIGNS),
             ("quorum", CHANGES_VOTERS),
         ],
     ),

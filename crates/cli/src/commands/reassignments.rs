@@ -9,16 +9,17 @@ mod generate;
 mod journal;
 mod progress;
 mod report;
+mod throttle;
 mod volume;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Poller, Reassigner, ViewOptions, read_view};
-use klamm_plan::View;
+use klamm_client::leadership::{Cancellation, Poller, Reassigner, ViewOptions, read_view};
+use klamm_plan::{PartitionId, Reassignment, View};
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
@@ -26,7 +27,6 @@ use crate::ui::duration::{self, Shown};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::number::between;
 use crate::ui::output::{Format, Output};
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::{TopicArg, any_matches};
@@ -34,8 +34,9 @@ use crate::ui::progress::reading;
 use crate::ui::table::{abridged, plural};
 use crate::ui::unverified::StrictArgs;
 
-use cancel::Outcome;
+use cancel::CancelStatus;
 use configs::ConfigArgs;
+use execute::ExecuteArgs;
 use generate::GenerateArgs;
 use progress::Progress;
 use report::Report;
@@ -48,8 +49,8 @@ const MAX_NAMED: usize = 50;
 ///
 /// Shows how much of the leader's log each new replica has copied, and which broker a stuck
 /// reassignment waits for. Cancelling removes the new replicas and keeps the original ones.
-/// --generate plans a higher replication factor, or the replacement of a broker's replicas, and
-/// --execute carries it out.
+/// --generate plans a higher replication factor, a new broker's share of the replicas, or the
+/// replacement of a broker's replicas, and --execute carries it out.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("selection").multiple(true))]
 #[command(mut_arg("bootstrap_controller", |arg| arg.hide(true)))]
@@ -58,6 +59,7 @@ Examples:
   klamm reassignments --bootstrap-server kafka-1:9092
   klamm reassignments --cancel --stuck --bootstrap-server kafka-1:9092
   klamm reassignments --generate --replication-factor 3 --topic audit > a.json
+  klamm reassignments --generate --add-broker 4 > add-4.json
   klamm reassignments --generate --remove-broker 3 > remove-3.json
   klamm reassignments --execute remove-3.json
 
@@ -65,7 +67,8 @@ Exit status:
   0         listed, generated, executed, configured, or no selected
             reassignment remains
   1         a reassignment was not cancelled or did not finish within --wait,
-            the placement is impossible, or the command failed
+            the placement is impossible, a broker was refused, or the command
+            failed
   2         invalid arguments
   128+N     interrupted by signal N; repeat --execute to finish
 
@@ -89,11 +92,15 @@ pub(crate) struct ReassignmentsArgs {
 
     /// Cancel the selected reassignments; requires --topic, --stuck or --all.
     ///
-    /// Also restores the configs that --execute changed for them.
+    /// Also returns the unfinished partitions of --execute to their original replicas, and restores
+    /// the configs that it changed for them.
     #[arg(long, requires = "selection", group = "change")]
     cancel: bool,
 
     /// Execute a reassignment file, wait for the copy, and clean up.
+    ///
+    /// Compares the new brokers with the present leaders, writes a rollback file, and copies a few
+    /// partitions at a time. A leader's replica is removed only after its successor has been tested.
     ///
     /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
     /// Both are restored afterwards. Repeat the command to continue an interrupted run.
@@ -101,16 +108,17 @@ pub(crate) struct ReassignmentsArgs {
     #[arg(conflicts_with_all = ["selection", "partition"])]
     execute: Option<PathBuf>,
 
-    /// The replication throttle, in bytes per second for each broker.
+    /// The replication throttle, in bytes per second for each broker: 50000000, 50MB, 50MiB.
     ///
-    /// The default is 50000000, but --execute keeps the rate of a run that it continues.
-    #[arg(long, value_name = "BYTES", value_parser = between(1, i64::MAX))]
+    /// The default is 50MB, but --execute keeps the rate of a run that it continues.
+    #[arg(long, value_name = "BYTES", value_parser = throttle::parse)]
     #[arg(requires = "throttled", conflicts_with_all = ["cancel", "stuck"])]
     throttle: Option<i64>,
 
-    /// The file in which --execute keeps the original configs.
+    /// The file in which --execute keeps the original configs and replicas.
     ///
     /// The default is one file for each cluster in $XDG_STATE_HOME/klamm or ~/.local/state/klamm.
+    /// Rollback files are written beside it.
     #[arg(long, value_name = "FILE", requires = "change")]
     journal: Option<PathBuf>,
 
@@ -135,6 +143,9 @@ pub(crate) struct ReassignmentsArgs {
 
     #[command(flatten)]
     strict: StrictArgs,
+
+    #[command(flatten)]
+    execution: ExecuteArgs,
 
     #[command(flatten)]
     placement: GenerateArgs,
@@ -184,38 +195,46 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
             if let Some(timeout) = args.wait {
                 wait(&admin, args, timeout, out).await?;
             }
-            let report = prepare(&admin, args, out).await?;
-            Ok((admin, report))
+            let prepared = prepare(&admin, args, out).await?;
+            Ok((admin, prepared))
         });
         let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-        let (admin, mut report) = prepared.await.map_err(interrupted)??;
-        if !is_changing {
+        let (admin, (mut report, cancellation)) = prepared.await.map_err(interrupted)??;
+        let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
             report.show(args.output, out)?;
             journal::mention(args, &report.cluster_id, out);
-            return match args.wait.filter(|_| !report.rows.is_empty()) {
-                Some(wait) => Err(Problem::failure(format!(
+            return match args.wait {
+                Some(wait) if !report.rows.is_empty() => Err(Problem::failure(format!(
                     "reassignments are still running after {}",
                     Shown(wait)
                 ))
                 .next(
                     "repeat this command; if they do not advance, raise the replication throttle",
                 )),
-                None => Ok(Exit::Done),
+                _ => Ok(Exit::Done),
             };
-        }
+        };
         report.dry_run = false;
-        let cancelled = cancel::execute(&admin, &mut report.rows, target.timeout());
-        let result = interrupt.race(cancelled).await;
+        let interrupted = |by| {
+            Problem::interrupted(by, "the cancellation is incomplete").next("repeat this command")
+        };
+        let cancelled = interrupt.race(cancellation.run()).await;
+        cancel::record(&mut report.rows, &cancellation);
+        let backed_out = match cancelled {
+            Ok(Ok(())) => {
+                interrupt
+                    .race(journal::back_out(&admin, args, &mut report, out))
+                    .await
+            }
+            Ok(Err(error)) => Ok(Err(cancel::problem(error))),
+            Err(by) => Err(by),
+        };
         let shown = report.show(args.output, out);
-        result.map_err(|by| {
-            Problem::interrupted(by, "the cancellation is incomplete").next(cancel::LIST_AGAIN)
-        })??;
-        let restored = interrupt.race(journal::restore(&admin, args, &report.cluster_id, out));
-        restored.await.map_err(|by| {
-            Problem::interrupted(by, "not all configs were restored").next("repeat this command")
-        })??;
+        if let Some(reassigner) = backed_out.map_err(interrupted)?? {
+            journal::require_clean(&reassigner, args.strict.strict, out)?;
+        }
         shown?;
-        let is_cancelled = |row: &Progress| row.outcome == Some(Outcome::Cancelled);
+        let is_cancelled = |row: &Progress| row.status == Some(CancelStatus::Cancelled);
         Ok(if report.rows.iter().all(is_cancelled) {
             Exit::Done
         } else {
@@ -253,48 +272,65 @@ async fn wait(
     Ok(())
 }
 
+/// The selected reassignments and, for `--cancel`, their cancellation.
+type Selection = (Report, Option<Cancellation>);
+
 /// Reads the selected reassignments and, for `--cancel`, has the user confirm them.
-async fn prepare(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
-    let mut report = observe(admin, args, out).await?;
-    if !args.cancel || args.dry_run || args.yes || !report.has_pending() {
-        return Ok(report);
+async fn prepare(
+    admin: &Admin,
+    args: &ReassignmentsArgs,
+    out: &Output,
+) -> Result<Selection, Problem> {
+    let (confirmed, cancellation) = observe(admin, args, out).await?;
+    if !args.cancel || args.dry_run || args.yes || !confirmed.has_pending() {
+        return Ok((confirmed, cancellation));
     }
-    out.talk(&report.table(out.talk_look()));
+    out.talk(&confirmed.table(out.talk_look()));
     if !out.confirm("Cancel, and delete the copied data?").await {
         return Err(Problem::failure(UNCHANGED).because("the cancellation was not confirmed"));
     }
     // The prompt may have been open for a long time.
-    let confirmed = std::mem::replace(&mut report, observe(admin, args, out).await?);
+    let (report, cancellation) = observe(admin, args, out).await?;
     let identity = |row: &Progress| (row.id(), row.original.clone(), row.target.clone());
     if !(confirmed.rows.iter().map(identity)).eq(report.rows.iter().map(identity)) {
         return Err(Problem::failure(UNCHANGED)
             .because("a selected reassignment started or finished during the prompt")
             .next("repeat this command"));
     }
-    Ok(report)
+    Ok((report, cancellation))
 }
 
-async fn observe(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<Report, Problem> {
+async fn observe(
+    admin: &Admin,
+    args: &ReassignmentsArgs,
+    out: &Output,
+) -> Result<Selection, Problem> {
     // Listing and cancelling move no leadership.
     let mut options = ViewOptions::default();
     options.for_changes = false;
     let view = reading(admin, out, read_view(admin, options)).await;
     let mut view = view.map_err(read_problem)?;
-    let mut rows = select(&view, args)?;
+    // Waiting cannot finish the partitions that only the journal has.
+    let unfinished = match args.wait {
+        Some(_) => view.reassignments.clone(),
+        None => journal::unfinished(args, &view, out),
+    };
+    let mut rows = select(&view, &unfinished, args)?;
+    let mut cancellation = None;
     if args.cancel {
-        cancel::read_min_isrs(admin, &mut view, &rows).await;
-        for row in &mut rows {
-            row.outcome = Some(cancel::forecast(&view, row));
-        }
+        let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));
+        let prepared = Cancellation::new(admin, &mut view, &selected).await;
+        cancel::record(&mut rows, cancellation.insert(prepared));
     }
     args.strict.enforce(&view.unverified, out)?;
-    Ok(Report {
+    let report = Report {
         cluster_id: view.cluster.id.clone(),
         cancel: args.cancel,
         dry_run: args.cancel,
         rows,
         unverified: view.unverified.iter().map(ToString::to_string).collect(),
-    })
+    };
+    Ok((report, cancellation))
 }
 
 /// Returns a line for each cause, with the subjects that have it.
@@ -307,15 +343,18 @@ fn by_cause<'a>(subjects: impl Iterator<Item = (String, &'a String)>) -> Vec<Str
     causes.into_iter().map(line).collect()
 }
 
-fn select(view: &View, args: &ReassignmentsArgs) -> Result<Vec<Progress>, Problem> {
+fn select(
+    view: &View,
+    unfinished: &BTreeMap<PartitionId, Reassignment>,
+    args: &ReassignmentsArgs,
+) -> Result<Vec<Progress>, Problem> {
     let reassigned = view.reassignments.keys().map(|(topic, _)| topic);
     let names = view.cluster.topics.keys().chain(reassigned);
     let is_unmatched = |arg: &&TopicArg| !names.clone().any(|name| arg.matches(name));
     if let Some(arg) = args.topic.iter().find(is_unmatched) {
         return Err(no_topic_matches(arg));
     }
-    let selected =
-        (view.reassignments.iter()).filter(|((name, index), _)| args.selects(name, *index));
+    let selected = (unfinished.iter()).filter(|((name, index), _)| args.selects(name, *index));
     let rows = selected.map(|(id, reassignment)| Progress::new(view, id, reassignment));
     Ok(rows
         .filter(|row| !args.stuck || row.stuck.is_some())

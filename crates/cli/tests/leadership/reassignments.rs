@@ -1,6 +1,7 @@
 //! `klamm reassignments`.
 
 mod execute;
+mod steps;
 
 use klamm_client::{ConfigChange, ConfigOperation, ConfigResource, ConfigSource};
 

@@ -1,55 +1,50 @@
-//! Executes reassignments under a throttle, and restores the configs that they needed.
+//! Executes reassignments. [`ReassignmentSchedule`] makes the decisions, and this module sends the
+//! requests.
 //!
-//! 1. Validate the targets, and have the cluster validate the permissions and the config changes.
-//! 2. Store the original configs in the journal.
-//! 3. Set the throttles and min ISRs, and wait until the brokers report them.
-//! 4. Start the reassignments.
-//! 5. Until none of them runs, restore each config that is no longer needed, and only then remove
-//!    it from the journal.
+//! - `prepare` validates the targets, the new brokers, the permissions and the config changes.
+//! - `run` then repeats one round: read the cluster, update the journal and the `configs`, start the
+//!   copies that fit, and `finish` those that are in sync.
 //!
-//! Each step skips what the cluster already shows, so a second run continues an interrupted one.
+//! The journal is stored before each change, and each round skips what the cluster already shows. A
+//! second run therefore continues an interrupted one.
 
+mod cancel;
 pub(super) mod configs;
+mod finish;
+mod prepare;
 mod report;
+mod request;
+mod run;
+mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::num::NonZeroUsize;
 
 use klamm_plan::{
-    ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr, View,
+    Assignment, ConfigUpdates, ConfigValues, PartitionId, PlacementObstacle, ReassignmentPlan,
+    ReassignmentSchedule, TemporaryConfig, UnrecordedMinIsr, Unverified, View,
 };
 use thiserror::Error;
 use tokio::time::Instant;
 
+pub use cancel::{CancelResult, Cancellation};
 pub use report::ReassignReport;
 
-use super::read::view::evidence_timeout;
-use super::{
-    LeadershipError, Poller, ReassignmentJournalFile, ViewOptions, read_min_isr, read_view,
-    require_alter, topic_partition,
-};
-use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, MAX_ELECTIONS_PER_REQUEST};
-
-/// The minimum time between two views during the copy, and the pause after an error.
-const VIEW_INTERVAL: Duration = Duration::from_secs(5);
-/// A view lists every replica, so the interval grows with the cluster.
-const VIEW_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
-/// Keeps the download of the list of reassignments near 400 kB/s.
-const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
+use super::{Admission, AdmissionStep, Event, LeadershipError, ReassignmentJournalFile, read_view};
+use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
 
 /// Executes reassignments. Requires ALTER on the cluster, and ALTER_CONFIGS on the cluster and the
 /// topics.
 ///
 /// ```no_run
-/// use klamm_client::leadership::{Reassigner, ReassignmentJournalFile};
+/// use klamm_client::leadership::{ReassignOptions, Reassigner, ReassignmentJournalFile};
 /// use klamm_client::{Admin, BrokerId};
 ///
 /// # async fn reassign(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 /// let journal = ReassignmentJournalFile::open("journal.json")?;
 /// let mut reassigner = Reassigner::new(admin, journal).await?;
 /// let targets = [(("audit".into(), 0), vec![BrokerId(1), BrokerId(2)])].into();
-/// reassigner.prepare(&targets, None).await?;
+/// reassigner.prepare_with(&targets, ReassignOptions::default()).await?;
 /// reassigner.start().await?;
 /// reassigner.wait(std::time::Duration::from_secs(3600), |_| {}).await?;
 /// assert!(reassigner.report().is_complete());
@@ -61,15 +56,71 @@ pub struct Reassigner<'a> {
     admin: &'a Admin,
     file: ReassignmentJournalFile,
     view: View,
+    options: ReassignOptions,
     plan: ReassignmentPlan,
-    throttle: u64,
-    /// The prepared config changes, and the journal to store before them.
-    changes: Option<(ConfigUpdates, ReassignmentJournal)>,
+    schedule: ReassignmentSchedule,
+    /// When the schedule was created.
+    scheduled_at: Instant,
     foreign_rates: ConfigValues,
     unrecorded: Vec<UnrecordedMinIsr>,
-    /// The controller's error for each reassignment that it did not start.
-    rejected: BTreeMap<PartitionId, String>,
+    unverified: Vec<Unverified>,
+    inconclusive: Vec<Unverified>,
+    admissions: Vec<Admission>,
+    /// The configs that the last round has found or put into effect.
+    applied: ConfigValues,
+    /// The configs that another tool has reset once.
+    reset: BTreeSet<TemporaryConfig>,
     restored: ConfigUpdates,
+}
+
+/// Options of [`Reassigner::prepare_with`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReassignOptions {
+    /// The bytes per second that each broker sends, and that each receives. Without a value, the
+    /// rate is that of an unfinished run, or else [`Reassigner::DEFAULT_THROTTLE`].
+    pub throttle: Option<u64>,
+    /// Whether to copy a few partitions at a time, and to move leadership through the
+    /// [admission](Admission) before a leader's replica is removed. The default is true.
+    pub pace: bool,
+    /// The most copies in which one broker takes part at once.
+    pub batch_size: Option<NonZeroUsize>,
+    /// Whether missing evidence fails the run with [`LeadershipError::Unverified`].
+    pub strict: bool,
+    /// The broker settings in which a new replica's broker may differ from the present leader.
+    pub expected_keys: BTreeSet<String>,
+    /// The listeners that need not work on a new replica's broker.
+    pub excluded_listeners: BTreeSet<String>,
+}
+
+impl Default for ReassignOptions {
+    fn default() -> Self {
+        Self {
+            throttle: None,
+            pace: true,
+            batch_size: None,
+            strict: false,
+            expected_keys: BTreeSet::new(),
+            excluded_listeners: BTreeSet::new(),
+        }
+    }
+}
+
+/// A notification of [`Reassigner::run`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ReassignEvent {
+    /// The state after a new view.
+    Progress(ReassignReport),
+    /// A round has failed, and will be repeated.
+    Retrying(ReassignError),
+    /// The progress of a hand-over. Cancelling the run during a trial is unsafe.
+    HandOver(Event),
+    /// Another tool has reset this config, and the run sets it again.
+    ConfigReset(TemporaryConfig),
+    /// The run is about to fail, and first returns the unfinished partitions to their original
+    /// replicas.
+    BackingOut,
 }
 
 /// Why a [`Reassigner`] stopped.
@@ -82,9 +133,33 @@ pub enum ReassignError {
     /// The cluster rejected a config change.
     #[error("failed to change the configs of {0}: {1}")]
     Config(ConfigResource, ItemError),
-    /// A request failed, or the journal cannot be used.
+    /// A request failed, the journal cannot be used, or a broker was not admitted as a leader.
     #[error(transparent)]
     Leadership(#[from] LeadershipError),
+    /// These brokers would not serve their new partitions as the present leaders do, for these
+    /// reasons.
+    #[error("some brokers would not serve their new partitions as the present leaders do")]
+    Incompatible(Vec<Incompatibility>),
+    /// Another tool has twice reset a config that a copy needs.
+    #[error("another tool keeps resetting {0}")]
+    ConfigReset(TemporaryConfig),
+    /// A hand-over has changed no leader, for example for this partition and reason. A run retries it.
+    #[error("failed to move the leadership of {0}: {1}")]
+    HandOver(TopicPartition, String),
+}
+
+/// A way in which a new replica's broker would not serve a partition as its present leader does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Incompatibility {
+    /// The broker.
+    pub broker: BrokerId,
+    /// Whether a setting or a listener differs.
+    pub step: AdmissionStep,
+    /// The key or the listener by which [`ReassignOptions`] can accept the difference.
+    pub name: String,
+    /// The evidence.
+    pub detail: String,
 }
 
 impl From<ClientError> for ReassignError {
@@ -104,64 +179,27 @@ impl<'a> Reassigner<'a> {
     ) -> Result<Self, LeadershipError> {
         let view = read_view(admin, Default::default()).await?;
         file.journal().require_cluster(&view.cluster)?;
+        let options = ReassignOptions {
+            throttle: file.journal().throttle,
+            ..Default::default()
+        };
         Ok(Self {
             admin,
-            throttle: file.journal().throttle.unwrap_or(Self::DEFAULT_THROTTLE),
             file,
             view,
+            options,
             plan: ReassignmentPlan::default(),
-            changes: None,
+            schedule: ReassignmentSchedule::default(),
+            scheduled_at: Instant::now(),
             foreign_rates: ConfigValues::new(),
             unrecorded: Vec::new(),
-            rejected: BTreeMap::new(),
+            unverified: Vec::new(),
+            inconclusive: Vec::new(),
+            admissions: Vec::new(),
+            applied: ConfigValues::new(),
+            reset: BTreeSet::new(),
             restored: ConfigUpdates::new(),
         })
-    }
-
-    /// Plans the reassignments to `targets`, at `throttle` bytes per second for each broker, and
-    /// changes nothing. Without targets, it continues the reassignments in the journal's topics.
-    /// Without a `throttle`, it keeps that of an unfinished run.
-    pub async fn prepare(
-        &mut self,
-        targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
-        throttle: Option<u64>,
-    ) -> Result<(), ReassignError> {
-        let mut journal = self.file.journal().clone();
-        let targets = match targets.is_empty() {
-            true => &journal.running_targets(&self.view),
-            false => targets,
-        };
-        let topics = BTreeSet::from_iter(targets.keys().map(|(name, _)| name));
-        let mut cluster = self.view.cluster.clone();
-        cluster.topics.retain(|name, _| topics.contains(name));
-        cluster.brokers.retain(|&id, _| self.view.is_usable(id));
-        read_min_isr(self.admin, &mut cluster).await?;
-        self.view.cluster.topics.extend(cluster.topics);
-        self.view.cluster.uncapped_min_isr = cluster.uncapped_min_isr;
-        let plan = ReassignmentPlan::new(&self.view, targets).map_err(ReassignError::Refused)?;
-
-        configs::require_visible_rates(self.admin).await?;
-        if !plan.pending.is_empty() {
-            require_alter(self.admin).await?;
-        }
-        self.throttle = throttle.unwrap_or(self.throttle);
-        journal.throttle = Some(self.throttle);
-        let needed = plan.configs(&self.view, self.throttle);
-        let mut names = journal.inspected_configs(&self.view, &plan);
-        names.extend(needed.keys().cloned());
-        let mut current = configs::read(self.admin, &self.view, &Vec::from_iter(names)).await?;
-        self.unrecorded = journal.unrecorded_min_isrs(&current);
-        let updates = journal.record(&self.view.cluster, &needed, &current);
-        configs::validate(self.admin, &updates).await?;
-        let own = BTreeSet::from_iter(journal.configs());
-        current.retain(|config, value| {
-            let is_own = own.contains(config) && needed.get(config) == Some(value);
-            config.broker().is_some() && !is_own && !updates.contains_key(config)
-        });
-        self.plan = plan;
-        self.foreign_rates = current;
-        self.changes = Some((updates, journal));
-        Ok(())
     }
 
     /// Returns the latest view. After [`Self::prepare`], it has the min ISRs of the plan's topics.
@@ -176,7 +214,7 @@ impl<'a> Reassigner<'a> {
 
     /// Returns the prepared rate, in bytes per second for each broker.
     pub fn throttle(&self) -> u64 {
-        self.throttle
+        self.options.throttle.unwrap_or(Self::DEFAULT_THROTTLE)
     }
 
     /// Returns the rates that another tool has set, and that apply instead of the throttle.
@@ -184,130 +222,26 @@ impl<'a> Reassigner<'a> {
         &self.foreign_rates
     }
 
-    /// Changes the configs, and starts the prepared reassignments. The [report](Self::report) has
-    /// those that the controller rejected.
-    ///
-    /// After an error, the configs stay changed, because a request that timed out may still take
-    /// effect.
-    pub async fn start(&mut self) -> Result<(), ReassignError> {
-        if let Some((updates, journal)) = self.changes.clone() {
-            self.file.save(journal).map_err(LeadershipError::Journal)?;
-            configs::write(self.admin, &self.view, &updates).await?;
-        }
-        // The controller's limit on records per operation applies to reassignments as well.
-        for batch in self.plan.pending.chunks(MAX_ELECTIONS_PER_REQUEST) {
-            let mut targets = BTreeMap::new();
-            for assignment in batch {
-                let id = topic_partition(&assignment.partition);
-                targets.insert(id, Some(assignment.replicas.clone()));
-            }
-            let call = (self.admin).alter_partition_reassignments(&targets, Default::default());
-            match call.await {
-                Ok(results) => {
-                    for (id, result) in results {
-                        if let Err(error) = result {
-                            let id = (id.topic, id.partition.0);
-                            self.rejected.insert(id, error.to_string());
-                        }
-                    }
-                }
-                Err(error @ ClientError::NotAuthorized { .. }) => {
-                    for assignment in batch {
-                        let id = assignment.partition.clone();
-                        self.rejected.insert(id, error.to_string());
-                    }
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
+    /// Returns the assignments that undo the plan's unfinished partitions. To keep a way back, store
+    /// them before [`Self::start`].
+    pub fn originals(&self) -> Vec<Assignment> {
+        self.schedule.originals()
     }
 
-    /// Waits up to `timeout` for the reassignments, and restores the configs.
-    ///
-    /// A copy can outlast an outage of the cluster, so errors during it do not end the wait. They
-    /// go to `on_progress`, as does a report every few seconds.
-    pub async fn wait(
-        &mut self,
-        timeout: Duration,
-        mut on_progress: impl FnMut(Result<ReassignReport, ReassignError>),
-    ) -> Result<(), ReassignError> {
-        let partitions = self.view.cluster.partitions().count();
-        let interval = VIEW_INTERVAL.max(VIEW_INTERVAL_PER_PARTITION.mul_f64(partitions as f64));
-        let mut next_view = Instant::now() + Duration::from_secs(1);
-        let mut poller = Poller::new(timeout);
-        while poller.tick().await {
-            match self.is_running(&mut poller).await {
-                Ok(false) => break,
-                Ok(true) if Instant::now() < next_view => {}
-                Ok(true) => {
-                    on_progress(self.try_restore().await.map(|()| self.report()));
-                    next_view = Instant::now() + interval;
-                }
-                Err(error) => {
-                    on_progress(Err(error.into()));
-                    poller.postpone(VIEW_INTERVAL);
-                }
-            }
-        }
-        self.restore_configs().await
+    /// Returns what the preparation and the hand-overs could not verify, apart from the evidence
+    /// that the first [view](Self::view) lacked.
+    pub fn unverified(&self) -> &[Unverified] {
+        &self.unverified
     }
 
-    /// Reads the cluster again, and restores the journal's configs that are no longer needed.
-    pub async fn restore_configs(&mut self) -> Result<(), ReassignError> {
-        let mut result = self.try_restore().await;
-        // The brokers' metadata can trail the controller's list.
-        let mut poller = Poller::new(evidence_timeout(self.admin));
-        while (result.is_err() || self.has_unexplained_failure() || self.has_leftover_min_isr())
-            && poller.tick().await
-        {
-            result = self.try_restore().await;
-        }
-        result
+    /// Returns the listeners whose probe also fails on a present leader, as behind a firewall. They
+    /// do not fail a strict run.
+    pub fn inconclusive(&self) -> &[Unverified] {
+        &self.inconclusive
     }
 
-    /// Whether a min ISR is still lowered, although no reassignment of its topic is running.
-    pub fn has_leftover_min_isr(&self) -> bool {
-        let running = BTreeSet::from_iter(self.view.reassignments.keys().map(|id| id.0.as_str()));
-        let lowered = self.file.journal().configs().filter(|it| it.is_min_isr());
-        lowered
-            .filter_map(TemporaryConfig::topic)
-            .any(|name| !running.contains(name))
-    }
-
-    async fn try_restore(&mut self) -> Result<(), ReassignError> {
-        let options = ViewOptions {
-            replication: false,
-            ..Default::default()
-        };
-        self.view = read_view(self.admin, options).await?;
-        let mut journal = self.file.journal().clone();
-        (journal.require_cluster(&self.view.cluster)).map_err(LeadershipError::Plan)?;
-        let mut due = Vec::from_iter(journal.configs().cloned());
-        due.retain(|config| journal.obstacle(&self.view, config).is_none());
-        if due.is_empty() {
-            return Ok(());
-        }
-        let current = configs::read(self.admin, &self.view, &due).await?;
-        let updates = journal.restore(&self.view, &due, &current);
-        configs::write(self.admin, &self.view, &updates).await?;
-        self.restored.extend(updates);
-        Ok(self.file.save(journal).map_err(LeadershipError::Journal)?)
-    }
-
-    /// Whether the controller lists one of the plan's partitions. A long list postpones `poller`.
-    async fn is_running(&self, poller: &mut Poller) -> Result<bool, ClientError> {
-        let running = (self.admin)
-            .list_partition_reassignments(None, Default::default())
-            .await?;
-        poller.postpone(PAUSE_PER_REASSIGNMENT.mul_f64(running.len() as f64));
-        Ok((self.plan.assignments())
-            .any(|it| running.contains_key(&topic_partition(&it.partition))))
-    }
-
-    fn has_unexplained_failure(&self) -> bool {
-        (self.plan.assignments())
-            .filter(|it| !self.rejected.contains_key(&it.partition))
-            .any(|it| matches!(it.state(&self.view), ReassignmentState::Failed(_)))
+    /// Returns the decisions about the new leaders that were not known to work.
+    pub fn admissions(&self) -> &[Admission] {
+        &self.admissions
     }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+use super::journal::items;
 use crate::{BrokerStatus, ReassignmentPlan, View};
 
 /// A config that changes for the duration of a reassignment, with its broker id or topic name.
@@ -66,8 +67,21 @@ impl TemporaryConfig {
         matches!(self, Self::MinIsr(_))
     }
 
-    pub(super) fn is_list(&self) -> bool {
+    /// Whether this is a list of throttled replicas.
+    pub fn is_list(&self) -> bool {
         matches!(self, Self::LeaderReplicas(_) | Self::FollowerReplicas(_))
+    }
+
+    /// Whether the `current` value lacks something that was `applied`, and is still `needed`.
+    #[doc(hidden)]
+    pub fn was_reset(
+        &self,
+        applied: &ConfigValues,
+        needed: &ConfigValues,
+        current: &ConfigValues,
+    ) -> bool {
+        let [applied, needed, current] = [applied, needed, current].map(|it| items(it.get(self)));
+        !(&applied & &needed).is_subset(&current)
     }
 }
 

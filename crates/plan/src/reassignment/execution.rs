@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
-use crate::cluster::id_list;
+use super::relocation::{is_same_set, overruled, without};
 use crate::placement::require_source;
 use crate::{Assignment, Cluster, Partition, PartitionId, PlacementObstacle, View};
 
@@ -36,6 +36,8 @@ pub enum ReassignmentState {
     Completed,
     /// The reassignment is neither running nor complete, for this reason.
     Failed(String),
+    /// The reassignment waits for its turn.
+    Waiting,
 }
 
 impl ReassignmentPlan {
@@ -119,11 +121,9 @@ impl Assignment {
         else {
             return ReassignmentState::Failed("the partition no longer exists".to_owned());
         };
-        if target != self.replicas {
-            return ReassignmentState::Failed(format!(
-                "the reassignment was cancelled or replaced, and the replicas are {}",
-                id_list(&now.replicas)
-            ));
+        // A drain may have reordered the replicas since.
+        if !is_same_set(&target, &self.replicas) {
+            return ReassignmentState::Failed(overruled(&now.replicas));
         }
         if let Some(running) = view.reassignments.get(id) {
             let obstacle = running.obstacle(view, id);
@@ -167,13 +167,33 @@ impl View {
     pub(super) fn target_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
         let mut replicas = self.cluster.partition(&id.0, id.1)?.replicas.clone();
         if let Some(running) = self.reassignments.get(id) {
+            // The metadata may not show the new replicas yet.
+            replicas.extend(without(&running.adding, &replicas));
             replicas.retain(|id| !running.removing.contains(id));
         }
         Some(replicas)
     }
+
+    /// Returns the replicas that a partition had before any running reassignment.
+    pub(super) fn original_replicas(&self, id: &PartitionId) -> Option<Vec<BrokerId>> {
+        let adding = self.reassignments.get(id).map_or(&[][..], |it| &it.adding);
+        Some(without(
+            &self.cluster.partition(&id.0, id.1)?.replicas,
+            adding,
+        ))
+    }
+
+    /// Returns a broker because of which Kafka 4.4 would reject a replica list.
+    pub(super) fn first_cordoned(&self, replicas: &[BrokerId]) -> Option<BrokerId> {
+        replicas.iter().copied().find(|&id| self.is_cordoned(id))
+    }
 }
 
-fn validate(view: &View, now: &Partition, target: &[BrokerId]) -> Result<(), PlacementObstacle> {
+pub(super) fn validate(
+    view: &View,
+    now: &Partition,
+    target: &[BrokerId],
+) -> Result<(), PlacementObstacle> {
     if target.is_empty() || BTreeSet::from_iter(target).len() < target.len() {
         return Err(PlacementObstacle::InvalidReplicas);
     }
@@ -194,7 +214,7 @@ fn validate(view: &View, now: &Partition, target: &[BrokerId]) -> Result<(), Pla
 ///
 /// The controller may elect any ISR member, even a hung one, and then deletes the old replicas. Not
 /// every release waits for the remaining replicas before it lowers a replication factor.
-fn require_successors(
+pub(super) fn require_successors(
     view: &View,
     now: &Partition,
     target: &[BrokerId],
@@ -214,7 +234,7 @@ fn require_successors(
 }
 
 /// Whether a partition accepts writes with `acks=all`.
-fn is_writable(cluster: &Cluster, topic: &str, partition: &Partition) -> bool {
+pub(super) fn is_writable(cluster: &Cluster, topic: &str, partition: &Partition) -> bool {
     let min_isr = cluster.min_isr(&cluster.topics[topic], partition, partition.leader);
     !partition.is_offline() && partition.reported_isr.len() >= min_isr
 }

@@ -1,4 +1,5 @@
-//! The configs that reassignments have changed and not yet restored.
+//! The configs that reassignments have changed and not yet restored, and the replica lists of the
+//! partitions that are underway.
 //!
 //! The journal records no progress. The cluster alone shows whether a config is still needed, so any
 //! later run can restore it, whichever step was interrupted and whichever file that run executes.
@@ -8,6 +9,7 @@
 //! A topic's list of throttled leaders keeps its last items while its min ISR is lowered. That is
 //! the only trace in the cluster, and `unrecorded` looks for it in a run that lacks this journal.
 
+mod relocations;
 mod unrecorded;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,21 +17,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
+use self::relocations::PartitionEntry;
 pub use self::unrecorded::UnrecordedMinIsr;
 use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
+use super::relocation::Relocation;
 use crate::{Cluster, FormatError, PartitionId, PlanError, View};
 
 const VERSION: u32 = 1;
 const IN_USE: &str = "a running reassignment uses it";
 
-/// The original values of the configs that reassignments have changed. It must be stored before a
-/// change is requested.
+/// The original values of the configs that reassignments have changed, and the original replicas of
+/// the unfinished partitions. It must be stored before a change is requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReassignmentJournal {
     /// The rate of the latest run, in bytes per second.
     pub throttle: Option<u64>,
     cluster_id: String,
     entries: BTreeMap<TemporaryConfig, Entry>,
+    partitions: BTreeMap<PartitionId, PartitionEntry>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,12 +58,14 @@ struct Document {
     cluster_id: String,
     throttle: Option<u64>,
     configs: Vec<(TemporaryConfig, Entry)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    partitions: Vec<PartitionEntry>,
 }
 
 impl ReassignmentJournal {
-    /// Whether every config has been restored.
+    /// Whether every config has been restored, and no partition is underway.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.partitions.is_empty()
     }
 
     /// Iterates over the configs that have not been restored.
@@ -77,12 +84,15 @@ impl ReassignmentJournal {
         })
     }
 
-    /// Returns the targets of the running reassignments in the journal's topics.
+    /// Returns the targets of the journal's unfinished partitions, and of the other running
+    /// reassignments in its topics.
     pub fn running_targets(&self, view: &View) -> BTreeMap<PartitionId, Vec<BrokerId>> {
         let topics = BTreeSet::from_iter(self.configs().filter_map(TemporaryConfig::topic));
+        let underway = self.relocations(view).filter(Relocation::is_underway);
         (view.reassignments.keys())
             .filter(|(name, _)| topics.contains(name.as_str()))
             .filter_map(|id| Some((id.clone(), view.target_replicas(id)?)))
+            .chain(underway.map(|it| (it.id, it.target)))
             .collect()
     }
 
@@ -172,6 +182,34 @@ impl ReassignmentJournal {
         updates
     }
 
+    /// Gives the topics of `cluster` the min ISRs that they had before any run: those of this
+    /// journal, or else those of the `earlier` snapshot.
+    #[doc(hidden)]
+    pub fn keep_min_isrs(&self, earlier: &Cluster, cluster: &mut Cluster) {
+        cluster
+            .uncapped_min_isr
+            .clone_from(&earlier.uncapped_min_isr);
+        for (name, topic) in &mut cluster.topics {
+            if let Some(earlier) = earlier.topics.get(name) {
+                topic.min_isr = self
+                    .lowered_min_isr(name)
+                    .map_or(earlier.min_isr, |(_, it)| it);
+                topic
+                    .min_isr_by_broker
+                    .clone_from(&earlier.min_isr_by_broker);
+            }
+        }
+    }
+
+    /// Returns a topic's lowered min ISR, and its usual one.
+    pub(super) fn lowered_min_isr(&self, topic: &str) -> Option<(usize, usize)> {
+        let entry = self
+            .entries
+            .get(&TemporaryConfig::MinIsr(topic.to_owned()))?;
+        let lowered = entry.written.iter().filter_map(|it| it.parse().ok()).min();
+        lowered.zip(entry.min_isr)
+    }
+
     /// Serializes the journal.
     pub fn to_json(&self) -> String {
         let document = Document {
@@ -179,6 +217,7 @@ impl ReassignmentJournal {
             cluster_id: self.cluster_id.clone(),
             throttle: self.throttle,
             configs: self.entries.clone().into_iter().collect(),
+            partitions: self.partitions.values().cloned().collect(),
         };
         serde_json::to_string(&document).expect("strings and numbers serialize") + "\n"
     }
@@ -194,6 +233,7 @@ impl ReassignmentJournal {
             throttle: document.throttle,
             cluster_id: document.cluster_id,
             entries: document.configs.into_iter().collect(),
+            partitions: PartitionEntry::index(document.partitions)?,
         })
     }
 
@@ -214,11 +254,14 @@ impl ReassignmentJournal {
 
 impl Entry {
     fn new(cluster: &Cluster, config: &TemporaryConfig, original: Option<&String>) -> Self {
-        let topic = config.topic().and_then(|name| cluster.topics.get(name));
+        let min_isr = match config {
+            TemporaryConfig::MinIsr(name) => cluster.topics.get(name.as_str()).map(|it| it.min_isr),
+            _ => None,
+        };
         Self {
             topic_id: topic_id(cluster, config),
             original: original.cloned(),
-            min_isr: topic.filter(|_| config.is_min_isr()).map(|it| it.min_isr),
+            min_isr,
             written: BTreeSet::new(),
         }
     }
@@ -270,7 +313,7 @@ fn topic_id(cluster: &Cluster, config: &TemporaryConfig) -> Option<String> {
 }
 
 /// Splits a list. A number is a list of one item.
-fn items(value: Option<&String>) -> BTreeSet<String> {
+pub(super) fn items(value: Option<&String>) -> BTreeSet<String> {
     let items = value.iter().flat_map(|it| it.split(',')).map(str::trim);
     items.filter(|it| !it.is_empty()).map(Into::into).collect()
 }

@@ -14,6 +14,7 @@ mod merge;
 mod placement;
 mod reassignment;
 mod reassignment_journal;
+mod reassignment_schedule;
 mod recovery;
 mod released;
 mod released_0_6;

@@ -1,44 +1,83 @@
 //! `klamm reassignments --execute`: confirms a reassignment file, and runs it to its end.
 
 mod preview;
+mod problems;
+mod rollback;
 mod status;
 mod summary;
 mod unrecorded;
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::leadership::{
-    LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
-};
-use klamm_client::{Admin, ElectLeadersError, ErrorCode};
-use klamm_plan::ReassignmentState;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use klamm_client::Admin;
+use klamm_client::leadership::{ReassignOptions, ReassignReport, Reassigner};
 
+use self::problems::{CONTINUE, UNFINISHED, require_reassigned};
 use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
-use super::generate::refusal;
 use super::volume::Volume;
-use super::{ReassignmentsArgs, by_cause, journal};
+use super::{ReassignmentsArgs, journal};
 use crate::connect::{block_on, broker_target, read_problem};
-use crate::engines::leadership::conclude;
-use crate::ui::duration::Shown;
+use crate::engines::leadership::{Trials, conclude, note_untested};
 use crate::ui::errors::Problem;
+use crate::ui::escape::quoted;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
+use crate::ui::number::between;
 use crate::ui::output::{Format, Output, show};
-use crate::ui::table::plural;
+use crate::ui::table::{command_lines, plural};
+use crate::ui::{command, unverified};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
-const DENIED: [ErrorCode; 2] = [
-    ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-];
 const NOT_STARTED: &str = "no reassignment was started";
-const UNFINISHED: &str =
-    "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
-const CONTINUE: &str = "repeat this command to continue, or back out with 'klamm reassignments \
-                        --cancel --topic NAME', adding any --journal. Either restores the configs";
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Executing")]
+#[group(requires = "execute", conflicts_with_all = ["cancel", "generate", "ConfigArgs"])]
+pub(super) struct ExecuteArgs {
+    /// Start the whole file at once, and let the controller elect the new leaders without a test.
+    ///
+    /// The new brokers are still compared with the present leaders.
+    #[arg(long)]
+    no_pace: bool,
+
+    /// Let each broker take part in at most this many copies at once.
+    #[arg(long, value_name = "COUNT", value_parser = between(1, u32::MAX as usize))]
+    batch_size: Option<usize>,
+
+    /// Accept that a new broker has another value of this setting; may be repeated.
+    #[arg(long, value_name = "KEY", value_parser = key)]
+    expect: Vec<String>,
+
+    /// Accept that this listener fails on a new broker; may be repeated.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    exclude_listener: Vec<String>,
+}
+
+fn key(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.contains('=') {
+        return Err("must be the name of a setting, such as log.retention.ms, without a value");
+    }
+    Ok(text.to_owned())
+}
+
+fn options(args: &ReassignmentsArgs) -> ReassignOptions {
+    let (mut options, execution) = (ReassignOptions::default(), &args.execution);
+    options.throttle = args.throttle.map(i64::unsigned_abs);
+    options.pace = !execution.no_pace;
+    options.batch_size = execution.batch_size.and_then(NonZeroUsize::new);
+    options.strict = args.strict.strict;
+    options.expected_keys.extend(execution.expect.clone());
+    options
+        .excluded_listeners
+        .extend(execution.exclude_listener.clone());
+    options
+}
 
 pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Problem> {
     let file = File::read(path)?;
@@ -57,27 +96,41 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             let cluster_id = described.cluster_id.unwrap_or_default();
             file.require_cluster(path, &cluster_id)?;
             let journal = journal::path(args, &cluster_id)?;
-            confirm(&admin, (path, &file), &targets, &journal, args, out).await
+            let reassigner = confirm(&admin, (path, &file), &targets, &journal, args, out).await?;
+            Ok((reassigner, journal))
         });
-        let mut reassigner = confirmed.await.map_err(interrupted)??;
+        let (mut reassigner, journal) = confirmed.await.map_err(interrupted)??;
         let mut summary = Summary::new(&reassigner);
         if args.dry_run {
             return summary.show(args.output, out).map(|()| Exit::Done);
         }
 
         let lowered = unrecorded::problem(&file, path, &reassigner);
-        let wait = args.wait.unwrap_or(DEFAULT_WAIT);
-        let executed = interrupt.race(async {
-            let mut status = Status::new(out);
+        let rollback = rollback::keep(&reassigner, &targets, &journal)?;
+        if let Some(path) = &rollback {
+            show_rollback(path, args, out);
+        }
+        let (wait, known) = (
+            args.wait.unwrap_or(DEFAULT_WAIT),
+            reassigner.unverified().len(),
+        );
+        let trials = Trials::new(out);
+        let run = async {
+            let mut status = Status::new(out, &trials);
             reassigner.start().await?;
-            reassigner
-                .wait(wait, |progress| status.update(progress))
-                .await
-        });
-        let executed = executed.await;
-        executed
-            .map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?
-            .map_err(execution_problem)?;
+            reassigner.run(wait, |event| status.update(event)).await
+        };
+        let executed = trials.race(&mut interrupt, Box::pin(run)).await;
+        let executed =
+            executed.map_err(|by| Problem::interrupted(by, UNFINISHED).next(CONTINUE))?;
+        let doubts = &reassigner.unverified()[known..];
+        unverified::warn(doubts, out);
+        note_untested(reassigner.admissions(), out);
+        summary.add_evidence(rollback.as_deref(), reassigner.admissions(), doubts);
+        let stop = match executed {
+            Err(error) if !error.causes_back_out() => return Err(problems::of_execution(error)),
+            executed => executed.err().map(problems::of_execution),
+        };
         let report = reassigner.report();
         let omission = if targets.is_empty() && !reassigner.view().reassignments.is_empty() {
             // --generate omits the partitions that are already on their way.
@@ -86,9 +139,18 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         } else {
             lowered
         };
-        summary.add_results(&report, report.is_complete() && omission.is_none());
+        summary.add_results(
+            &report,
+            report.is_complete() && omission.is_none() && stop.is_none(),
+        );
         let shown = summary.show(args.output, out);
         journal::warn_of_unrestored(&report, out);
+        if let Some(stop) = stop {
+            if !report.underway.is_empty() || !reassigner.view().reassignments.is_empty() {
+                out.warn("reassignments remain unfinished; 'klamm reassignments' lists them");
+            }
+            return conclude(Err(stop), shown, out);
+        }
         let result = require_reassigned(&report, wait).and_then(|()| match omission {
             Some(problem) => Err(problem),
             None => require_restored(&report, args.strict.strict),
@@ -106,19 +168,21 @@ async fn confirm<'a>(
     args: &ReassignmentsArgs,
     out: &Output,
 ) -> Result<Reassigner<'a>, Problem> {
-    let throttle = args.throttle.map(i64::unsigned_abs);
     let prepare = async |mut reassigner: Reassigner<'a>| {
         args.strict.enforce(&reassigner.view().unverified, out)?;
         file.require_no_directory_move(path, reassigner.view())?;
-        if let Err(error) = reassigner.prepare(targets, throttle).await {
+        if let Err(error) = reassigner.prepare_with(targets, options(args)).await {
             // A file that has become invalid must not keep an earlier run's configs in place.
             if !args.dry_run && !reassigner.report().unrestored.is_empty() {
                 journal::clean_up(&mut reassigner, out).await?;
             }
-            return Err(preparation_problem(error));
+            return Err(problems::of_preparation(error));
         }
-        args.strict
-            .enforce(unrecorded::unverified(&reassigner).as_slice(), out)?;
+        unverified::warn(reassigner.inconclusive(), out);
+        let mut doubts = reassigner.unverified().to_vec();
+        doubts.extend(unrecorded::unverified(&reassigner));
+        args.strict.enforce(&doubts, out)?;
+        preview::check_racks(&reassigner, args.strict.strict, out)?;
         Volume::new(reassigner.view(), &reassigner.plan().pending).require_space(NOT_STARTED)?;
         Ok(reassigner)
     };
@@ -157,46 +221,19 @@ async fn confirm<'a>(
     Ok(reassigner)
 }
 
-fn preparation_problem(error: ReassignError) -> Problem {
-    match error {
-        ReassignError::Refused(obstacles) => {
-            refusal(NOT_STARTED, &obstacles, "or generate the file again")
-        }
-        ReassignError::Leadership(LeadershipError::Election(
-            ElectLeadersError::NotAuthorized { code, .. },
-        )) => Problem::failure(NOT_STARTED)
-            .because(format!("this user may not reassign partitions: {code}"))
-            .next("grant ALTER on the cluster"),
-        ReassignError::Leadership(error) => read_problem(error),
-        error => {
-            let next = match &error {
-                ReassignError::Config(_, it) if DENIED.contains(&it.code) => {
-                    "grant ALTER_CONFIGS on the cluster and the topics"
-                }
-                _ => "if a value is too long, split the topic's partitions over several files",
-            };
-            Problem::failure(NOT_STARTED)
-                .because(error.to_string())
-                .next(next)
-        }
+fn show_rollback(path: &Path, args: &ReassignmentsArgs, out: &Output) {
+    let mut line = format!(
+        "reassignments --execute {}",
+        quoted(&path.to_string_lossy())
+    );
+    if let Some(journal) = &args.journal {
+        line += &format!(" --journal {}", quoted(&journal.to_string_lossy()));
     }
-}
-
-fn execution_problem(error: ReassignError) -> Problem {
-    let next = match error {
-        ReassignError::Leadership(LeadershipError::Journal(PlanFileError::Locked)) => {
-            return Problem::failure(NOT_STARTED)
-                .because(error.to_string())
-                .next("wait for the other klamm reassignments to finish");
-        }
-        ReassignError::Leadership(LeadershipError::Journal(_)) => {
-            "make the journal's directory writable, or free space in it, and repeat this command"
-        }
-        _ => CONTINUE,
-    };
-    Problem::failure(UNFINISHED)
-        .because(error.to_string())
-        .next(next)
+    let commands = command_lines(&[command::klamm(&line)]);
+    out.talk(&format!(
+        "To undo this reassignment, run:\n{}",
+        commands.trim_end()
+    ));
 }
 
 fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {
@@ -204,29 +241,4 @@ fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem
         return Ok(());
     }
     Err(journal::unrestored_problem())
-}
-
-fn require_reassigned(report: &ReassignReport, wait: Duration) -> Result<(), Problem> {
-    let running = format!("still running after {}", Shown(wait));
-    let partitions = report.partitions.iter();
-    let causes = by_cause(partitions.filter_map(|((name, index), state)| {
-        let cause = match state {
-            ReassignmentState::Completed => return None,
-            ReassignmentState::Stuck(cause) | ReassignmentState::Failed(cause) => cause,
-            _ => &running,
-        };
-        Some((format!("{name}-{index}"), cause))
-    }));
-    if causes.is_empty() {
-        return Ok(());
-    }
-    let next = match report.unrestored.is_empty() {
-        true => {
-            "the journal has no config to restore; run 'klamm check', and then repeat this command"
-        }
-        false => CONTINUE,
-    };
-    Err(Problem::failure("not all partitions were reassigned")
-        .because(causes.join("\n"))
-        .next(next))
 }

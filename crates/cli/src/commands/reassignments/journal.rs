@@ -1,13 +1,18 @@
 //! Finds the journal of `--execute`, and attends to what an interrupted run has left in it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    LeadershipError, PlanFileError, ReassignReport, Reassigner, ReassignmentJournalFile,
+    LeadershipError, PlanFileError, ReassignError, ReassignReport, Reassigner,
+    ReassignmentJournalFile,
 };
-use klamm_plan::PlanError;
+use klamm_plan::{PartitionId, PlanError, Reassignment, View};
 
+use super::cancel::{self, CancelStatus};
+use super::progress::Progress;
+use super::report::Report;
 use super::{ReassignmentsArgs, by_cause};
 use crate::connect::read_problem;
 use crate::ui::errors::Problem;
@@ -42,47 +47,95 @@ pub(super) async fn open<'a>(
     })
 }
 
-/// Says so if an `--execute` has yet to restore configs.
+/// Says so if an `--execute` has not finished.
 pub(super) fn mention(args: &ReassignmentsArgs, cluster_id: &str, out: &Output) {
     if let Some(path) = existing(args, cluster_id) {
         out.note(&format!(
-            "--execute has yet to restore the throttles or the min ISR in {}; unless it is still \
-             running, repeat it",
+            "--execute has yet to restore the configs, or to finish the partitions, in {}; unless it \
+             is still running, repeat it",
             path.display()
         ));
     }
 }
 
-/// Restores the configs that cancelled reassignments no longer need.
-pub(super) async fn restore(
-    admin: &Admin,
+/// Returns the running reassignments, and the journal's partitions that have finished only their
+/// copies. Kafka does not list those.
+pub(super) fn unfinished(
     args: &ReassignmentsArgs,
-    cluster_id: &str,
+    view: &View,
     out: &Output,
-) -> Result<(), Problem> {
-    let Some(path) = existing(args, cluster_id) else {
+) -> BTreeMap<PartitionId, Reassignment> {
+    let mut unfinished = view.reassignments.clone();
+    if let Some(path) = existing(args, &view.cluster.id) {
+        match ReassignmentJournalFile::read(&path) {
+            Ok(journal) if journal.require_cluster(&view.cluster).is_ok() => {
+                unfinished.extend(journal.copied(view))
+            }
+            Ok(_) => out.warn(&format!("{} belongs to another cluster", path.display())),
+            Err(error) => out.warn(&format!("failed to read {}: {error}", path.display())),
+        }
+    }
+    unfinished
+}
+
+/// Gives the journal's partitions in `report` their original lists, and restores the configs that
+/// they no longer need. Returns `None` if there is no journal to act on.
+pub(super) async fn back_out<'a>(
+    admin: &'a Admin,
+    args: &ReassignmentsArgs,
+    report: &mut Report,
+    out: &Output,
+) -> Result<Option<Reassigner<'a>>, Problem> {
+    let Some(path) = existing(args, &report.cluster_id) else {
         if let Some(path) = &args.journal {
             out.warn(&format!(
                 "{} does not exist, so this run restores no config",
                 path.display()
             ));
         }
-        return Ok(());
+        return Ok(None);
     };
     if matches!(
         ReassignmentJournalFile::open(&path),
         Err(PlanFileError::Locked)
     ) {
+        if report.rows.is_empty() || report.has_pending() {
+            return Err(Problem::failure("the running --execute was not stopped")
+                .because("it can start further partitions, and finishes those that it has copied")
+                .next("interrupt it, and repeat this command"));
+        }
         out.note("the running --execute restores the configs that it changed");
-        return Ok(());
+        return Ok(None);
     }
+    let is_skipped = |row: &&Progress| matches!(row.status, Some(CancelStatus::Skipped(_)));
+    let selected = report.rows.iter().filter(|row| !is_skipped(row));
+    let selected = BTreeSet::from_iter(selected.map(Progress::key));
     let mut reassigner = open(admin, &path, out).await?;
-    clean_up(&mut reassigner, out).await?;
-    let is_clean = reassigner.report().unrestored.is_empty();
-    if reassigner.has_leftover_min_isr() || (args.strict.strict && !is_clean) {
+    let result = reassigner.back_out(|id| selected.contains(id)).await;
+    cancel::record_back_out(&mut report.rows, &reassigner.report());
+    result.map_err(restoration_problem)?;
+    Ok(Some(reassigner))
+}
+
+/// Reports the configs after a cancellation, and fails if one remains that must not.
+pub(super) fn require_clean(
+    reassigner: &Reassigner<'_>,
+    strict: bool,
+    out: &Output,
+) -> Result<(), Problem> {
+    let report = reassigner.report();
+    out.talk(&restored(&report));
+    warn_of_unrestored(&report, out);
+    if reassigner.has_leftover_min_isr() || (strict && !report.unrestored.is_empty()) {
         return Err(unrestored_problem());
     }
     Ok(())
+}
+
+fn restoration_problem(error: ReassignError) -> Problem {
+    Problem::failure("failed to restore what --execute changed")
+        .because(error.to_string())
+        .next("repeat this command")
 }
 
 pub(super) fn unrestored_problem() -> Problem {
@@ -92,11 +145,10 @@ pub(super) fn unrestored_problem() -> Problem {
 
 /// Restores the configs that are no longer needed, and names those that remain.
 pub(super) async fn clean_up(reassigner: &mut Reassigner<'_>, out: &Output) -> Result<(), Problem> {
-    reassigner.restore_configs().await.map_err(|error| {
-        Problem::failure("failed to restore the configs that --execute changed")
-            .because(error.to_string())
-            .next("repeat this command")
-    })?;
+    reassigner
+        .restore_configs()
+        .await
+        .map_err(restoration_problem)?;
     let report = reassigner.report();
     out.talk(&restored(&report));
     warn_of_unrestored(&report, out);

@@ -4,7 +4,7 @@ use klamm_client::TopicPartition;
 use klamm_plan::{BrokerId, PartitionId, Reassignment, View};
 use serde::Serialize;
 
-use super::cancel::Outcome;
+use super::cancel::CancelStatus;
 
 /// A running reassignment. The optional values are unknown if the user may not describe the topic,
 /// or if a broker did not report its log directories.
@@ -22,7 +22,7 @@ pub(super) struct Progress {
     pub(super) stuck: Option<String>,
     /// The result of cancelling it, if that was requested.
     #[serde(flatten)]
-    pub(super) outcome: Option<Outcome>,
+    pub(super) status: Option<CancelStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -60,8 +60,12 @@ impl Progress {
             removing: reassignment.removing.iter().map(|id| id.0).collect(),
             leader_bytes: partition.and_then(|p| size(p.leader?)),
             stuck: reassignment.obstacle(view, id),
-            outcome: None,
+            status: None,
         }
+    }
+
+    pub(super) fn key(&self) -> PartitionId {
+        (self.topic.as_str().into(), self.partition)
     }
 
     pub(super) fn id(&self) -> TopicPartition {

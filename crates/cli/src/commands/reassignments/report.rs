@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::cancel::Outcome;
+use super::cancel::CancelStatus;
 use super::progress::{NewReplica, Progress};
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
@@ -24,7 +24,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn has_pending(&self) -> bool {
-        self.count(|row| row.outcome == Some(Outcome::Pending)) > 0
+        self.count(|row| row.status == Some(CancelStatus::Pending)) > 0
     }
 
     /// Prints the report. For machine-readable formats, the summary goes to standard error.
@@ -64,13 +64,15 @@ impl Report {
     }
 
     fn state(&self, row: &Progress) -> Cell {
-        match (&row.outcome, &row.stuck) {
+        match (&row.status, &row.stuck) {
             (None, None) if row.original.is_none() => "hidden from this user".to_owned().into(),
             (None, None) => "running".to_owned().into(),
             (None, Some(cause)) => Cell::new(format!("stuck: {cause}"), Style::Bad),
-            (Some(Outcome::Pending), _) if self.dry_run => Cell::new("would cancel", Style::Good),
-            (Some(Outcome::Cancelled), _) => Cell::new("cancelled", Style::Good),
-            (Some(outcome), _) => Cell::new(describe(outcome).0, Style::Bad),
+            (Some(CancelStatus::Pending), _) if self.dry_run => {
+                Cell::new("would cancel", Style::Good)
+            }
+            (Some(CancelStatus::Cancelled), _) => Cell::new("cancelled", Style::Good),
+            (Some(status), _) => Cell::new(describe(status).0, Style::Bad),
         }
     }
 
@@ -78,18 +80,18 @@ impl Report {
         let total = plural(self.rows.len(), "reassignment");
         let mut text = String::new();
         for row in &self.rows {
-            if let Some((result, Some(detail))) = row.outcome.as_ref().map(describe) {
+            if let Some((result, Some(detail))) = row.status.as_ref().map(describe) {
                 let line = format!("{} {result}: {detail}", row.id());
                 text += &closing(&printable(&line), Style::Bad, look);
             }
         }
-        let count = |outcome| self.count(|row| row.outcome.as_ref() == Some(&outcome));
+        let count = |status| self.count(|row| row.status.as_ref() == Some(&status));
         let line = if self.rows.is_empty() {
             "no reassignments found".to_owned()
         } else if self.dry_run {
-            format!("would cancel {} of {total}", count(Outcome::Pending))
+            format!("would cancel {} of {total}", count(CancelStatus::Pending))
         } else if self.cancel {
-            format!("cancelled {} of {total}", count(Outcome::Cancelled))
+            format!("cancelled {} of {total}", count(CancelStatus::Cancelled))
         } else {
             format!("{total}, {} stuck", self.count(|row| row.stuck.is_some()))
         };
@@ -101,14 +103,14 @@ impl Report {
     }
 }
 
-/// Returns an outcome's name and its reason, if it has one.
-fn describe(outcome: &Outcome) -> (&'static str, Option<&str>) {
-    match outcome {
-        Outcome::Pending => ("pending", None),
-        Outcome::Skipped(reason) => ("skipped", Some(reason)),
-        Outcome::Failed(reason) => ("failed", Some(reason)),
-        Outcome::Unknown => ("unknown", None),
-        Outcome::Cancelled => ("cancelled", None),
+/// Returns a status's name and its reason, if it has one.
+fn describe(status: &CancelStatus) -> (&'static str, Option<&str>) {
+    match status {
+        CancelStatus::Pending => ("pending", None),
+        CancelStatus::Skipped(reason) => ("skipped", Some(reason)),
+        CancelStatus::Failed(reason) => ("failed", Some(reason)),
+        CancelStatus::Unknown => ("unknown", None),
+        CancelStatus::Cancelled => ("cancelled", None),
     }
 }
 
@@ -153,9 +155,7 @@ fn plain(row: &Progress) -> String {
         list(Some(&copied)),
         number(row.leader_bytes),
         row.stuck.is_some(),
-        row.outcome
-            .as_ref()
-            .map_or("-", |outcome| describe(outcome).0),
+        row.status.as_ref().map_or("-", |status| describe(status).0),
     )
 }
 

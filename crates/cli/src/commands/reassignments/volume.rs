@@ -87,6 +87,11 @@ impl Volume {
             .collect()
     }
 
+    /// Returns the most bytes that one broker receives.
+    pub(super) fn largest_bytes(&self) -> u64 {
+        self.0.values().map(|it| it.bytes).max().unwrap_or_default()
+    }
+
     /// Renders the brokers that receive the most.
     pub(super) fn table(&self, look: Look) -> String {
         let columns = ["BROKER", "NEW REPLICAS", "RECEIVES", "PENDING", "FREE"];

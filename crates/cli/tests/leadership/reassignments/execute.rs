@@ -15,17 +15,18 @@ use super::*;
 use crate::leadership::recover::produce_request;
 use crate::support::start_with_env;
 
-const EXECUTE: &str = "reassignments --execute @file --journal @journal --yes";
-const CANCEL: &str = "reassignments --cancel --all --journal @journal --yes";
+pub(super) const EXECUTE: &str = "reassignments --execute @file --journal @journal --yes";
+pub(super) const CANCEL: &str = "reassignments --cancel --all --journal @journal --yes";
 const RAISE: &str = "--replication-factor 3 --topic t";
-const COPYING: &str = "left to copy";
+pub(super) const COPYING: &str = "left to copy";
 const MIN_ISR: &str = "min.insync.replicas";
 const RATE: &str = "follower.replication.throttled.rate";
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const REPLICAS: &str = "follower.replication.throttled.replicas";
 
 impl Fixture {
     /// A topic with one replica, and a file that adds two, which cannot copy until `heal_all`.
-    async fn with_slow_copy() -> Self {
+    pub(super) async fn with_slow_copy() -> Self {
         let mut f = Self::new(&[&[1]]).await;
         f.generate(RAISE).await;
         for id in ids(&[2, 3]) {
@@ -35,7 +36,7 @@ impl Fixture {
     }
 
     /// The configs that the topic and the running brokers have set for themselves.
-    async fn own_configs(&self) -> String {
+    pub(super) async fn own_configs(&self) -> String {
         let running = self
             .cluster
             .brokers()
@@ -62,7 +63,7 @@ impl Fixture {
         Path::new(&self.expand("@journal")).exists()
     }
 
-    async fn assert_finished(&self, replicas: &[i32], configs: &str) {
+    pub(super) async fn assert_finished(&self, replicas: &[i32], configs: &str) {
         assert_eq!(self.own_configs().await, configs);
         assert!(!self.has_journal());
         assert_eq!(self.partitions().await[0].replicas, ids(replicas));
@@ -120,9 +121,6 @@ async fn factor_rises_without_a_failed_write() {
             .await;
         expect![[r#"
             broker 1: leader.replication.throttled.rate=77
-            broker 2: follower.replication.throttled.rate=77
-            broker 3: follower.replication.throttled.rate=77
-            topic t: follower.replication.throttled.replicas=0:2,0:3
             topic t: leader.replication.throttled.replicas=0:1
             topic t: min.insync.replicas=1
         "#]]
@@ -133,7 +131,7 @@ async fn factor_rises_without_a_failed_write() {
         assert_eq!(finished.code, Some(0), "{finished}");
         let report: Value = serde_json::from_str(&finished.stdout).unwrap();
         assert_eq!(report["partitions"][0]["result"], "completed");
-        assert_eq!(report["restored"].as_array().unwrap().len(), 6);
+        assert_eq!(report["restored"].as_array().unwrap().len(), 3);
     })
     .await;
     f.assert_finished(&[1, 2, 3], "").await;
@@ -146,7 +144,7 @@ async fn lost_broker_is_replaced_at_the_same_min_isr() {
     f.kill(3).await;
     f.generate("--remove-broker 3").await;
     while_writing(f.raw_client(1).await, async {
-        let summary = "1 of 1 partition reassigned; restored 5 throttle configs\n";
+        let summary = "1 of 1 partition reassigned; restored 3 throttle configs\n";
         assert_eq!(f.run(EXECUTE).await, summary);
     })
     .await;
@@ -179,14 +177,18 @@ async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
     let child = f
         .start_until(&format!("{EXECUTE} --throttle 5"), COPYING)
         .await;
-    f.wait_for_config(ConfigResource::broker(BrokerId(2)), RATE, Some("5"))
+    f.wait_for_config(ConfigResource::broker(BrokerId(1)), LEADER_RATE, Some("5"))
         .await;
     f.kill_command(child).await;
     assert!(f.generate(RAISE).await.contains(r#""partitions":[]"#));
 
     // The topic is restored, but the brokers are not.
     let child = f.start_until(EXECUTE, COPYING).await;
-    assert!(f.own_configs().await.contains(&format!("{RATE}=5\n")));
+    assert!(
+        f.own_configs()
+            .await
+            .contains(&format!("{LEADER_RATE}=5\n"))
+    );
     f.drop_responses(ApiKey::INCREMENTAL_ALTER_CONFIGS);
     for id in ids(&[2, 3]) {
         f.cluster.heal(BrokerId(1), id).unwrap();
@@ -235,8 +237,12 @@ async fn another_tools_throttle_remains() {
         .await;
     f.set_config(ConfigResource::broker(BrokerId(2)), RATE, "123")
         .await;
-    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "of broker 2 (123)")
-        .await;
+    f.expect(
+        &format!("{EXECUTE} --no-pace --wait 1ms"),
+        1,
+        "of broker 2 (123)",
+    )
+    .await;
     f.wait_for_config(ConfigResource::topic("t"), REPLICAS, Some("0:2,0:3,7:1"))
         .await;
     f.set_config(ConfigResource::topic("t"), REPLICAS, "0:2,0:3,7:1,8:1")

@@ -5,10 +5,11 @@ use std::{fs, io};
 
 use klamm_plan::ReassignmentJournal;
 
-use super::{LockedFile, PlanFileError};
+use super::{LockedFile, PlanFileError, read, require_regular};
 
 /// The journal of a [`Reassigner`](crate::leadership::Reassigner), locked like a
-/// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored.
+/// [`PlanFile`](super::PlanFile). The file exists only while a config has to be restored, or a
+/// partition is underway.
 #[derive(Debug)]
 pub struct ReassignmentJournalFile {
     file: LockedFile,
@@ -21,6 +22,12 @@ impl ReassignmentJournalFile {
         let (file, journal) = LockedFile::open(path.as_ref(), ReassignmentJournal::from_json)?;
         let journal = journal.unwrap_or_default();
         Ok(Self { file, journal })
+    }
+
+    /// Reads an existing file without locking it, even while a run is using it.
+    pub fn read(path: impl AsRef<Path>) -> Result<ReassignmentJournal, PlanFileError> {
+        require_regular(path.as_ref())?;
+        read(&fs::File::open(path)?, ReassignmentJournal::from_json)
     }
 
     pub(crate) fn journal(&self) -> &ReassignmentJournal {

@@ -4,6 +4,7 @@
 //! must have applied a lower min ISR before its partition gains replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_plan::{ConfigUpdates, ConfigValues, TemporaryConfig, View};
 
@@ -40,7 +41,7 @@ pub(super) async fn read(
     view: &View,
     configs: &[TemporaryConfig],
 ) -> Result<ConfigValues, LeadershipError> {
-    read_until(admin, view, configs, |_| true).await
+    read_until(admin, view, configs, api_timeout(admin), |_| true).await
 }
 
 /// Fails if the cluster would reject one of the updates.
@@ -52,30 +53,38 @@ pub(super) async fn validate(admin: &Admin, updates: &ConfigUpdates) -> Result<(
     alter(admin, updates, options).await
 }
 
-/// Applies the updates, and waits until the brokers report them.
+/// Applies the updates, and waits up to `timeout` until the brokers report them.
 pub(super) async fn write(
     admin: &Admin,
     view: &View,
     updates: &ConfigUpdates,
+    timeout: Duration,
 ) -> Result<(), ReassignError> {
     alter(admin, updates, Default::default()).await?;
     let configs = Vec::from_iter(updates.keys().cloned());
     let is_applied = |values: &ConfigValues| {
         (updates.iter()).all(|(config, value)| values.get(config) == value.as_ref())
     };
-    read_until(admin, view, &configs, is_applied).await?;
+    read_until(admin, view, &configs, timeout, is_applied).await?;
     Ok(())
+}
+
+pub(super) fn api_timeout(admin: &Admin) -> Duration {
+    admin.client.config().default_api_timeout
 }
 
 async fn read_until(
     admin: &Admin,
     view: &View,
     configs: &[TemporaryConfig],
+    timeout: Duration,
     is_expected: impl Fn(&ConfigValues) -> bool,
 ) -> Result<ConfigValues, LeadershipError> {
+    if configs.is_empty() {
+        return Ok(ConfigValues::new());
+    }
     let mut brokers = Brokers::responding(admin, view);
     (brokers.addresses).retain(|&id, _| view.is_configurable(id));
-    let timeout = admin.client.config().default_api_timeout;
     let mut poller = Poller::new(timeout);
     while poller.tick().await {
         let mut responses = brokers.spawn(|id, broker| {

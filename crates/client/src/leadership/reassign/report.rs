@@ -1,6 +1,6 @@
 //! The progress and the verdict of a [`Reassigner`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
     ConfigUpdates, PartitionId, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
@@ -18,6 +18,12 @@ pub struct ReassignReport {
     pub hazards: BTreeMap<PartitionId, String>,
     /// The bytes that the new replicas have yet to copy, as far as the brokers report their sizes.
     pub remaining_bytes: u64,
+    /// The bytes that they have copied.
+    pub copied_bytes: u64,
+    /// Whether copies are running, but none has gained on the writes for a minute.
+    pub is_stalled: bool,
+    /// The journal's partitions that have finished their copies, but still have their old replicas.
+    pub underway: BTreeSet<PartitionId>,
     /// The configs that this run has restored.
     pub restored: ConfigUpdates,
     /// The configs that remain in the journal, each with the reason.
@@ -45,31 +51,21 @@ impl ReassignReport {
 }
 
 impl Reassigner<'_> {
-    /// Judges the latest view. Until [`Self::wait`] has read one, a pending reassignment counts as
-    /// failed.
+    /// Judges the latest view.
     pub fn report(&self) -> ReassignReport {
+        let (schedule, journal) = (&self.schedule, self.file.journal());
+        let (copied_bytes, remaining_bytes) = schedule.bytes(&self.view);
         let mut report = ReassignReport {
+            partitions: schedule.states(&self.view),
+            hazards: schedule.hazards(&self.view),
+            remaining_bytes,
+            copied_bytes,
+            is_stalled: schedule.is_stalled(),
+            underway: journal.copied(&self.view).into_keys().collect(),
             restored: self.restored.clone(),
+            unrestored: BTreeMap::new(),
             unrecorded: self.unrecorded.clone(),
-            ..Default::default()
         };
-        for assignment in self.plan.assignments() {
-            let id = &assignment.partition;
-            let state = match self.rejected.get(id) {
-                Some(error) => ReassignmentState::Failed(error.clone()),
-                None => assignment.state(&self.view),
-            };
-            if self.view.reassignments.contains_key(id)
-                && let Some(hazard) = assignment.hazard(&self.view)
-            {
-                report.hazards.insert(id.clone(), hazard);
-            }
-            report.partitions.insert(id.clone(), state);
-            for (_, bytes) in self.view.pending_bytes(id) {
-                report.remaining_bytes = report.remaining_bytes.saturating_add(bytes);
-            }
-        }
-        let journal = self.file.journal();
         for config in journal.configs() {
             let obstacle = journal.obstacle(&self.view, config);
             let reason = obstacle.unwrap_or_else(|| "the run has not finished".to_owned());

@@ -6,11 +6,15 @@ use std::path::Path;
 use klamm_client::leadership::Reassigner;
 use klamm_plan::{Assignment, View};
 
+use super::NOT_STARTED;
 use crate::commands::reassignments::MAX_NAMED;
 use crate::commands::reassignments::report::{list, size};
 use crate::commands::reassignments::volume::Volume;
+use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{Align, Look, Table, abridged, first_rows, plural, printable, wrapped};
+
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) -> String {
     let view = reassigner.view();
@@ -33,6 +37,30 @@ pub(super) fn render(reassigner: &Reassigner<'_>, journal: &Path, look: Look) ->
         line(format!("journal: {}", journal.display()));
     }
     text
+}
+
+/// Warns of partitions that would be in fewer racks, and then fails if `strict` is set.
+pub(super) fn check_racks(
+    reassigner: &Reassigner<'_>,
+    strict: bool,
+    out: &Output,
+) -> Result<(), Problem> {
+    let losses = reassigner.plan().rack_losses(reassigner.view());
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let names = losses.iter().map(|(name, index)| format!("{name}-{index}"));
+    let cause = format!(
+        "the file puts partitions into fewer racks: {}",
+        abridged(names, MAX_NAMED)
+    );
+    if strict {
+        return Err(Problem::failure(NOT_STARTED)
+            .because(cause)
+            .next("correct the file, or run the command without --strict"));
+    }
+    out.warn(&cause);
+    Ok(())
 }
 
 /// Warns of whatever weakens durability, or overrides the throttle.
@@ -85,8 +113,23 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
         "these leaders are faulty or unreachable, so they get no rate and confirm no config",
         unthrottled.iter().map(ToString::to_string).collect(),
     );
-    for warning in Volume::new(view, &plan.pending).warnings() {
+    let drained = plan.promoted_drained_brokers(view);
+    warn(
+        "the file makes preferred leaders of brokers that appear to be drained",
+        drained.iter().map(ToString::to_string).collect(),
+    );
+    let volume = Volume::new(view, &plan.pending);
+    for warning in volume.warnings() {
         out.warn(&warning);
+    }
+    let days = volume.largest_bytes() / reassigner.throttle() / SECONDS_PER_DAY;
+    if days > 0 {
+        out.warn(&format!(
+            "at {}/s, the copy takes over {}; --throttle is in bytes per second, or has a unit, \
+             as in 50MB",
+            size(reassigner.throttle()),
+            plural(days as usize, "day")
+        ));
     }
 }
 

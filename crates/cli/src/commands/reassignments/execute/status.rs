@@ -1,87 +1,183 @@
-//! Shows the progress of the copy on standard error.
+//! Shows the progress of a run on standard error.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use klamm_client::leadership::{ReassignError, ReassignReport};
+use klamm_client::leadership::{ReassignEvent, ReassignReport};
 use klamm_plan::ReassignmentState;
 
 use crate::commands::reassignments::by_cause;
 use crate::commands::reassignments::report::size;
+use crate::engines::leadership::Trials;
+use crate::ui::area::Area;
 use crate::ui::output::Output;
+use crate::ui::progress::Progress;
 use crate::ui::table::plural;
 
-/// A copy can take hours, so the time between two lines grows to this.
+/// A copy can take hours, so the time between two lines of a log grows to this.
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
-/// A throttled copy advances in bursts, so a shorter pause means nothing.
-const STALL: Duration = Duration::from_secs(60);
+/// A throttled copy advances in bursts, so its rate is an average over this time.
+const RATE_INTERVAL: Duration = Duration::from_secs(60);
+const BAR_WIDTH: u128 = 20;
 const STALLED: &str = "the copy has not gained on the writes for a minute; unless it is stuck, \
                        interrupt this command, and repeat it with a higher --throttle";
 
-/// Prints one line at a time, because the earlier lines show whether the copy gains on the writes.
+/// Draws a progress bar on a terminal, and otherwise prints lines. The bar is erased on drop.
 pub(super) struct Status<'a> {
     out: &'a Output,
+    trials: &'a Trials<'a>,
+    /// The terminal region of the bar, while it is shown.
+    area: Option<Area>,
+    /// The progress of a hand-over, which replaces the bar while it lasts.
+    hand_over: Option<Progress<'a>>,
     started: Instant,
     next_line: Duration,
-    least_remaining_bytes: u64,
-    last_gain: Instant,
+    samples: VecDeque<Sample>,
     /// The warnings of the last update, which are not repeated.
     warnings: Vec<String>,
 }
 
+#[derive(Clone, Copy)]
+struct Sample {
+    elapsed: Duration,
+    copied: u64,
+    remaining: u64,
+}
+
 impl<'a> Status<'a> {
-    pub(super) fn new(out: &'a Output) -> Self {
+    pub(super) fn new(out: &'a Output, trials: &'a Trials<'a>) -> Self {
         Self {
             out,
+            trials,
+            area: None,
+            hand_over: None,
             started: Instant::now(),
             next_line: Duration::ZERO,
-            least_remaining_bytes: u64::MAX,
-            last_gain: Instant::now(),
+            samples: VecDeque::new(),
             warnings: Vec::new(),
         }
     }
 
-    pub(super) fn update(&mut self, progress: Result<ReassignReport, ReassignError>) {
-        let warnings = match progress {
-            Ok(report) => {
-                self.show(&report);
+    pub(super) fn update(&mut self, event: ReassignEvent) {
+        if let Some(area) = self.area.take() {
+            self.out.draw(&area.anew(&[]));
+        }
+        if let ReassignEvent::HandOver(event) = event {
+            let progress = self
+                .hand_over
+                .get_or_insert_with(|| Progress::new(self.out));
+            return self.trials.show(event, progress);
+        }
+        self.hand_over = None;
+        match event {
+            ReassignEvent::Progress(report) => {
                 let mut warnings = stuck(&report);
                 warnings.extend(hazards(&report));
-                warnings.extend(self.is_stalled(&report).then(|| STALLED.to_owned()));
-                warnings
+                warnings.extend(report.is_stalled.then(|| STALLED.to_owned()));
+                self.warn(warnings);
+                self.show(&report);
             }
-            Err(error) => vec![format!("{error}; retrying")],
-        };
+            ReassignEvent::Retrying(error) => self.warn(vec![format!("{error}; retrying")]),
+            ReassignEvent::ConfigReset(config) => self.out.warn(&format!(
+                "another tool has reset {config}; klamm sets it again, but stops the next time"
+            )),
+            ReassignEvent::BackingOut => {
+                self.out
+                    .talk("returning the unfinished partitions to their original replicas");
+            }
+            _ => {}
+        }
+    }
+
+    fn warn(&mut self, warnings: Vec<String>) {
         for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
             self.out.warn(warning);
         }
         self.warnings = warnings;
     }
 
-    fn is_stalled(&mut self, report: &ReassignReport) -> bool {
-        if report.remaining_bytes < self.least_remaining_bytes {
-            self.least_remaining_bytes = report.remaining_bytes;
-            self.last_gain = Instant::now();
-        }
-        self.last_gain.elapsed() >= STALL
-    }
-
     fn show(&mut self, report: &ReassignReport) {
-        let elapsed = self.started.elapsed();
-        if elapsed < self.next_line {
-            return;
+        let now = Sample {
+            elapsed: self.started.elapsed(),
+            copied: report.copied_bytes,
+            remaining: report.remaining_bytes,
+        };
+        while (self.samples.get(1)).is_some_and(|it| it.elapsed + RATE_INTERVAL < now.elapsed) {
+            self.samples.pop_front();
         }
-        self.next_line = elapsed + (elapsed / 4).min(MAX_INTERVAL);
-        let seconds = elapsed.as_secs();
-        self.out.talk(&format!(
-            "{}:{:02}:{:02}  {} of {} reassigned, {} left to copy",
-            seconds / 3600,
-            seconds / 60 % 60,
-            seconds % 60,
-            report.completed(),
-            plural(report.partitions.len(), "partition"),
-            size(report.remaining_bytes)
-        ));
+        self.samples.push_back(now);
+        let total = plural(report.partitions.len(), "partition");
+        let partitions = format!("{} of {total} reassigned", report.completed());
+        let bytes = describe(self.samples[0], now);
+        if self.out.can_redraw() {
+            // Some terminals wrap as soon as the last column is filled.
+            let width = self
+                .out
+                .talk_look()
+                .width
+                .unwrap_or(usize::MAX)
+                .saturating_sub(1);
+            let lines = [format!("{} {partitions}", bar(now)), bytes];
+            let lines = lines.map(|it| console::truncate_str(&it, width, "…").into_owned());
+            self.out
+                .draw(&self.area.insert(Area::default()).anew(&lines));
+        } else if now.elapsed >= self.next_line {
+            self.next_line = now.elapsed + (now.elapsed / 4).min(MAX_INTERVAL);
+            self.out.talk(&format!(
+                "{}  {partitions}; {bytes}",
+                clock(now.elapsed.as_secs())
+            ));
+        }
     }
+}
+
+impl Drop for Status<'_> {
+    fn drop(&mut self) {
+        if let Some(area) = &self.area {
+            self.out.draw(&area.anew(&[]));
+        }
+    }
+}
+
+/// Describes the bytes, with the rate and the time left that the change since `before` shows.
+fn describe(before: Sample, now: Sample) -> String {
+    let seconds = (now.elapsed - before.elapsed).as_secs_f64();
+    let mut text = format!("{} copied", size(now.copied));
+    if seconds > 0.0 {
+        let rate = now.copied.saturating_sub(before.copied) as f64 / seconds;
+        text += &format!(" at {}/s", size(rate as u64));
+    }
+    text += &format!(", {} left to copy", size(now.remaining));
+    // The producers add to what is left, so only the net gain counts.
+    let gain = before.remaining.saturating_sub(now.remaining);
+    if gain > 0 && now.remaining > 0 {
+        let left = seconds * now.remaining as f64 / gain as f64;
+        text += &format!(" in about {}", clock(left.ceil() as u64));
+    }
+    text
+}
+
+fn bar(
+    Sample {
+        copied, remaining, ..
+    }: Sample,
+) -> String {
+    let (copied, remaining) = (u128::from(copied), u128::from(remaining));
+    let full = (copied * BAR_WIDTH)
+        .checked_div(copied + remaining)
+        .unwrap_or(BAR_WIDTH);
+    (0..BAR_WIDTH)
+        .map(|it| if it < full { '█' } else { '░' })
+        .collect()
+}
+
+fn clock(seconds: u64) -> String {
+    format!(
+        "{}:{:02}:{:02}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }
 
 fn stuck(report: &ReassignReport) -> Vec<String> {
@@ -97,4 +193,25 @@ fn stuck(report: &ReassignReport) -> Vec<String> {
 fn hazards(report: &ReassignReport) -> Vec<String> {
     let hazards = report.hazards.iter();
     by_cause(hazards.map(|((name, index), cause)| (format!("{name}-{index}"), cause)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_left_follows_the_gain_on_the_writes() {
+        let sample = |seconds, copied, remaining| Sample {
+            elapsed: Duration::from_secs(seconds),
+            copied,
+            remaining,
+        };
+        let first = sample(0, 0, 1000);
+        assert_eq!(describe(first, first), "0 B copied, 1000 B left to copy");
+        assert_eq!(
+            describe(first, sample(10, 300, 900)),
+            "300 B copied at 30 B/s, 900 B left to copy in about 0:01:30"
+        );
+        assert_eq!(bar(sample(10, 300, 900)), "█████░░░░░░░░░░░░░░░");
+    }
 }

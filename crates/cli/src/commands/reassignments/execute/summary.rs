@@ -1,14 +1,16 @@
 //! The result of `--execute`. `docs/reference/klamm-reassignments.md` specifies the formats.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use klamm_client::leadership::{ReassignReport, Reassigner};
-use klamm_plan::{Assignment, ReassignmentState, TemporaryConfig};
+use klamm_client::leadership::{Admission, ReassignReport, Reassigner};
+use klamm_plan::{Assignment, ReassignmentState, TemporaryConfig, Unverified};
 use serde::Serialize;
 
 use super::unrecorded;
 use crate::commands::reassignments::journal::restored;
 use crate::commands::reassignments::report::list;
+use crate::engines::leadership::AdmissionRow;
 use crate::ui::errors::Problem;
 use crate::ui::escape::json_line;
 use crate::ui::output::{Format, Output, show};
@@ -24,6 +26,8 @@ pub(super) struct Summary {
     restored: Vec<Config>,
     unrestored: Vec<Config>,
     unverified: Vec<String>,
+    admissions: Vec<AdmissionRow>,
+    rollback_file: Option<String>,
     #[serde(skip)]
     last_line: String,
 }
@@ -55,7 +59,11 @@ impl Summary {
         let started = plan.started.iter().map(|it| Row::new(it, "started"));
         let min_isrs = plan.min_isrs.iter();
         let unrecorded = unrecorded::unverified(reassigner);
-        let unverified = view.unverified.iter().chain(&unrecorded);
+        let doubts = reassigner
+            .unverified()
+            .iter()
+            .chain(reassigner.inconclusive());
+        let unverified = view.unverified.iter().chain(doubts).chain(&unrecorded);
         Self {
             cluster_id: view.cluster.id.clone(),
             dry_run: true,
@@ -67,6 +75,19 @@ impl Summary {
         }
     }
 
+    /// Adds what a run has written and found out. `unverified` is new since the preparation.
+    pub(super) fn add_evidence(
+        &mut self,
+        rollback: Option<&Path>,
+        admissions: &[Admission],
+        unverified: &[Unverified],
+    ) {
+        self.rollback_file = rollback.map(|it| it.to_string_lossy().into_owned());
+        self.admissions = admissions.iter().map(AdmissionRow::from).collect();
+        self.unverified
+            .extend(unverified.iter().map(ToString::to_string));
+    }
+
     pub(super) fn add_results(&mut self, report: &ReassignReport, complete: bool) {
         for row in &mut self.partitions {
             let id = (row.topic.as_str().into(), row.partition);
@@ -74,6 +95,7 @@ impl Summary {
                 ReassignmentState::Completed => ("completed", None),
                 ReassignmentState::Stuck(cause) => ("stuck", Some(cause)),
                 ReassignmentState::Failed(cause) => ("failed", Some(cause)),
+                ReassignmentState::Waiting => ("pending", None),
                 _ => ("running", None),
             };
         }

@@ -1,0 +1,78 @@
+//! Keeps the original replica lists in a file that `--execute` accepts.
+//!
+//! The file is beside the journal, because the executed file may be a pipe, or in a read-only
+//! directory. Its name has a checksum of the targets, by which a repeated command finds it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use klamm_client::leadership::Reassigner;
+use klamm_plan::Assignment;
+
+use super::NOT_STARTED;
+use crate::commands::reassignments::file::{File, Targets};
+use crate::commands::reassignments::report::list;
+use crate::ui::errors::Problem;
+use crate::ui::escape::json_line;
+
+/// Returns the rollback file of `targets`, and writes it unless an earlier run of the same
+/// reassignment has. There is none if the partitions had their targets from the start.
+pub(super) fn keep(
+    prepared: &Reassigner<'_>,
+    targets: &Targets,
+    journal: &Path,
+) -> Result<Option<PathBuf>, Problem> {
+    if targets.is_empty() {
+        return Ok(None);
+    }
+    let (checksum, originals) = (checksum(targets), prepared.originals());
+    let path = |number| journal.with_extension(format!("rollback-{checksum:08x}-{number}.json"));
+    let count = (1..).take_while(|&it| path(it).exists()).count();
+    // The same targets may be executed again from other replicas.
+    let latest = (count > 0).then(|| path(count));
+    if originals.is_empty() || latest.as_ref().is_some_and(|it| covers(it, &originals)) {
+        return Ok(latest);
+    }
+    let (path, file) = (
+        path(count + 1),
+        File::new(&prepared.view().cluster.id, &originals, Vec::new()),
+    );
+    match create(&path, &json_line(&file)) {
+        Ok(()) => Ok(Some(path)),
+        Err(error) => Err(Problem::failure(NOT_STARTED)
+            .because(format!("failed to write {}: {error}", path.display()))
+            .next("make that directory writable, or pass --journal with a file in another one")),
+    }
+}
+
+/// Whether the file has the same replicas as `originals`. A drain may have changed their order.
+fn covers(path: &Path, originals: &[Assignment]) -> bool {
+    let Ok(stored) = File::read(path).and_then(|it| it.targets(path)) else {
+        return false;
+    };
+    originals.iter().all(|it| {
+        let replicas = stored.get(&it.partition).map(BTreeSet::from_iter);
+        replicas == Some(BTreeSet::from_iter(&it.replicas))
+    })
+}
+
+fn checksum(targets: &Targets) -> u32 {
+    targets.iter().fold(0, |sum, ((name, index), replicas)| {
+        let line = format!("{name} {index} {}\n", list(Some(replicas)));
+        crc32c::crc32c_append(sum, line.as_bytes())
+    })
+}
+
+fn create(path: &Path, text: &str) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let directory = path.parent().unwrap_or(&path);
+    fs::create_dir_all(directory)?;
+    let mut file = fs::File::create_new(&path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    #[cfg(unix)]
+    fs::File::open(directory)?.sync_all()?;
+    Ok(())
+}

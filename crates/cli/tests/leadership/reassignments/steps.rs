@@ -1,0 +1,135 @@
+//! The steps of `klamm reassignments --execute`: compare, copy, hand over, remove, and the way back.
+
+use super::execute::{CANCEL, COPYING, EXECUTE};
+use super::*;
+
+impl Fixture {
+    /// Writes a file that gives the first `count` partitions of `t` these replicas.
+    fn write_file(&self, count: usize, replicas: &[i32]) {
+        let entry =
+            |index| serde_json::json!({"topic": "t", "partition": index, "replicas": replicas});
+        let file = serde_json::json!({"partitions": Vec::from_iter((0..count).map(entry))});
+        fs::write(self.expand("@file"), file.to_string()).unwrap();
+    }
+
+    async fn wait_for_replicas(&self, replicas: &[i32]) {
+        self.wait(|cluster| {
+            let mut partitions = cluster.topics["t"].partitions.iter();
+            partitions.all(|it| it.replicas == ids(replicas) && it.is_led_by_preferred())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_is_replaced_and_the_rollback_file_undoes_it() {
+    let f = Fixture::new(&[&[1, 2] as &[i32]; 3]).await;
+    f.write_file(3, &[3, 2]);
+    let rollback = async || {
+        let report = f
+            .run(&format!("{EXECUTE} --batch-size 2 --output json"))
+            .await;
+        let report: Value = serde_json::from_str(&report).unwrap();
+        report["rollback_file"].as_str().unwrap().to_owned()
+    };
+    let path = rollback().await;
+    f.wait_for_replicas(&[3, 2]).await;
+    assert_eq!(rollback().await, path);
+    f.run(&EXECUTE.replace("@file", &path)).await;
+    f.assert_finished(&[1, 2], "").await;
+    f.wait_for_replicas(&[1, 2]).await;
+
+    // From other replicas, the same file needs another way back.
+    f.reassign(0, &[1]).await;
+    f.wait(|cluster| cluster.partition("t", 0).unwrap().replicas.len() == 1)
+        .await;
+    assert_ne!(rollback().await, path);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_with_a_shorter_retention_gets_no_replica() {
+    let f = Fixture::new(&[&[1, 2]]).await;
+    let broker = ConfigResource::broker(BrokerId(3));
+    let change = ConfigChange {
+        name: "log.retention.ms".into(),
+        operation: ConfigOperation::Set("60000".into()),
+    };
+    let changes = [(broker, vec![change])].into();
+    f.admin
+        .incremental_alter_configs(&changes, Default::default())
+        .await
+        .unwrap();
+    eventually("the setting", async || {
+        f.own_configs().await.contains("60000")
+    })
+    .await;
+    f.write_file(1, &[1, 3]);
+    for flags in ["", "--no-pace"] {
+        f.expect(
+            &format!("{EXECUTE} {flags}"),
+            1,
+            "--expect log.retention.ms",
+        )
+        .await;
+        f.wait_for_replicas(&[1, 2]).await;
+    }
+    f.run(&format!("{EXECUTE} --expect log.retention.ms")).await;
+    f.wait_for_replicas(&[1, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copied_partition_is_listed_and_can_be_cancelled() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    f.write_file(1, &[3]);
+    f.cluster.part(BrokerId(1), BrokerId(3)).unwrap();
+    f.expect(&format!("{EXECUTE} --wait 1ms"), 1, "still running")
+        .await;
+    f.cluster.heal_all();
+    f.run("reassignments --wait 2m").await;
+    f.wait_for_replicas(&[1, 3]).await;
+    f.expect(&format!("{CANCEL} --dry-run"), 0, "1 -> 3").await;
+    f.expect(CANCEL, 0, "cancelled 1 of 1").await;
+    f.assert_finished(&[1], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn config_is_set_again_only_once() {
+    let f = Fixture::with_slow_copy().await;
+    let (topic, key) = (|| ConfigResource::topic("t"), "min.insync.replicas");
+    let reset = async || {
+        let change = ConfigChange {
+            name: key.into(),
+            operation: ConfigOperation::Delete,
+        };
+        let changes = [(topic(), vec![change])].into();
+        f.admin
+            .incremental_alter_configs(&changes, Default::default())
+            .await
+            .unwrap();
+    };
+    let mut child = f.start_until(EXECUTE, COPYING).await;
+    // The run may not have confirmed its own value when the next reset arrives.
+    eventually("the stop", async || {
+        if f.own_configs().await.contains(key) {
+            reset().await;
+        }
+        child.try_wait().unwrap().is_some()
+    })
+    .await;
+    let finished = finish(child).await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert_eq!(
+        finished.stderr.matches("sets it again").count(),
+        1,
+        "{finished}"
+    );
+    assert!(finished.stderr.contains("keeps resetting"), "{finished}");
+    f.assert_finished(&[1], "").await;
+}
+
+fn _run_is_send(reassigner: &mut klamm_client::leadership::Reassigner<'_>) {
+    fn is_send(_: impl Send) {}
+    is_send(reassigner.prepare(&Default::default(), None));
+    is_send(reassigner.start());
+    is_send(reassigner.wait(Duration::ZERO, |_| {}));
+}

@@ -1,0 +1,176 @@
+//! Cancels running reassignments, unless that could lose records or availability.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{PartitionId, Unverified, View};
+
+use super::prepare::read_min_isrs;
+use crate::leadership::{LeadershipError, Poller, observe, topic_partition};
+use crate::{
+    Admin, BrokerId, ClientError, ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError,
+    TopicSelection,
+};
+
+/// Cancels running reassignments, whichever tool has started them. Requires ALTER on the cluster.
+///
+/// Kafka deletes the new replicas, and does not restore the order of the original ones. For the
+/// partitions and the configs of a journal, see [`Reassigner::back_out`](super::Reassigner::back_out).
+#[derive(Debug)]
+pub struct Cancellation {
+    admin: Admin,
+    results: BTreeMap<PartitionId, CancelResult>,
+    /// The replicas that each partition keeps.
+    originals: BTreeMap<PartitionId, BTreeSet<BrokerId>>,
+}
+
+/// The result of cancelling one reassignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CancelResult {
+    /// Cancelling is safe, but has not been requested.
+    Pending,
+    /// Cancelling is unsafe, for this reason.
+    Skipped(String),
+    /// The controller rejected the request.
+    Failed(PartitionError),
+    /// The request was sent, but its effect was not observed.
+    Unknown,
+    /// The controller accepted the request, and the metadata shows the original replicas.
+    Cancelled,
+}
+
+impl Cancellation {
+    /// Decides which of the running reassignments of `partitions` can be cancelled safely, and
+    /// changes nothing. If a min ISR matters and cannot be read, `view` records that as unverified.
+    pub async fn new(admin: &Admin, view: &mut View, partitions: &BTreeSet<PartitionId>) -> Self {
+        let shrinking = partitions.iter().filter(|id| shrinks_isr(view, id));
+        let topics = BTreeSet::from_iter(shrinking.map(|(name, _)| name));
+        if !topics.is_empty()
+            && let Err(error) = read_min_isrs(admin, view, &topics).await
+        {
+            let subject = "that cancelling leaves enough replicas in sync";
+            view.unverified.push(Unverified::new(None, subject, error));
+        }
+        let (mut results, mut originals) = (BTreeMap::new(), BTreeMap::new());
+        for (id, running) in view
+            .reassignments
+            .iter()
+            .filter(|it| partitions.contains(it.0))
+        {
+            let hazard = running.cancellation_hazard(view, id);
+            results.insert(
+                id.clone(),
+                hazard.map_or(CancelResult::Pending, CancelResult::Skipped),
+            );
+            let now = view.cluster.partition(&id.0, id.1);
+            let replicas = now.iter().flat_map(|it| &it.replicas).copied();
+            let kept = replicas.filter(|it| !running.adding.contains(it));
+            originals.insert(id.clone(), kept.collect());
+        }
+        Self {
+            admin: admin.clone(),
+            results,
+            originals,
+        }
+    }
+
+    /// Returns the result for each partition. It is up to date even if [`Self::run`] has failed, or
+    /// its future was dropped.
+    pub fn results(&self) -> &BTreeMap<PartitionId, CancelResult> {
+        &self.results
+    }
+
+    /// Cancels the pending reassignments, and waits until the metadata shows their original replicas.
+    pub async fn run(&mut self) -> Result<(), LeadershipError> {
+        // The controller's limit on records per operation applies to reassignments as well.
+        for batch in self
+            .having(&CancelResult::Pending)
+            .chunks(MAX_ELECTIONS_PER_REQUEST)
+        {
+            self.request(batch).await?;
+            self.confirm().await?;
+        }
+        Ok(())
+    }
+
+    async fn request(&mut self, batch: &[PartitionId]) -> Result<(), ClientError> {
+        self.record(batch, &CancelResult::Unknown);
+        let cancellations = batch.iter().map(|id| (topic_partition(id), None)).collect();
+        let call = (self.admin).alter_partition_reassignments(&cancellations, Default::default());
+        let results = call.await;
+        if let Err(ClientError::NotAuthorized { code, .. }) = results {
+            let message = None;
+            self.record(
+                batch,
+                &CancelResult::Failed(PartitionError { code, message }),
+            );
+        }
+        for (id, result) in results? {
+            if let Err(error) = result {
+                let id = (id.topic, id.partition.0);
+                self.results
+                    .entry(id)
+                    .and_modify(|it| *it = CancelResult::Failed(error));
+            }
+        }
+        Ok(())
+    }
+
+    async fn confirm(&mut self) -> Result<(), LeadershipError> {
+        let timeout = self.admin.deadline(None).total();
+        let mut poller = Poller::new(timeout);
+        loop {
+            let mut open = self.having(&CancelResult::Unknown);
+            if open.is_empty() {
+                return Ok(());
+            }
+            if !poller.tick().await {
+                return Err(LeadershipError::Unconfirmed(timeout));
+            }
+            let running = self
+                .admin
+                .list_partition_reassignments(None, Default::default());
+            let running = running.await?;
+            let names = BTreeSet::from_iter(open.iter().map(|(name, _)| name.clone()));
+            let cluster = observe(&self.admin, &TopicSelection::named(names)).await?;
+            open.retain(|id| {
+                let replicas = cluster.partition(&id.0, id.1).map(|it| it.replicas.clone());
+                !running.contains_key(&topic_partition(id))
+                    && replicas.is_some_and(|it| BTreeSet::from_iter(it) == self.originals[id])
+            });
+            self.record(&open, &CancelResult::Cancelled);
+        }
+    }
+
+    fn having(&self, result: &CancelResult) -> Vec<PartitionId> {
+        let matching = self.results.iter().filter(|(_, it)| *it == result);
+        matching.map(|(id, _)| id.clone()).collect()
+    }
+
+    fn record(&mut self, partitions: &[PartitionId], result: &CancelResult) {
+        (self.results).extend(partitions.iter().map(|id| (id.clone(), result.clone())));
+    }
+}
+
+impl CancelResult {
+    /// Says why the reassignment keeps running, if it does.
+    pub(super) fn lasting_failure(&self) -> Option<String> {
+        let cause = match self {
+            Self::Skipped(cause) => cause.clone(),
+            Self::Failed(it) if it.code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => it.to_string(),
+            _ => return None,
+        };
+        Some(format!("the reassignment was not cancelled: {cause}"))
+    }
+}
+
+/// Whether one of a partition's new replicas is in sync.
+fn shrinks_isr(view: &View, id: &PartitionId) -> bool {
+    let state = (view.cluster.partition(&id.0, id.1)).zip(view.reassignments.get(id));
+    state.is_some_and(|(now, running)| {
+        running
+            .adding
+            .iter()
+            .any(|it| now.reported_isr.contains(it))
+    })
+}

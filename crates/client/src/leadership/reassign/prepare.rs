@@ -1,0 +1,143 @@
+//! Validates a run before it changes anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::{PartitionId, ReassignmentSchedule, ScheduleOptions, Unverified, View};
+use klamm_protocol::SmallString;
+use tokio::time::Instant;
+
+use super::{Incompatibility, ReassignError, ReassignOptions, Reassigner, configs};
+use crate::leadership::admission::{Accepted, compare};
+use crate::leadership::{LeadershipError, read_min_isr, require_alter, topic_partition};
+use crate::{Admin, BrokerId};
+
+impl Reassigner<'_> {
+    /// Like [`Self::prepare_with`], for a run without [pacing](ReassignOptions::pace), at `throttle`
+    /// bytes per second for each broker.
+    pub async fn prepare(
+        &mut self,
+        targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
+        throttle: Option<u64>,
+    ) -> Result<(), ReassignError> {
+        let options = ReassignOptions {
+            throttle,
+            pace: false,
+            ..Default::default()
+        };
+        self.prepare_with(targets, options).await
+    }
+
+    /// Plans the reassignments to `targets`, and changes nothing. Without targets, it continues the
+    /// reassignments in the journal's topics.
+    ///
+    /// A failover can elect any replica, so each broker that gets one must have the present leader's
+    /// retention, limits and listeners.
+    pub async fn prepare_with(
+        &mut self,
+        targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
+        mut options: ReassignOptions,
+    ) -> Result<(), ReassignError> {
+        options.throttle = options.throttle.or(self.options.throttle);
+        self.options = options;
+        let journal = self.file.journal();
+        let targets = match targets.is_empty() {
+            true => &journal.running_targets(&self.view),
+            false => targets,
+        };
+        let topics = BTreeSet::from_iter(targets.keys().map(|(name, _)| name));
+        read_min_isrs(self.admin, &mut self.view, &topics).await?;
+        let scheduled_at = Instant::now();
+        let (plan, schedule) =
+            ReassignmentSchedule::new(&self.view, journal, targets, self.schedule_options())
+                .map_err(ReassignError::Refused)?;
+
+        configs::require_visible_rates(self.admin).await?;
+        if schedule.open_count() > schedule.copying().count() {
+            require_alter(self.admin).await?;
+        }
+        let mut journal = journal.clone();
+        let needed = schedule.sample_configs(&self.view);
+        let mut names = journal.inspected_configs(&self.view, &plan);
+        names.extend(needed.keys().cloned());
+        let mut current = configs::read(self.admin, &self.view, &Vec::from_iter(names)).await?;
+        self.unrecorded = journal.unrecorded_min_isrs(&current);
+        let updates = journal.record(&self.view.cluster, &needed, &current);
+        configs::validate(self.admin, &updates).await?;
+        let own = BTreeSet::from_iter(journal.configs());
+        current.retain(|config, value| {
+            let is_own = own.contains(config) && needed.get(config) == Some(value);
+            config.broker().is_some() && !is_own && !updates.contains_key(config)
+        });
+        self.foreign_rates = current;
+
+        self.unverified = schedule.unverified(&self.view);
+        self.compare_brokers(schedule.incoming()).await?;
+        (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
+        Ok(())
+    }
+
+    /// Fails if a broker would not serve its `incoming` partitions as their present leaders do.
+    pub(super) async fn compare_brokers(
+        &mut self,
+        incoming: BTreeMap<BrokerId, Vec<PartitionId>>,
+    ) -> Result<(), ReassignError> {
+        let incoming = incoming.into_iter();
+        let incoming = incoming.map(|(id, it)| (id, it.iter().map(topic_partition).collect()));
+        let (incoming, accepted) = (incoming.collect(), self.accepted());
+        let comparison = Box::pin(compare(self.admin, &self.view, &incoming, &accepted)).await;
+        self.add_unverified(comparison.unverified);
+        self.inconclusive = comparison.inconclusive;
+        let mut differences = Vec::new();
+        for (broker, objections) in comparison.objections {
+            differences.extend(objections.into_iter().map(|it| Incompatibility {
+                broker,
+                step: it.step,
+                name: it.name,
+                detail: it.detail,
+            }));
+        }
+        match differences.is_empty() {
+            true => Ok(()),
+            false => Err(ReassignError::Incompatible(differences)),
+        }
+    }
+
+    pub(super) fn add_unverified(&mut self, items: Vec<Unverified>) {
+        for item in items {
+            let mut known = self.view.unverified.iter().chain(&self.unverified);
+            if known.all(|it| it.subject != item.subject) {
+                self.unverified.push(item);
+            }
+        }
+    }
+
+    pub(super) fn accepted(&self) -> Accepted {
+        Accepted {
+            keys: self.options.expected_keys.clone(),
+            listeners: self.options.excluded_listeners.clone(),
+        }
+    }
+
+    pub(super) fn schedule_options(&self) -> ScheduleOptions {
+        let mut options = ScheduleOptions::default();
+        options.throttle = self.throttle();
+        options.pace = self.options.pace;
+        options.batch_size = self.options.batch_size;
+        options
+    }
+}
+
+/// Adds the min ISRs of `topics` to `view`.
+pub(super) async fn read_min_isrs(
+    admin: &Admin,
+    view: &mut View,
+    topics: &BTreeSet<&SmallString>,
+) -> Result<(), LeadershipError> {
+    let mut cluster = view.cluster.clone();
+    cluster.topics.retain(|name, _| topics.contains(name));
+    cluster.brokers.retain(|&id, _| view.is_usable(id));
+    read_min_isr(admin, &mut cluster).await?;
+    view.cluster.topics.extend(cluster.topics);
+    view.cluster.uncapped_min_isr = cluster.uncapped_min_isr;
+    Ok(())
+}

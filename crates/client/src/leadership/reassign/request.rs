@@ -1,0 +1,72 @@
+//! Requests replica lists.
+
+use std::collections::BTreeMap;
+
+use klamm_plan::PartitionId;
+use tokio::time::timeout;
+
+use super::Reassigner;
+use crate::leadership::read::view::{Brokers, evidence_timeout};
+use crate::leadership::{Poller, observe, topic_partition};
+use crate::{BrokerId, ClientError, MAX_ELECTIONS_PER_REQUEST, TopicSelection};
+
+impl Reassigner<'_> {
+    /// Requests `lists`, and records the controller's results in the schedule.
+    pub(super) async fn request(
+        &mut self,
+        lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
+    ) -> Result<(), ClientError> {
+        let mut last_accepted = None;
+        // The controller's limit on records per operation applies to reassignments as well.
+        for batch in Vec::from_iter(lists).chunks(MAX_ELECTIONS_PER_REQUEST) {
+            let targets = batch.iter();
+            let targets = targets.map(|&(id, list)| (topic_partition(id), Some(list.clone())));
+            let targets = targets.collect();
+            let call = (self.admin).alter_partition_reassignments(&targets, Default::default());
+            match call.await {
+                Ok(results) => {
+                    for (id, result) in results {
+                        let id = (id.topic, id.partition.0);
+                        match result {
+                            Ok(()) => self.schedule.accept(last_accepted.insert(id)),
+                            Err(error) => self.schedule.reject(&id, error.to_string()),
+                        }
+                    }
+                }
+                Err(error @ ClientError::NotAuthorized { .. }) => {
+                    for (id, _) in batch {
+                        self.schedule.reject(id, error.to_string());
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if let Some(id) = last_accepted {
+            self.wait_for_propagation(&id).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until every responding broker's metadata shows a new list for partition `id`. Brokers
+    /// apply changes in order, so they then have the earlier ones too.
+    ///
+    /// A timeout is ignored, because the controller has already committed the changes.
+    async fn wait_for_propagation(&self, (name, index): &PartitionId) {
+        let Some(before) = self.view.cluster.partition(name, *index) else {
+            return;
+        };
+        let limit = evidence_timeout(self.admin);
+        let brokers = Brokers::responding(self.admin, &self.view).spawn(|_, broker| {
+            let (name, index, before) = (name.clone(), *index, before.replicas.clone());
+            async move {
+                let (topic, mut poller) =
+                    (TopicSelection::named([name.clone()]), Poller::new(limit));
+                while let Ok(seen) = observe(&broker, &topic).await
+                    && (seen.partition(&name, index)).is_some_and(|it| it.replicas == before)
+                    && poller.tick().await
+                {}
+            }
+        });
+        let _ = timeout(limit, brokers.join_all()).await;
+    }
+}

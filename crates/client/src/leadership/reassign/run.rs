@@ -1,0 +1,259 @@
+//! The rounds of a run, and the pauses between them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_plan::{PartitionId, ReassignmentSchedule};
+use tokio::time::{Instant, sleep};
+
+use super::{Cancellation, ReassignError, ReassignEvent, ReassignReport, Reassigner};
+use crate::ClientError;
+use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::{LeadershipError, Poller, ViewOptions, read_view, topic_partition};
+use crate::retry::Deadline;
+
+/// The pause between two rounds while copies keep finishing, or while none is running.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two rounds during long copies, and after an error.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+/// A view lists every replica, so in a large cluster the pause grows with the time of a read.
+const PAUSE_PER_READ: u32 = 4;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Keeps the download of the list of reassignments near 400 kB/s.
+const PAUSE_PER_REASSIGNMENT: Duration = Duration::from_micros(100);
+/// How long backing out continues while no partition returns to its original replicas.
+const BACK_OUT_PATIENCE: Duration = Duration::from_secs(30);
+
+impl Reassigner<'_> {
+    /// Changes the configs, and starts the first of the prepared reassignments. The
+    /// [report](Self::report) has those that the controller rejected.
+    ///
+    /// After an error, the configs stay changed, because a request that timed out may still take
+    /// effect.
+    pub async fn start(&mut self) -> Result<(), ReassignError> {
+        let mut unverified = self.view.unverified.iter().chain(&self.unverified);
+        if self.options.strict
+            && let Some(item) = unverified.next()
+        {
+            return Err(LeadershipError::Unverified(item.clone()).into());
+        }
+        self.start_copies(&mut |_| {}).await
+    }
+
+    /// Like [`Self::run`], but passes only the reports and the retried errors to `on_progress`.
+    pub async fn wait(
+        &mut self,
+        timeout: Duration,
+        mut on_progress: impl FnMut(Result<ReassignReport, ReassignError>),
+    ) -> Result<(), ReassignError> {
+        let notify = |event| match event {
+            ReassignEvent::Progress(report) => on_progress(Ok(report)),
+            ReassignEvent::Retrying(error) => on_progress(Err(error)),
+            _ => {}
+        };
+        self.run(timeout, notify).await
+    }
+
+    /// Continues the [started](Self::start) run for up to `timeout`, and restores the configs. A copy
+    /// can outlast an outage of the cluster, so failed requests are retried.
+    ///
+    /// If a broker is refused as a leader, or another tool keeps resetting a config, the unfinished
+    /// partitions return to their original replicas before the call fails.
+    pub async fn run(
+        &mut self,
+        timeout: Duration,
+        mut notify: impl FnMut(ReassignEvent),
+    ) -> Result<(), ReassignError> {
+        match self.run_rounds(timeout, &mut notify).await {
+            Ok(()) => self.restore_configs().await,
+            Err(error) if error.causes_back_out() => {
+                notify(ReassignEvent::BackingOut);
+                self.schedule.abort(&self.view);
+                // The report shows what remains, and the first error explains it.
+                if let Err(error) = self.revert(&mut notify).await {
+                    notify(ReassignEvent::Retrying(error));
+                }
+                Err(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the journal's unfinished partitions that satisfy `is_selected` to their original
+    /// replicas, and restores the configs. The [report](Self::report) then lists these partitions,
+    /// as completed if they are back. For the reassignments of other tools, see [`Cancellation`].
+    pub async fn back_out(
+        &mut self,
+        is_selected: impl Fn(&PartitionId) -> bool,
+    ) -> Result<(), ReassignError> {
+        let (journal, options) = (self.file.journal(), self.schedule_options());
+        self.schedule = ReassignmentSchedule::reverting(&self.view, journal, is_selected, options);
+        self.scheduled_at = Instant::now();
+        self.revert(&mut |_| {}).await
+    }
+
+    async fn revert(
+        &mut self,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<(), ReassignError> {
+        let mut open = usize::MAX;
+        while (1..open).contains(&self.schedule.open_count()) {
+            open = self.schedule.open_count();
+            self.run_rounds(BACK_OUT_PATIENCE, notify).await?;
+        }
+        self.restore_configs().await
+    }
+
+    /// Returns once no partition needs another step, or `timeout` has expired.
+    async fn run_rounds(
+        &mut self,
+        timeout: Duration,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<(), ReassignError> {
+        let (deadline, mut read_time) = (Deadline::after(timeout), Duration::ZERO);
+        let mut needs_pause = self.schedule.copying().next().is_some();
+        loop {
+            if needs_pause {
+                self.pause(read_time, deadline).await;
+            }
+            if deadline.is_over() {
+                return Ok(());
+            }
+            let started = Instant::now();
+            let mut result = self.read_settled().await.map(|()| false);
+            read_time = started.elapsed();
+            if result.is_ok() {
+                if self.schedule.open_count() == 0 {
+                    return Ok(());
+                }
+                result = Box::pin(self.take_steps(notify)).await;
+            }
+            needs_pause = match result {
+                Ok(has_advanced) => !has_advanced,
+                Err(error) if error.is_permanent() => return Err(error),
+                Err(error) => {
+                    notify(ReassignEvent::Retrying(error));
+                    sleep(LONG_PAUSE.min(deadline.left())).await;
+                    false
+                }
+            };
+        }
+    }
+
+    /// Takes the steps that the latest view allows. Returns whether more can follow at once.
+    async fn take_steps(
+        &mut self,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<bool, ReassignError> {
+        let cancellations = self.schedule.cancellations();
+        if !cancellations.is_empty() {
+            let mut cancellation =
+                Cancellation::new(self.admin, &mut self.view, &cancellations).await;
+            cancellation.run().await?;
+            for (id, result) in cancellation.results() {
+                if let Some(cause) = result.lasting_failure() {
+                    self.schedule.reject(id, cause);
+                }
+            }
+            return Ok(true);
+        }
+        self.start_copies(notify).await?;
+        notify(ReassignEvent::Progress(self.report()));
+        self.finish_copies(notify).await
+    }
+
+    async fn start_copies(
+        &mut self,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<(), ReassignError> {
+        let lists = self.schedule.next_requests(&self.view, self.file.journal());
+        self.update_configs(notify).await?;
+        Ok(self.request(&lists).await?)
+    }
+
+    /// Reads the cluster. A failure that would end the run must last, because the brokers' metadata
+    /// can trail the controller's list of reassignments.
+    async fn read_settled(&mut self) -> Result<(), ReassignError> {
+        let mut poller = Poller::new(evidence_timeout(self.admin));
+        self.read(false).await?;
+        while self.schedule.open_count() == 0
+            && self.schedule.has_unconfirmed_failure(&self.view)
+            && poller.tick().await
+        {
+            self.read(false).await?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the view. `replication` adds the evidence that reveals hung and slow brokers.
+    pub(super) async fn read(&mut self, replication: bool) -> Result<(), ReassignError> {
+        let options = ViewOptions {
+            replication,
+            ..Default::default()
+        };
+        let mut view = read_view(self.admin, options).await?;
+        let journal = self.file.journal();
+        (journal.require_cluster(&view.cluster)).map_err(LeadershipError::Plan)?;
+        journal.keep_min_isrs(&self.view.cluster, &mut view.cluster);
+        self.view = view;
+        self.schedule
+            .observe(&self.view, self.scheduled_at.elapsed());
+        Ok(())
+    }
+
+    /// Waits until the next round is due, which is sooner once copies have finished.
+    async fn pause(&self, read_time: Duration, deadline: Deadline) {
+        let copying = BTreeSet::from_iter(self.schedule.copying().map(topic_partition));
+        let for_reads = (PAUSE_PER_READ * read_time).min(MAX_PAUSE);
+        let short = Deadline::after(SHORT_PAUSE.max(for_reads));
+        if copying.is_empty() {
+            return sleep(short.left().min(deadline.left())).await;
+        }
+        // The first windows are small, and can grow soon.
+        let long = deadline.elapsed().clamp(SHORT_PAUSE, LONG_PAUSE);
+        let mut poller = Poller::new(long.max(for_reads).min(deadline.left()));
+        while poller.tick().await {
+            // The next round reports a failure.
+            let listed = self
+                .admin
+                .list_partition_reassignments(None, Default::default());
+            let Ok(running) = listed.await else {
+                return;
+            };
+            poller.postpone(PAUSE_PER_REASSIGNMENT.mul_f64(running.len() as f64));
+            let finished = copying
+                .iter()
+                .filter(|it| !running.contains_key(it))
+                .count();
+            if finished == copying.len() || finished > 0 && short.is_over() {
+                return;
+            }
+        }
+    }
+}
+
+impl ReassignError {
+    /// Whether [`Reassigner::run`] tries to return the unfinished partitions to their original
+    /// replicas before it fails with this error.
+    pub fn causes_back_out(&self) -> bool {
+        use LeadershipError::{NotAdmitted, NotServing};
+        matches!(
+            self,
+            Self::ConfigReset(_)
+                | Self::Incompatible(_)
+                | Self::Leadership(NotAdmitted(_) | NotServing { .. })
+        )
+    }
+
+    /// Whether another round cannot succeed before an operator has acted.
+    fn is_permanent(&self) -> bool {
+        use LeadershipError::{Client, Journal, Plan, Unverified};
+        match self {
+            Self::Config(_, error) => !error.code.is_retriable(),
+            Self::Leadership(
+                Journal(_) | Plan(_) | Unverified(_) | Client(ClientError::NotAuthorized { .. }),
+            ) => true,
+            _ => self.causes_back_out(),
+        }
+    }
+}

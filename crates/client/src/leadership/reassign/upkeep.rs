@@ -1,0 +1,108 @@
+//! Keeps the configs that the copies need in effect, and restores the others.
+
+use std::collections::BTreeSet;
+
+use klamm_plan::{ConfigValues, ReassignmentJournal, TemporaryConfig};
+
+use super::{ReassignError, ReassignEvent, Reassigner, configs};
+use crate::leadership::read::view::evidence_timeout;
+use crate::leadership::{LeadershipError, Poller};
+
+impl Reassigner<'_> {
+    /// Reads the cluster again, and restores the journal's configs that are no longer needed.
+    pub async fn restore_configs(&mut self) -> Result<(), ReassignError> {
+        let mut poller = Poller::new(evidence_timeout(self.admin));
+        let mut result = self.try_restore().await;
+        // The brokers' metadata can trail the controller's list.
+        while (result.is_err() || self.has_leftover_min_isr()) && poller.tick().await {
+            result = self.try_restore().await;
+        }
+        result
+    }
+
+    /// Whether a min ISR is still lowered, although no reassignment of its topic is running.
+    pub fn has_leftover_min_isr(&self) -> bool {
+        let running = BTreeSet::from_iter(self.view.reassignments.keys().map(|id| id.0.as_str()));
+        let lowered = self.file.journal().configs().filter(|it| it.is_min_isr());
+        lowered
+            .filter_map(TemporaryConfig::topic)
+            .any(|name| !running.contains(name))
+    }
+
+    /// Stores the journal for the next requests, and applies the configs that the schedule needs.
+    pub(super) async fn update_configs(
+        &mut self,
+        notify: &mut impl FnMut(ReassignEvent),
+    ) -> Result<(), ReassignError> {
+        let applied = std::mem::take(&mut self.applied);
+        let needed = self.schedule.configs(&self.view);
+        let mut due = self.restorable();
+        due.retain(|config| {
+            // A list keeps the items of the running copies, and gets those of the new ones below.
+            let is_needed = needed.contains_key(config) || self.schedule.will_need(config);
+            config.is_list() || !is_needed
+        });
+        self.restore(&due, self.file.journal().clone()).await?;
+
+        let names = Vec::from_iter(needed.keys().cloned());
+        let current = configs::read(self.admin, &self.view, &names).await?;
+        let mut journal = self.file.journal().clone();
+        journal.throttle = Some(self.throttle());
+        self.schedule.update_journal(&self.view, &mut journal);
+        let updates = journal.record(&self.view.cluster, &needed, &current);
+        let in_use = self.schedule.configs_in_use(&self.view);
+        let mut timeout = configs::api_timeout(self.admin);
+        for config in updates.keys() {
+            if config.was_reset(&applied, &in_use, &current) {
+                if !self.reset.insert(config.clone()) {
+                    return Err(ReassignError::ConfigReset(config.clone()));
+                }
+                notify(ReassignEvent::ConfigReset(config.clone()));
+                // That tool may undo the change before every broker has reported it.
+                timeout = evidence_timeout(self.admin);
+            }
+        }
+        self.save(journal)?;
+        let result = configs::write(self.admin, &self.view, &updates, timeout).await;
+        if let Ok(()) | Err(ReassignError::Leadership(LeadershipError::Unconfirmed(_))) = result {
+            self.applied = needed;
+        }
+        result
+    }
+
+    async fn try_restore(&mut self) -> Result<(), ReassignError> {
+        self.applied = ConfigValues::new();
+        self.read(false).await?;
+        let mut journal = self.file.journal().clone();
+        journal.forget_settled(&self.view);
+        self.restore(&self.restorable(), journal).await
+    }
+
+    fn restorable(&self) -> Vec<TemporaryConfig> {
+        let journal = self.file.journal();
+        let mut configs = Vec::from_iter(journal.configs().cloned());
+        configs.retain(|config| journal.obstacle(&self.view, config).is_none());
+        configs
+    }
+
+    /// Restores the `due` configs, and only then stores `journal` without them.
+    async fn restore(
+        &mut self,
+        due: &[TemporaryConfig],
+        mut journal: ReassignmentJournal,
+    ) -> Result<(), ReassignError> {
+        let current = configs::read(self.admin, &self.view, due).await?;
+        let updates = journal.restore(&self.view, due, &current);
+        let timeout = configs::api_timeout(self.admin);
+        configs::write(self.admin, &self.view, &updates, timeout).await?;
+        self.restored.extend(updates);
+        self.save(journal)
+    }
+
+    fn save(&mut self, journal: ReassignmentJournal) -> Result<(), ReassignError> {
+        if journal != *self.file.journal() {
+            self.file.save(journal).map_err(LeadershipError::Journal)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! The replica lists of the partitions that are underway. Between the copy and the removal, Kafka
+//! lists no reassignment, and only these show which replicas are old.
+
+use std::collections::BTreeMap;
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use super::ReassignmentJournal;
+use crate::reassignment::relocation::{Relocation, without};
+use crate::{Cluster, FormatError, PartitionId, Reassignment, View};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a partition object")]
+pub(super) struct PartitionEntry {
+    topic: String,
+    partition: i32,
+    topic_id: Option<String>,
+    original: Vec<i32>,
+    target: Vec<i32>,
+}
+
+impl PartitionEntry {
+    /// Validates the entries of a file, and indexes them.
+    pub(super) fn index(entries: Vec<Self>) -> Result<BTreeMap<PartitionId, Self>, FormatError> {
+        let indexed = entries.into_iter().map(|entry| {
+            if entry.original.is_empty() || entry.target.is_empty() {
+                let cause = format!("{}-{} has no replicas", entry.topic, entry.partition);
+                return Err(FormatError::Invalid(cause));
+            }
+            Ok(((entry.topic.as_str().into(), entry.partition), entry))
+        });
+        indexed.collect()
+    }
+}
+
+impl ReassignmentJournal {
+    /// Returns the partitions that have their old and their new replicas, although Kafka lists no
+    /// reassignment for them.
+    pub fn copied(&self, view: &View) -> BTreeMap<PartitionId, Reassignment> {
+        let underway = self.relocations(view).filter(Relocation::is_underway);
+        let unlisted = underway.filter(|it| !view.reassignments.contains_key(&it.id));
+        BTreeMap::from_iter(unlisted.map(|it| {
+            let reassignment = Reassignment {
+                adding: without(&it.target, &it.original),
+                removing: without(&it.original, &it.target),
+            };
+            (it.id, reassignment)
+        }))
+    }
+
+    /// Removes the partitions that are no longer underway. No request may be in flight.
+    pub fn forget_settled(&mut self, view: &View) {
+        let underway = self.relocations(view).filter(Relocation::is_underway);
+        let kept = underway.map(|it| (it.id.clone(), self.partitions[&it.id].clone()));
+        self.partitions = kept.collect();
+    }
+
+    /// Iterates over the recorded partitions, unless their topics have been deleted or recreated.
+    pub(in crate::reassignment) fn relocations(
+        &self,
+        view: &View,
+    ) -> impl Iterator<Item = Relocation> {
+        let ids = |list: &[i32]| Vec::from_iter(list.iter().copied().map(BrokerId));
+        self.partitions.iter().filter_map(move |(id, entry)| {
+            let topic_id = view.cluster.topics.get(&id.0)?.id.map(|it| it.to_string());
+            if topic_id
+                .zip(entry.topic_id.clone())
+                .is_some_and(|(new, old)| new != old)
+            {
+                return None;
+            }
+            let mut relocation =
+                Relocation::new(view, id, &ids(&entry.original), &ids(&entry.target));
+            relocation.update(view);
+            Some(relocation)
+        })
+    }
+
+    pub(in crate::reassignment) fn add_relocation(
+        &mut self,
+        cluster: &Cluster,
+        relocation: &Relocation,
+    ) {
+        let numbers = |list: &[BrokerId]| list.iter().map(|id| id.0).collect();
+        let entry = PartitionEntry {
+            topic: relocation.id.0.to_string(),
+            partition: relocation.id.1,
+            topic_id: relocation.topic_id.map(|it| it.to_string()),
+            original: numbers(&relocation.original),
+            target: numbers(&relocation.target),
+        };
+        self.cluster_id.clone_from(&cluster.id);
+        self.partitions.insert(relocation.id.clone(), entry);
+    }
+
+    pub(in crate::reassignment) fn remove_relocation(&mut self, id: &PartitionId) {
+        self.partitions.remove(id);
+    }
+}

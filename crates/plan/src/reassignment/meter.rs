@@ -1,0 +1,95 @@
+//! Measures the write rates of partitions and the progress of their copies, from the sizes of logs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::relocation::{Relocation, Stage};
+use super::window::Demand;
+use crate::{PartitionId, View};
+
+/// The shortest time over which a write rate is measured.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Meter {
+    logs: BTreeMap<PartitionId, Log>,
+    sampled_at: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Log {
+    bytes: Option<u64>,
+    /// A moving average in bytes per second. It never returns to zero.
+    write_rate: Option<u64>,
+    /// The fewest bytes that the copy has ever lacked.
+    least_remaining: Option<u64>,
+}
+
+impl Meter {
+    /// Updates the write rates of the partitions.
+    pub(super) fn sample<'a>(
+        &mut self,
+        view: &View,
+        now: Duration,
+        ids: impl Iterator<Item = &'a PartitionId>,
+    ) {
+        let elapsed = self.sampled_at.map(|it| now.saturating_sub(it));
+        if elapsed.is_some_and(|it| it < MIN_INTERVAL) {
+            return;
+        }
+        self.sampled_at = Some(now);
+        for id in ids {
+            let log = self.logs.entry(id.clone()).or_default();
+            let (before, after) = (log.bytes, view.partition_bytes(id));
+            log.bytes = after;
+            // Retention and compaction hide the writes of an interval.
+            let growth = after
+                .zip(before)
+                .and_then(|(new, old)| new.checked_sub(old));
+            if let Some((growth, elapsed)) = growth.zip(elapsed) {
+                let rate = (growth as f64 / elapsed.as_secs_f64()).ceil() as u64;
+                let average = |old: u64| old.saturating_add(rate).div_ceil(2);
+                log.write_rate = Some(log.write_rate.map_or(rate, average));
+            }
+        }
+    }
+
+    /// Records the bytes that a copy lacks, and returns whether it has gained on the writes.
+    pub(super) fn record_remaining(&mut self, id: &PartitionId, bytes: u64) -> bool {
+        let least = &mut self.logs.entry(id.clone()).or_default().least_remaining;
+        let has_gained = least.is_none_or(|it| bytes < it);
+        if has_gained {
+            *least = Some(bytes);
+        }
+        has_gained
+    }
+
+    /// Whether applications may be waiting for a partition. That is assumed without a measurement,
+    /// and for the topics of the coordinators.
+    pub(super) fn is_written(&self, id: &PartitionId) -> bool {
+        self.write_rate(id) != Some(0) || id.0.starts_with("__")
+    }
+
+    /// Returns the demands of a running copy, or of one that would start now.
+    pub(super) fn demand(&self, view: &View, relocation: &Relocation) -> Demand {
+        let (id, now) = (&relocation.id, relocation.partition(view));
+        let mut followers = now.map_or(0, |it| it.replicas.len().saturating_sub(1));
+        let mut remaining = Vec::from_iter(view.pending_bytes(id));
+        if matches!(relocation.stage, Stage::Waiting | Stage::Copying) && remaining.is_empty() {
+            let bytes = view.partition_bytes(id).unwrap_or_default();
+            remaining.extend(relocation.adding(view).into_iter().map(|it| (it, bytes)));
+            followers += remaining.len();
+        }
+        Demand {
+            leader: now.and_then(|it| it.leader),
+            remaining,
+            followers: followers as u64,
+            is_written: self.is_written(id),
+            write_rate: self.write_rate(id).unwrap_or_default(),
+        }
+    }
+
+    fn write_rate(&self, id: &PartitionId) -> Option<u64> {
+        self.logs.get(id)?.write_rate
+    }
+}

@@ -1,0 +1,259 @@
+//! Decides the next steps of a run of reassignments.
+//!
+//! A partition that keeps its leader needs one request. One whose target lacks its leader takes
+//! three steps, so that no good copy is removed before the new leader has been admitted:
+//!
+//! 1. **Copy:** add the new replicas after the present ones (`copies`).
+//! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
+//! 3. **Remove:** request the target.
+//!
+//! Each partition's stage follows from the latest view and from its two replica lists. The journal
+//! has those lists from the first step to the last, so another run can continue or revert them.
+
+mod copies;
+mod hand_over;
+mod progress;
+mod review;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+pub use self::hand_over::{HandOver, Removal};
+use super::meter::Meter;
+use super::relocation::{Relocation, Stage, is_same_set, without};
+use super::window::Windows;
+use crate::{
+    PartitionId, PlacementObstacle, ReassignmentJournal, ReassignmentPlan, TemporaryConfig, View,
+};
+
+/// Replica lists by partition.
+type Lists = BTreeMap<PartitionId, Vec<BrokerId>>;
+type Obstacles = BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>;
+
+/// The settings of a [`ReassignmentSchedule`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ScheduleOptions {
+    /// The bytes per second that each broker sends, and that each receives.
+    pub throttle: u64,
+    /// Whether to copy in windows, and to hand leadership over before a leader's replica is removed.
+    pub pace: bool,
+    /// The most copies in which one broker takes part at once.
+    pub batch_size: Option<NonZeroUsize>,
+}
+
+/// The state of a run of reassignments. This type is only for `klamm-client`.
+#[derive(Clone, Debug, Default)]
+pub struct ReassignmentSchedule {
+    options: ScheduleOptions,
+    relocations: BTreeMap<PartitionId, Relocation>,
+    /// The min ISR that each of these topics needs during its copies.
+    min_isrs: BTreeMap<SmallString, usize>,
+    /// Whether every new replica is also throttled as a follower.
+    throttles_followers: bool,
+    meter: Meter,
+    windows: Windows,
+    /// The brokers that this run has admitted as leaders.
+    admitted: BTreeSet<BrokerId>,
+    /// Whether the run has been [aborted](Self::abort).
+    is_aborted: bool,
+    /// The time of the latest view. All times count from the creation of the schedule.
+    now: Duration,
+    /// When a copy last started or gained on the writes.
+    gained_at: Duration,
+    /// When a partition was last underway.
+    active_at: Duration,
+    handed_over_at: Duration,
+}
+
+impl ReassignmentSchedule {
+    /// Validates `targets`, and returns their plan and its schedule. `view` must have the min ISRs
+    /// of the topics.
+    ///
+    /// An unfinished partition of `journal` continues, or reverts if its target is its original
+    /// list. It accepts no other target.
+    pub fn new(
+        view: &View,
+        journal: &ReassignmentJournal,
+        targets: &Lists,
+        options: ScheduleOptions,
+    ) -> Result<(ReassignmentPlan, Self), Obstacles> {
+        let (mut new, mut relocations) = (targets.clone(), BTreeMap::new());
+        let mut conflicts = BTreeSet::new();
+        for mut relocation in journal.relocations(view).filter(Relocation::is_underway) {
+            let Some(target) = new.remove(&relocation.id) else {
+                continue;
+            };
+            if is_same_set(&target, &relocation.original) {
+                relocation.reverse();
+            } else if !is_same_set(&target, &relocation.target) {
+                conflicts.insert(relocation.id.clone());
+            }
+            relocation.target = target;
+            relocations.insert(relocation.id.clone(), relocation);
+        }
+        let mut plan = ReassignmentPlan::new(view, &new);
+        if !conflicts.is_empty() {
+            let mut obstacles = plan.err().unwrap_or_default();
+            let reassigning = obstacles.entry(PlacementObstacle::Reassigning);
+            reassigning.or_default().extend(conflicts);
+            plan = Err(obstacles);
+        }
+        let mut plan = plan?;
+        (plan.started).extend(relocations.values().map(|it| it.assignment(view)));
+        for (id, target) in new {
+            let original = view.original_replicas(&id).unwrap_or_default();
+            let relocation = Relocation::new(view, &id, &original, &target);
+            relocations.insert(id, relocation);
+        }
+
+        let mut min_isrs = plan.min_isrs.clone();
+        for Relocation { id, original, .. } in relocations.values() {
+            if let Some((lowered, usual)) = journal.lowered_min_isr(&id.0)
+                && original.len() < usual
+            {
+                min_isrs.entry(id.0.clone()).or_insert(lowered);
+            }
+        }
+        // A run that continues an unpaced one must be able to change its rates.
+        let is_follower_list = |it: &_| matches!(it, TemporaryConfig::FollowerReplicas(_));
+        let is_in_use = |it| is_follower_list(it) && journal.obstacle(view, it).is_some();
+        let schedule = Self {
+            min_isrs,
+            throttles_followers: !options.pace || journal.configs().any(is_in_use),
+            ..Self::of(relocations, options)
+        };
+        Ok((plan, schedule.started(view)))
+    }
+
+    /// Returns the schedule that gives the selected partitions of `journal` their original lists.
+    pub fn reverting(
+        view: &View,
+        journal: &ReassignmentJournal,
+        is_selected: impl Fn(&PartitionId) -> bool,
+        options: ScheduleOptions,
+    ) -> Self {
+        let mut relocations = BTreeMap::new();
+        for mut relocation in journal.relocations(view) {
+            // A cancellation keeps the original replicas, but not their order.
+            let replicas = relocation.partition(view).map(|it| &it.replicas);
+            let is_cancelled = replicas.is_some_and(|it| is_same_set(it, &relocation.original));
+            if is_selected(&relocation.id) && (relocation.is_underway() || is_cancelled) {
+                revert(&mut relocation, view);
+                relocations.insert(relocation.id.clone(), relocation);
+            }
+        }
+        Self::of(relocations, options).started(view)
+    }
+
+    fn of(relocations: BTreeMap<PartitionId, Relocation>, options: ScheduleOptions) -> Self {
+        Self {
+            options,
+            relocations,
+            windows: Windows::new(options.throttle),
+            ..Self::default()
+        }
+    }
+
+    fn started(mut self, view: &View) -> Self {
+        self.observe(view, Duration::ZERO);
+        self
+    }
+
+    /// Adopts a view that was read at the time `now`. All other methods expect that view.
+    pub fn observe(&mut self, view: &View, now: Duration) {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.now, now));
+        for relocation in self.relocations.values_mut() {
+            relocation.update(view);
+            relocation.obstacle = match (&relocation.stage, view.reassignments.get(&relocation.id))
+            {
+                (Stage::Copying, Some(running)) => running.obstacle(view, &relocation.id),
+                // `next_requests` decides this one.
+                (Stage::Waiting, _) => relocation.obstacle.take(),
+                _ => None,
+            };
+        }
+        self.meter.sample(view, now, self.relocations.keys());
+        self.update_windows(view, elapsed);
+        self.note_obstacles_after_copy(view);
+        if self.relocations.values().any(Relocation::is_underway) {
+            self.active_at = now;
+        }
+    }
+
+    /// Starts no more partitions, and returns the unfinished ones to their original lists.
+    pub fn abort(&mut self, view: &View) {
+        self.is_aborted = true;
+        for relocation in self.relocations.values_mut().filter(|it| !it.is_undo) {
+            if relocation.is_underway() {
+                revert(relocation, view);
+                relocation.update(view);
+            }
+            if !relocation.is_undo && matches!(relocation.stage, Stage::Waiting | Stage::Misordered)
+            {
+                relocation.stage = Stage::Failed("the run stopped before it started".to_owned());
+            }
+        }
+    }
+
+    /// Records that the controller has accepted a partition's list.
+    pub fn accept(&mut self, id: &PartitionId) {
+        if let Some(relocation) = self.relocations.get_mut(id) {
+            relocation.is_requested = true;
+        }
+    }
+
+    /// Gives a partition up, because the controller has rejected a request, or it would be unsafe.
+    pub fn reject(&mut self, id: &PartitionId, cause: String) {
+        match self.relocations.get_mut(id) {
+            // A cancellation is complete without the original order, which Kafka rejects if it has
+            // a cordoned or unregistered broker.
+            Some(it) if it.is_undo && it.stage == Stage::Misordered => it.is_requested = true,
+            Some(it) => it.stage = Stage::Failed(cause),
+            None => {}
+        }
+    }
+
+    /// Returns the partitions whose running reassignments must be cancelled.
+    pub fn cancellations(&self) -> BTreeSet<PartitionId> {
+        BTreeSet::from_iter(self.in_stage(&Stage::Cancelling).map(|it| it.id.clone()))
+    }
+
+    /// Adds the partitions that are being copied to `journal`, and removes the finished ones.
+    pub fn update_journal(&self, view: &View, journal: &mut ReassignmentJournal) {
+        for relocation in self.in_stage(&Stage::Copying).filter(|it| !it.is_undo) {
+            journal.add_relocation(&view.cluster, relocation);
+        }
+        for relocation in self.in_stage(&Stage::Finished) {
+            journal.remove_relocation(&relocation.id);
+        }
+    }
+
+    fn in_stage<'a>(&'a self, stage: &'a Stage) -> impl Iterator<Item = &'a Relocation> {
+        (self.relocations.values()).filter(move |it| it.stage == *stage)
+    }
+
+    /// Whether another command has cancelled or replaced a reassignment that this run requested.
+    /// The operator probably meant the whole run, so no further partition starts.
+    fn is_overruled(&self) -> bool {
+        self.in_stage(&Stage::Overruled).any(|it| it.is_requested)
+    }
+}
+
+/// Reverses a relocation, unless that needs a new copy.
+fn revert(relocation: &mut Relocation, view: &View) {
+    let present = relocation
+        .partition(view)
+        .map_or(&[][..], |it| &it.replicas);
+    let removed = without(&relocation.original, present);
+    relocation.reverse();
+    if let Some(id) = removed.first() {
+        relocation.stage = Stage::Failed(format!(
+            "original replica {id} was out of sync and has been removed, so the partition keeps \
+             its new replicas"
+        ));
+    }
+}

@@ -1,0 +1,259 @@
+//! Chooses the copies to start, and the configs that the running ones need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use super::{Lists, ReassignmentSchedule};
+use crate::TemporaryConfig::{FollowerRate, FollowerReplicas};
+use crate::reassignment::execution::{is_writable, require_successors, validate};
+use crate::reassignment::relocation::{Relocation, Stage};
+use crate::reassignment::window::Demand;
+use crate::{
+    Assignment, ConfigValues, Partition, PartitionId, PlacementObstacle, ReassignmentJournal,
+    ReassignmentPlan, TemporaryConfig, View,
+};
+
+/// The most characters that the copies add to a topic's list of throttled replicas. Kafka allows
+/// 32,767, and the list can still have the items of the previous copies.
+const MAX_LIST_LENGTH: usize = 16_000;
+/// How long the space of a removed replica may take to become free: twice Kafka's default
+/// `file.delete.delay.ms`.
+const DELETION_TIME: Duration = Duration::from_secs(120);
+
+/// What the running copies leave of the limits that apply even without pacing.
+struct Capacity {
+    batch_size: usize,
+    /// The bytes that each broker can still receive, if it reports its space.
+    room: BTreeMap<BrokerId, u64>,
+    copies: BTreeMap<BrokerId, usize>,
+    list_lengths: BTreeMap<SmallString, usize>,
+}
+
+impl ReassignmentSchedule {
+    /// Returns the replica lists to request next: the copies that fit, and the changes of order. The
+    /// caller must first [update](Self::update_journal) the journal, and apply [`Self::configs`].
+    pub fn next_requests(&mut self, view: &View, journal: &ReassignmentJournal) -> Lists {
+        if self.is_overruled() {
+            return Lists::new();
+        }
+        let misordered = self.in_stage(&Stage::Misordered);
+        let mut requests =
+            Lists::from_iter(misordered.map(|it| (it.id.clone(), it.target.clone())));
+        let mut capacity = Capacity::new(view, self.options.batch_size);
+        for relocation in self.in_stage(&Stage::Copying) {
+            capacity.add(view, relocation, &self.meter.demand(view, relocation));
+        }
+        let mut unwritable = self.min_isrs.clone();
+        unwritable.retain(|name, _| !may_lower_min_isr(view, journal, name));
+        let (mut is_queued, mut short_of_space) = (false, Vec::new());
+        for relocation in self.relocations.values_mut() {
+            let (Stage::Waiting, Some(now)) = (&relocation.stage, relocation.partition(view))
+            else {
+                continue;
+            };
+            let demand = self.meter.demand(view, relocation);
+            relocation.obstacle = None;
+            let target = &relocation.target;
+            let validated = validate(view, now, target).and(require_successors(view, now, target));
+            if let Err(obstacle) = validated {
+                relocation.obstacle = Some(obstacle.to_string());
+            } else if unwritable.contains_key(&relocation.id.0) {
+                relocation.obstacle = Some(PlacementObstacle::UnderMinIsr.to_string());
+            } else if let Some(broker) = capacity.full_broker(&demand) {
+                relocation.obstacle = Some(format!(
+                    "the fullest log directory of broker {broker} has too little free space, and \
+                     Kafka may choose it"
+                ));
+                short_of_space.push((relocation.id.clone(), broker));
+            } else if capacity.allows(view, relocation, &demand)
+                && (!self.options.pace || self.windows.try_add(&demand))
+            {
+                capacity.add(view, relocation, &demand);
+                capacity.reserve_space(&demand);
+                (self.meter).record_remaining(&relocation.id, demand.remaining_bytes());
+                let list = first_list(view, relocation, now, self.options.pace);
+                requests.insert(relocation.id.clone(), list);
+                (relocation.stage, self.gained_at) = (Stage::Copying, self.now);
+            } else {
+                is_queued = true;
+            }
+        }
+        if !is_queued && !self.relocations.values().any(Relocation::is_underway) {
+            self.give_up_on_space(short_of_space);
+        }
+        requests
+    }
+
+    /// Returns the throttles and the min ISRs that the copies need.
+    ///
+    /// A follower applies its own throttle while its lag is unknown, as after a new leader epoch,
+    /// even if it is in the ISR. A paced run therefore throttles only the leaders, where it can.
+    pub fn configs(&self, view: &View) -> ConfigValues {
+        let copying = self.in_stage(&Stage::Copying);
+        self.configs_of(view, copying.map(|it| it.assignment(view)).collect())
+    }
+
+    /// Returns the part of [`Self::configs`] that the copies need which Kafka already lists.
+    pub fn configs_in_use(&self, view: &View) -> ConfigValues {
+        let copying = self.in_stage(&Stage::Copying);
+        let listed = copying.filter(|it| view.reassignments.contains_key(&it.id));
+        self.configs_of(view, listed.map(|it| it.assignment(view)).collect())
+    }
+
+    /// Returns every config that the run may set. Each list has only one item, to keep it valid.
+    pub fn sample_configs(&self, view: &View) -> ConfigValues {
+        let open = self
+            .in_stage(&Stage::Waiting)
+            .chain(self.in_stage(&Stage::Copying));
+        let mut configs = self.configs_of(view, open.map(|it| it.assignment(view)).collect());
+        for value in configs.values_mut() {
+            value.truncate(value.find(',').unwrap_or(value.len()));
+        }
+        configs
+    }
+
+    /// Whether a config should stay for a copy that has yet to start.
+    pub fn will_need(&self, config: &TemporaryConfig) -> bool {
+        let mut waiting = self.in_stage(&Stage::Waiting);
+        match config {
+            TemporaryConfig::MinIsr(name) => {
+                self.min_isrs.contains_key(name.as_str()) && waiting.any(|it| *it.id.0 == **name)
+            }
+            _ => config.broker().is_some() && waiting.next().is_some(),
+        }
+    }
+
+    pub(super) fn update_windows(&mut self, view: &View, elapsed: Duration) {
+        let mut running = Vec::new();
+        for relocation in self.relocations.values() {
+            // A copy that waits for a broken broker must not hold up the others.
+            if relocation.stage == Stage::Copying && relocation.obstacle.is_none() {
+                let demand = self.meter.demand(view, relocation);
+                let remaining = demand.remaining_bytes();
+                let has_gained = self.meter.record_remaining(&relocation.id, remaining);
+                if has_gained {
+                    self.gained_at = self.now;
+                }
+                running.push((demand, has_gained || remaining == 0));
+            }
+        }
+        self.windows.update(elapsed, running.into_iter());
+    }
+
+    fn configs_of(&self, view: &View, assignments: Vec<Assignment>) -> ConfigValues {
+        let is_for_followers = |it: &_| matches!(it, FollowerRate(_) | FollowerReplicas(_));
+        let mut plan = ReassignmentPlan::default();
+        for Assignment { partition, .. } in &assignments {
+            if let Some((name, &min_isr)) = self.min_isrs.get_key_value(&partition.0) {
+                plan.min_isrs.insert(name.clone(), min_isr);
+            }
+        }
+        plan.started = assignments;
+        let mut configs = plan.configs(view, self.options.throttle);
+        if !self.throttles_followers {
+            configs.retain(|config, _| !is_for_followers(config));
+            plan.started.retain(|it| {
+                let now = view.cluster.partition(&it.partition.0, it.partition.1);
+                !now.and_then(|it| it.leader)
+                    .is_some_and(|id| view.is_configurable(id))
+            });
+            let fallback = plan.configs(view, self.options.throttle).into_iter();
+            configs.extend(fallback.filter(|(config, _)| is_for_followers(config)));
+        }
+        configs
+    }
+
+    /// Fails the partitions whose brokers will get no more space from this run.
+    fn give_up_on_space(&mut self, short_of_space: Vec<(PartitionId, BrokerId)>) {
+        let mut freed = BTreeSet::<BrokerId>::new();
+        if self.now < self.active_at + DELETION_TIME {
+            for relocation in self.in_stage(&Stage::Finished) {
+                let removed = relocation.original.iter();
+                freed.extend(removed.filter(|id| !relocation.target.contains(id)));
+            }
+        }
+        for (id, broker) in short_of_space {
+            if !freed.contains(&broker)
+                && let Some(relocation) = self.relocations.get_mut(&id)
+                && let Some(cause) = relocation.obstacle.take()
+            {
+                relocation.stage = Stage::Failed(cause);
+            }
+        }
+    }
+}
+
+/// Returns the list that starts a copy.
+fn first_list(view: &View, relocation: &Relocation, now: &Partition, pace: bool) -> Vec<BrokerId> {
+    let list = relocation.copy_list(now);
+    if pace && relocation.removes_leader(now) && view.first_cordoned(&list).is_none() {
+        list
+    } else {
+        relocation.target.clone()
+    }
+}
+
+/// A new min ISR clears the eligible leader replicas, which a partition under its min ISR needs.
+fn may_lower_min_isr(view: &View, journal: &ReassignmentJournal, name: &str) -> bool {
+    let topic = view.cluster.topics.get(name);
+    let mut partitions = topic.into_iter().flat_map(|it| &it.partitions);
+    journal.lowered_min_isr(name).is_some()
+        || partitions.all(|it| is_writable(&view.cluster, name, it))
+}
+
+impl Capacity {
+    fn new(view: &View, batch_size: Option<NonZeroUsize>) -> Self {
+        let space = view.disk_space().into_iter();
+        Self {
+            batch_size: batch_size.map_or(usize::MAX, NonZeroUsize::get),
+            room: space.map(|(id, space)| (id, space.room())).collect(),
+            copies: BTreeMap::new(),
+            list_lengths: BTreeMap::new(),
+        }
+    }
+
+    fn full_broker(&self, demand: &Demand) -> Option<BrokerId> {
+        let mut receivers = demand.remaining.iter();
+        let full =
+            receivers.find(|(id, bytes)| self.room.get(id).is_some_and(|room| bytes >= room));
+        full.map(|&(id, _)| id)
+    }
+
+    fn reserve_space(&mut self, demand: &Demand) {
+        for (id, bytes) in &demand.remaining {
+            if let Some(room) = self.room.get_mut(id) {
+                *room = room.saturating_sub(*bytes);
+            }
+        }
+    }
+
+    fn allows(&self, view: &View, relocation: &Relocation, demand: &Demand) -> bool {
+        let length = self.list_lengths.get(&relocation.id.0).unwrap_or(&0);
+        brokers(demand).all(|id| *self.copies.get(&id).unwrap_or(&0) < self.batch_size)
+            && length + list_length(view, relocation) <= MAX_LIST_LENGTH
+    }
+
+    fn add(&mut self, view: &View, relocation: &Relocation, demand: &Demand) {
+        for id in brokers(demand) {
+            *self.copies.entry(id).or_default() += 1;
+        }
+        let length = self.list_lengths.entry(relocation.id.0.clone());
+        *length.or_default() += list_length(view, relocation);
+    }
+}
+
+fn brokers(demand: &Demand) -> impl Iterator<Item = BrokerId> {
+    let receivers = demand.remaining.iter().map(|&(id, _)| id);
+    receivers.chain(demand.leader)
+}
+
+/// Returns the characters that a copy adds to the longer one of its topic's lists.
+fn list_length(view: &View, relocation: &Relocation) -> usize {
+    let digits = |number: i32| number.checked_ilog10().unwrap_or(0) as usize + 1;
+    let item = |id: &BrokerId| digits(relocation.id.1) + digits(id.0) + ":,".len();
+    let length = |list: &[BrokerId]| list.iter().map(item).sum::<usize>();
+    length(&relocation.original).max(length(&relocation.adding(view)))
+}

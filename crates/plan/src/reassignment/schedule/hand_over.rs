@@ -1,0 +1,195 @@
+//! Decides when a copied partition changes its leader, and when its old replicas are removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+use super::ReassignmentSchedule;
+use crate::reassignment::fault;
+use crate::reassignment::relocation::{Relocation, Stage};
+use crate::{Move, Operation, Partition, PartitionId, Plan, View};
+
+/// The time between two hand-overs while copies are running. Each one can stall applications, and
+/// no copy starts during it.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// Leader changes to execute with pacing.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HandOver {
+    /// The leader changes.
+    pub plan: Plan,
+    /// The new leaders that need no trial, because they only get their own partitions back.
+    pub returning: BTreeSet<BrokerId>,
+}
+
+/// A request that removes a partition's old replicas, and thereby starts a new leader epoch.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Removal {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its target replicas.
+    pub replicas: Vec<BrokerId>,
+    /// Whether applications may be waiting for the partition.
+    pub is_written: bool,
+}
+
+/// What a copied partition needs next.
+enum Action {
+    /// Elects an old replica, because the leader is on its way out, or has not been admitted. A
+    /// failover, or a run that was killed during a trial, can leave such a leader.
+    HandBack(BrokerId),
+    HandOver(BrokerId),
+    Remove,
+    Wait(String),
+}
+
+impl ReassignmentSchedule {
+    /// Returns the leader changes that are due. Old leaders get their partitions back first.
+    pub fn hand_over(&self, view: &View) -> Option<HandOver> {
+        let (mut back, mut forward) = (BTreeMap::new(), BTreeMap::new());
+        for (relocation, action) in self.actions(view) {
+            match action {
+                Action::HandBack(leader) => back.insert(&relocation.id, leader),
+                Action::HandOver(leader) => forward.insert(&relocation.id, leader),
+                Action::Remove | Action::Wait(_) => None,
+            };
+        }
+        let returning = BTreeSet::from_iter(back.values().copied());
+        if back.is_empty() {
+            self.retain_due(view, &mut forward);
+        }
+        let leaders = if back.is_empty() { forward } else { back };
+        let moves = leaders.into_iter().filter_map(|((name, index), leader)| {
+            let topic = view.cluster.topics.get(name)?;
+            Some(Move::new(name, topic, topic.partition(*index)?).led_by(leader))
+        });
+        let moves = Vec::from_iter(moves);
+        (!moves.is_empty()).then(|| HandOver {
+            plan: Plan::new(&view.cluster, Operation::Transfer, moves),
+            returning,
+        })
+    }
+
+    /// Records a hand-over that ended at the time `now`, and the brokers that it has admitted.
+    pub fn record_hand_over(&mut self, admitted: BTreeSet<BrokerId>, now: Duration) {
+        self.admitted.extend(admitted);
+        self.handed_over_at = now;
+    }
+
+    /// Returns the partitions whose old replicas can be removed.
+    pub fn removals(&self, view: &View) -> Vec<Removal> {
+        let actions = self.actions(view).into_iter();
+        let ready = actions.filter(|(_, action)| matches!(action, Action::Remove));
+        Vec::from_iter(ready.map(|(relocation, _)| Removal {
+            partition: relocation.id.clone(),
+            replicas: relocation.target.clone(),
+            is_written: self.meter.is_written(&relocation.id),
+        }))
+    }
+
+    pub(super) fn note_obstacles_after_copy(&mut self, view: &View) {
+        let mut obstacles = BTreeMap::new();
+        for (relocation, action) in self.actions(view) {
+            if let Action::Wait(cause) = action {
+                obstacles.insert(relocation.id.clone(), cause);
+            }
+        }
+        for (id, cause) in obstacles {
+            self.relocations
+                .entry(id)
+                .and_modify(|it| it.obstacle = Some(cause));
+        }
+    }
+
+    /// Keeps the new `leaders` that should not wait for more copies to finish.
+    fn retain_due(&self, view: &View, leaders: &mut BTreeMap<&PartitionId, BrokerId>) {
+        let is_advancing = |it: &&Relocation| it.obstacle.is_none();
+        let copying = Vec::from_iter(self.in_stage(&Stage::Copying).filter(is_advancing));
+        let is_queued = self.in_stage(&Stage::Waiting).any(|it| is_advancing(&it));
+        if copying.is_empty() && (!is_queued || self.is_overruled()) {
+            return;
+        }
+        // A trial can take a minute, during which a reset min ISR would go unnoticed.
+        let needs_watch = copying
+            .iter()
+            .any(|it| self.min_isrs.contains_key(&it.id.0));
+        if needs_watch || self.now < self.handed_over_at + INTERVAL {
+            return leaders.clear();
+        }
+        // Electing only idle partitions would make a broker look tested.
+        let mut testable = self.trusted_leaders(view);
+        let written = leaders.iter().filter(|(id, _)| self.meter.is_written(id));
+        testable.extend(written.map(|(_, &leader)| leader));
+        leaders.retain(|_, leader| testable.contains(leader));
+    }
+
+    fn actions(&self, view: &View) -> Vec<(&Relocation, Action)> {
+        let mut copied = self.in_stage(&Stage::Copied).peekable();
+        if copied.peek().is_none() {
+            return Vec::new();
+        }
+        let trusted = self.trusted_leaders(view);
+        let actions = copied
+            .filter_map(|it| Some((it, self.action(view, it, it.partition(view)?, &trusted))));
+        actions.collect()
+    }
+
+    fn action(
+        &self,
+        view: &View,
+        relocation: &Relocation,
+        now: &Partition,
+        trusted: &BTreeSet<BrokerId>,
+    ) -> Action {
+        if now.is_offline() {
+            return Action::Wait("the partition is offline".to_owned());
+        }
+        let obstacle = |&id: &BrokerId| {
+            let is_in_sync = now.reported_isr.contains(&id);
+            fault(view, now, id).or((!is_in_sync).then(|| format!("replica {id} is not in sync")))
+        };
+        let can_elect = self.options.pace && view.first_cordoned(&now.replicas).is_none();
+        let old = match relocation.is_undo {
+            true => &relocation.target,
+            false => &relocation.original,
+        };
+        if let Some(leader) = now.leader.filter(|id| !old.contains(id))
+            && can_elect
+            && (relocation.is_undo || !trusted.contains(&leader))
+        {
+            // The present order has any drained broker last.
+            let mut running = now.replicas.clone();
+            running.retain(|id| old.contains(id) && view.cluster.is_online(now, *id));
+            if let Some(&id) = running.iter().find(|id| obstacle(id).is_none()) {
+                return Action::HandBack(id);
+            }
+            if !running.is_empty() {
+                return Action::Wait(format!("no old replica follows broker {leader}"));
+            }
+        }
+        if let Some(cause) = relocation.target.iter().find_map(obstacle) {
+            Action::Wait(cause)
+        } else if can_elect && relocation.removes_leader(now) {
+            Action::HandOver(relocation.target[0])
+        } else {
+            Action::Remove
+        }
+    }
+
+    /// Returns the brokers that this run has admitted, or that lead a partition which has a follower
+    /// and is not underway.
+    fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
+        let mut trusted = self.admitted.clone();
+        for (name, _, partition) in view.cluster.partitions() {
+            let relocation = self.relocations.get(&(name.clone(), partition.index));
+            if partition.reported_isr.len() > 1 && !relocation.is_some_and(Relocation::is_underway)
+            {
+                trusted.extend(partition.leader);
+            }
+        }
+        trusted
+    }
+}

@@ -1,0 +1,103 @@
+//! What a run is about to change, and what it cannot verify.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_protocol::BrokerId;
+
+use super::ReassignmentSchedule;
+use crate::reassignment::relocation::{Relocation, Stage, without};
+use crate::{Assignment, PartitionId, ReassignmentPlan, Unverified, View, drained_brokers};
+
+impl ReassignmentSchedule {
+    /// Returns the assignments that undo the unfinished partitions.
+    pub fn originals(&self) -> Vec<Assignment> {
+        let originals = self.unfinished().map(|it| Assignment {
+            partition: it.id.clone(),
+            replicas: it.original.clone(),
+            adding: without(&it.original, &it.target),
+        });
+        originals.collect()
+    }
+
+    /// Returns the unfinished partitions of which each broker gets a new replica.
+    pub fn incoming(&self) -> BTreeMap<BrokerId, Vec<PartitionId>> {
+        let mut incoming: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for relocation in self.unfinished().filter(|it| !it.is_undo) {
+            for id in without(&relocation.target, &relocation.original) {
+                incoming.entry(id).or_default().push(relocation.id.clone());
+            }
+        }
+        incoming
+    }
+
+    /// Lists the disks whose space is unknown, and the hand-overs that cannot take place.
+    pub fn unverified(&self, view: &View) -> Vec<Unverified> {
+        let (mut receivers, mut cordoned) = (BTreeSet::new(), BTreeSet::new());
+        for relocation in self.unfinished() {
+            if relocation.stage == Stage::Waiting {
+                receivers.extend(relocation.adding(view));
+            }
+            if let Some(now) = relocation.partition(view)
+                && self.options.pace
+                && relocation.removes_leader(now)
+            {
+                cordoned.extend(view.first_cordoned(&relocation.copy_list(now)));
+            }
+        }
+        let space = view.disk_space();
+        receivers.retain(|id| !space.contains_key(id));
+        let disks = receivers.into_iter().map(|id| {
+            let subject = format!("that the new replicas fit on broker {id}");
+            Unverified::new(Some(id), subject, "it does not report its free space")
+        });
+        let hand_overs = cordoned.into_iter().map(|id| {
+            let subject = format!("that the new leaders of broker {id}'s partitions work");
+            let reason = "Kafka rejects every replica list with a cordoned broker, so the \
+                          controller elects them without pacing or a trial";
+            Unverified::new(Some(id), subject, reason)
+        });
+        disks.chain(hand_overs).collect()
+    }
+
+    fn unfinished(&self) -> impl Iterator<Item = &Relocation> {
+        (self.relocations.values()).filter(|it| it.stage != Stage::Finished)
+    }
+}
+
+impl ReassignmentPlan {
+    /// Returns the pending partitions that would be in fewer racks, although they keep enough
+    /// replicas for more. The brokers without a rack share one.
+    pub fn rack_losses(&self, view: &View) -> Vec<PartitionId> {
+        let racks = |list: &[BrokerId]| {
+            BTreeSet::from_iter(list.iter().filter_map(|id| view.cluster.brokers.get(id))).len()
+        };
+        let changes = self.changes(view);
+        let losses =
+            changes.filter(|(new, old)| racks(&new.replicas) < racks(old).min(new.replicas.len()));
+        losses.map(|(it, _)| it.partition.clone()).collect()
+    }
+
+    /// Returns the brokers that [appear to be drained](drained_brokers), and that a pending
+    /// reassignment makes a preferred leader. A broker without replicas is new, not drained.
+    pub fn promoted_drained_brokers(&self, view: &View) -> BTreeSet<BrokerId> {
+        let changes = self.changes(view);
+        let promotions = changes.filter(|(new, old)| new.replicas.first() != old.first());
+        let promoted = BTreeSet::from_iter(promotions.filter_map(|(it, _)| it.replicas.first()));
+        let lists = view.cluster.partitions().map(|(.., it)| &it.replicas);
+        let hosts = BTreeSet::from_iter(lists.filter(|it| it.len() > 1).flatten());
+        let mut drained = drained_brokers(&view.cluster, None);
+        drained.retain(|id| promoted.contains(id) && hosts.contains(id));
+        drained
+    }
+
+    /// Iterates over the pending reassignments, each with the partition's present replicas.
+    fn changes<'a>(
+        &'a self,
+        view: &'a View,
+    ) -> impl Iterator<Item = (&'a Assignment, &'a [BrokerId])> {
+        self.pending.iter().filter_map(|it| {
+            let now = view.cluster.partition(&it.partition.0, it.partition.1)?;
+            Some((it, now.replicas.as_slice()))
+        })
+    }
+}

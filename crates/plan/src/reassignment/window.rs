@@ -1,0 +1,175 @@
+//! Limits the copies that each broker sends, and those that it receives.
+//!
+//! Kafka counts the fetches of in-sync followers against a leader's throttle. With too many busy
+//! partitions at once, they use up the rate, and no copy finishes. A window therefore grows only
+//! while its copies gain on the writes.
+//!
+//! A window also starts no more bytes per second than the throttle. That is the only limit on what
+//! a broker receives, because Kafka's follower throttle also stalls in-sync replicas.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_protocol::BrokerId;
+
+/// The time over which Kafka averages a replication quota by default.
+const BURST: Duration = Duration::from_secs(10);
+/// The first copies start before the write rates are known, so they must be brief.
+const FIRST_BURST: Duration = Duration::from_secs(1);
+/// The number of copies that may exceed a burst together. A single copy may not reach the throttle.
+const MAX_LARGE_COPIES: usize = 4;
+const MAX_COPIES: usize = 500;
+/// The end of a copy can start a new leader epoch, which delays the partition's producers.
+const MAX_WRITTEN_COPIES: usize = 25;
+
+/// The demands of one partition's copy.
+pub(super) struct Demand {
+    pub(super) leader: Option<BrokerId>,
+    /// The bytes that each new replica has yet to copy.
+    pub(super) remaining: Vec<(BrokerId, u64)>,
+    /// The number of followers, old and new.
+    pub(super) followers: u64,
+    pub(super) is_written: bool,
+    /// The bytes per second that producers append.
+    pub(super) write_rate: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Windows {
+    throttle: u64,
+    windows: BTreeMap<Endpoint, Window>,
+    /// The bytes that the throttle allows in a burst, or between two views if that is more.
+    burst: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Endpoint {
+    Sender(BrokerId),
+    Receiver(BrokerId),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Window {
+    /// The bytes that may still start. The last copy can overdraw it.
+    credit: i128,
+    load: Load,
+    has_stalled_copy: bool,
+    has_gaining_copy: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    copies: usize,
+    written_copies: usize,
+    remaining: u64,
+    /// The bytes per second that the followers need to keep up with the producers.
+    traffic: u64,
+}
+
+impl Windows {
+    pub(super) fn new(throttle: u64) -> Self {
+        Self {
+            throttle,
+            ..Self::default()
+        }
+    }
+
+    /// Replaces the `running` copies, each with whether it has gained in the `elapsed` time.
+    pub(super) fn update(
+        &mut self,
+        elapsed: Duration,
+        running: impl Iterator<Item = (Demand, bool)>,
+    ) {
+        self.burst = self.bytes_in(BURST.max(elapsed));
+        let (earned, burst) = (i128::from(self.bytes_in(elapsed)), i128::from(self.burst));
+        for window in self.windows.values_mut() {
+            *window = Window {
+                credit: window.credit + earned,
+                ..Window::default()
+            };
+        }
+        for (demand, has_gained) in running {
+            for (endpoint, load) in demand.loads() {
+                let window = self.window(endpoint);
+                window.load = window.load.plus(load);
+                window.has_gaining_copy |= has_gained;
+                window.has_stalled_copy |= !has_gained;
+            }
+        }
+        for window in self.windows.values_mut() {
+            // A copy can exceed the throttle if another tool has set a higher rate.
+            let debt = i128::from(window.load.remaining) + burst;
+            window.credit = window.credit.clamp(-debt, burst);
+        }
+    }
+
+    /// Adds a copy, unless one of its windows is full.
+    pub(super) fn try_add(&mut self, demand: &Demand) -> bool {
+        if !demand.loads().all(|(it, load)| self.has_room(it, load)) {
+            return false;
+        }
+        for (endpoint, load) in demand.loads() {
+            let window = self.window(endpoint);
+            window.load = window.load.plus(load);
+            window.credit -= i128::from(load.remaining);
+        }
+        true
+    }
+
+    fn has_room(&mut self, endpoint: Endpoint, new: Load) -> bool {
+        let window = *self.window(endpoint);
+        if window.credit <= 0 || (window.has_stalled_copy && !window.has_gaining_copy) {
+            return false;
+        }
+        let total = window.load.plus(new);
+        let fits = total.traffic <= self.throttle / 2
+            && total.copies <= MAX_COPIES
+            && total.written_copies <= MAX_WRITTEN_COPIES
+            && (total.copies <= MAX_LARGE_COPIES || total.remaining <= self.burst);
+        fits || total.copies == 1
+    }
+
+    fn window(&mut self, endpoint: Endpoint) -> &mut Window {
+        let credit = self.bytes_in(FIRST_BURST).into();
+        self.windows.entry(endpoint).or_insert(Window {
+            credit,
+            ..Window::default()
+        })
+    }
+
+    fn bytes_in(&self, time: Duration) -> u64 {
+        (self.throttle as f64 * time.as_secs_f64()).ceil() as u64
+    }
+}
+
+impl Demand {
+    pub(super) fn remaining_bytes(&self) -> u64 {
+        let bytes = self.remaining.iter().map(|&(_, bytes)| bytes);
+        bytes.fold(0, u64::saturating_add)
+    }
+
+    fn loads(&self) -> impl Iterator<Item = (Endpoint, Load)> {
+        let load = |remaining, followers: u64| Load {
+            copies: 1,
+            written_copies: self.is_written.into(),
+            remaining,
+            traffic: self.write_rate.saturating_mul(followers),
+        };
+        let sent = load(self.remaining_bytes(), self.followers);
+        let sender = self.leader.map(|id| (Endpoint::Sender(id), sent));
+        let receivers = self.remaining.iter();
+        let receivers = receivers.map(move |&(id, bytes)| (Endpoint::Receiver(id), load(bytes, 1)));
+        receivers.chain(sender)
+    }
+}
+
+impl Load {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            copies: self.copies + other.copies,
+            written_copies: self.written_copies + other.written_copies,
+            remaining: self.remaining.saturating_add(other.remaining),
+            traffic: self.traffic.saturating_add(other.traffic),
+        }
+    }
+}
