@@ -1,6 +1,7 @@
 //! Decodes the toolkit's requests, and responds as an Apache Kafka broker does.
 
 mod configs;
+mod groups;
 mod logs;
 mod metadata;
 mod quorum;
@@ -12,7 +13,7 @@ use klamm_controller::{
 };
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
@@ -20,6 +21,7 @@ use klamm_protocol::messages::{
     describe_cluster::DescribeClusterRequest, describe_configs::DescribeConfigsRequest,
     describe_log_dirs::DescribeLogDirsRequest, describe_quorum::DescribeQuorumRequest,
     describe_topic_partitions::DescribeTopicPartitionsRequest, fetch::FetchRequest,
+    incremental_alter_configs::IncrementalAlterConfigsRequest, list_groups::ListGroupsRequest,
     list_offsets::ListOffsetsRequest, metadata::MetadataRequest, produce::ProduceRequest,
 };
 use klamm_protocol::{ApiKey, BrokerId, Bytes, Request, VersionRange, frame};
@@ -27,17 +29,21 @@ use klamm_protocol::{ApiKey, BrokerId, Bytes, Request, VersionRange, frame};
 use crate::checker::Checker;
 use crate::cluster::{Cluster, Node};
 use crate::fault::{Boundary, Fault};
+use crate::scenario::Change;
+use crate::steps::{StepKind, Steps};
 
-const ROUTES: [Route; 12] = [
+const ROUTES: [Route; 14] = [
     Route::of::<ApiVersionsRequest>(),
     Route::of::<MetadataRequest>(),
     Route::of::<DescribeClusterRequest>(),
     Route::of::<DescribeTopicPartitionsRequest>(),
     Route::of::<DescribeConfigsRequest>(),
+    Route::of::<IncrementalAlterConfigsRequest>(),
     Route::of::<DescribeLogDirsRequest>(),
     Route::of::<ListOffsetsRequest>(),
     Route::of::<FetchRequest>(),
     Route::of::<DescribeQuorumRequest>(),
+    Route::of::<ListGroupsRequest>(),
     Route::of::<ElectLeadersRequest>(),
     Route::of::<AlterPartitionReassignmentsRequest>(),
     Route::of::<ListPartitionReassignmentsRequest>(),
@@ -47,18 +53,21 @@ const ROUTES: [Route; 12] = [
 pub(crate) struct Context<'a> {
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) checker: &'a mut Checker,
+    pub(crate) steps: &'a mut Steps,
     pub(crate) node: BrokerId,
     pub(crate) sent_at: Duration,
 }
 
 impl Context<'_> {
     /// Returns the response, or `None` while the node is paused, busy or without a controller.
+    /// A killed process gets none either.
     pub(crate) fn respond(self, request: &Bytes) -> Option<Bytes> {
         let api = frame::peek_request(request).expect("the client sends valid headers");
         let route = ROUTES.iter().find(|route| route.key == api.key);
         let route = route.expect("the toolkit sends only requests that the model serves");
         let must_wait = self.node().has(Fault::Pause)
             || route.is_forwarded && !self.cluster.reaches_controller(self.node)
+            || route.is_forwarded && !self.steps.survives_save(self.cluster)
             || api.key == ApiKey::METADATA && self.is_listing(request);
         (!must_wait).then(|| (route.serve)(self, request))
     }
@@ -121,7 +130,18 @@ impl Handler for ApiVersionsRequest {
             max_version: versions.max,
             ..Default::default()
         });
+        let release = SupportedFeatureKey {
+            name: "metadata.version".into(),
+            max_version: if context.node().memory.has_change {
+                33
+            } else {
+                30
+            },
+            ..Default::default()
+        };
+        let is_upgrade = context.cluster.spec.change == Change::Release;
         ApiVersionsResponse {
+            supported_features: Vec::from_iter(is_upgrade.then_some(release)),
             api_keys: api_keys.collect(),
             finalized_features: vec![FinalizedFeatureKey {
                 name: "metadata.version".into(),
@@ -140,6 +160,7 @@ impl Handler for ElectLeadersRequest {
         let Context {
             cluster,
             checker,
+            steps,
             sent_at,
             ..
         } = context;
@@ -155,6 +176,9 @@ impl Handler for ElectLeadersRequest {
             checker.check_election(cluster, change, sent_at);
             cluster.cross(Boundary::Election, change.to);
         }
+        if let Some(change) = decision.leader_changes.first() {
+            steps.take(cluster, StepKind::Election, Some(change.to));
+        }
         cluster.commit(decision)
     }
 }
@@ -166,15 +190,18 @@ impl Handler for AlterPartitionReassignmentsRequest {
         let Context {
             cluster,
             checker,
+            steps,
             sent_at,
             ..
         } = context;
         cluster.trace("klamm sends AlterPartitionReassignments");
         checker.check_reorder(cluster, &self, sent_at);
         let partitions = self.topics.iter().flat_map(|it| &it.partitions);
-        for &preferred in partitions.filter_map(|it| it.replicas.as_ref()?.first()) {
-            cluster.cross(Boundary::Reorder, BrokerId(preferred));
+        let preferred = partitions.filter_map(|it| Some(BrokerId(*it.replicas.as_ref()?.first()?)));
+        for id in preferred.clone() {
+            cluster.cross(Boundary::Reorder, id);
         }
+        steps.take(cluster, StepKind::Reorder, preferred.min());
         cluster.commit(alter_partition_reassignments(
             &cluster.controller.view(),
             &self,

@@ -2,7 +2,7 @@
 //!
 //! A violation has three excuses, and each is counted: its cause is more recent than
 //! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, or another
-//! fault coincided with an outage. A warning or a refusal is itself a violation unless the model
+//! fault than the one under test coincided with an outage. A warning or a refusal is itself a violation unless the model
 //! has a reason for it.
 
 mod changes;
@@ -76,10 +76,14 @@ pub(crate) enum Check {
 #[derive(Default)]
 pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
+    /// Whether this judges the second operator.
+    pub(crate) is_rival: bool,
     pub(crate) election_rules: ElectionRules,
     pub(crate) stop_rules: StopRules,
     /// The unclean leaders that the operator has accepted, by topic and partition.
     pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
+    /// The unclean leader that the operator has demanded.
+    pub(crate) demanded: Option<BrokerId>,
     /// The nodes whose restart cannot be proven: their port was closed, so they had no fetch session,
     /// or another tool restarted them while they led nothing, which no epoch can show.
     pub(crate) unwatched: BTreeSet<BrokerId>,
@@ -154,6 +158,9 @@ impl Checker {
 
     fn judge(&mut self, cluster: &mut Cluster, check: Check, findings: Vec<Finding>) {
         cluster.reach(Milestone::Checked(check));
+        // The scenario's command may undo the rival's result at any time.
+        let is_overtaken =
+            self.is_rival && check == Check::Success && cluster.has_overlapped_since(cluster.now);
         for Finding {
             detail,
             age,
@@ -164,7 +171,7 @@ impl Checker {
             cluster.trace(format_args!("check {check:?} finds that {detail}"));
             if age <= OBSERVATION_TIME {
                 cluster.reach(Milestone::TooRecent(check));
-            } else if has_other_cause {
+            } else if has_other_cause || is_overtaken {
                 cluster.reach(Milestone::OtherFault(check));
             } else {
                 let at = cluster.now;

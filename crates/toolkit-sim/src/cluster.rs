@@ -4,6 +4,7 @@
 //! out, because it fences brokers earlier than Apache Kafka does.
 
 mod controller;
+mod disks;
 mod faults;
 mod lifecycle;
 mod log;
@@ -13,9 +14,11 @@ mod quorum;
 mod reassignment;
 mod restart;
 mod retention;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -24,14 +27,17 @@ use klamm_protocol::BrokerId;
 
 use self::controller::Controller;
 pub(crate) use self::node::{Disconnect, Node, Nodes, Process};
-pub(crate) use self::partition::{Partition, Replica};
+pub(crate) use self::partition::{Partition, Reorder, Replica};
 use self::quorum::Quorum;
 use self::restart::PendingRestart;
+pub(crate) use self::throttle::MIN_ISR;
 use crate::fault::{ScheduledFault, TriggeredFault};
 use crate::report::{Milestone, Report};
-use crate::scenario::ClusterSpec;
+use crate::scenario::{ClusterSpec, OFFSETS_TOPIC};
 
 pub(crate) const TICK: Duration = Duration::from_millis(100);
+/// How long a new leader of [`OFFSETS_TOPIC`] takes to load its groups.
+const LOAD_TIME: Duration = Duration::from_secs(12);
 pub(crate) const CLUSTER_ID: &str = "simulated";
 pub(crate) const LISTENER: &str = "PLAINTEXT";
 
@@ -47,6 +53,10 @@ pub(crate) struct Cluster {
     /// The last tick in which the cluster was not [healthy](Self::is_healthy).
     pub(crate) unhealthy_at: Duration,
     pub(crate) triggered: Vec<TriggeredFault>,
+    /// Whether the rival is to undo its command.
+    pub(crate) is_rival_recalled: bool,
+    /// The period in which a second command may have affected the scenario's.
+    overlap: Option<Range<Duration>>,
     /// The past, present and future faults.
     schedule: Vec<ScheduledFault>,
     pending_restarts: Vec<PendingRestart>,
@@ -65,6 +75,8 @@ impl Cluster {
             unhealthy_at: Duration::ZERO,
             triggered: Vec::new(),
             pending_restarts: Vec::new(),
+            overlap: None,
+            is_rival_recalled: false,
             spec,
             schedule,
             rng,
@@ -96,6 +108,7 @@ impl Cluster {
             self.fetch_metadata(id);
             self.run_process(id);
         }
+        self.share_throttles();
         let mut proposals = Vec::new();
         for (&place, partition) in &mut self.partitions {
             let proposal = partition.tick(&self.nodes, self.now, &self.spec);
@@ -117,6 +130,12 @@ impl Cluster {
     /// Whether a partition has had the same replicas since the run began.
     pub(crate) fn is_stable(&self, partition: &Partition) -> bool {
         partition.reassigned_at.is_none() && self.spec.has_topic(&partition.topic)
+    }
+
+    /// Iterates over the partitions whose group coordinator is loading.
+    pub(crate) fn loading_coordinators(&self) -> impl Iterator<Item = &Partition> {
+        let partitions = self.partitions.values();
+        partitions.filter(|it| it.topic == OFFSETS_TOPIC && self.now < it.leader_since + LOAD_TIME)
     }
 
     pub(crate) fn trace(&mut self, event: impl Display) {

@@ -50,9 +50,12 @@ pub(crate) enum Fault {
     /// Another tool replaces a follower of one of the broker's partitions. The copy lasts until the
     /// fault ends.
     Reassignment,
+    /// Another tool resets the topics' configs to their original values.
+    ConfigReset,
 }
 
 impl Fault {
+    /// The faults that can affect every command.
     pub(crate) const ALL: [Self; 20] = [
         Self::Crash,
         Self::Bounce,
@@ -79,7 +82,33 @@ impl Fault {
     /// Whether the broker, as a leader, fails its clients or followers, or appears to.
     pub(crate) fn impairs_leader(self) -> bool {
         self == Self::ProxyRestart
-            || !self.is_harmless() && !matches!(self, Self::Lag | Self::Stall | Self::Reassignment)
+            || !self.is_harmless()
+                && !matches!(
+                    self,
+                    Self::Lag | Self::Stall | Self::Reassignment | Self::ConfigReset
+                )
+    }
+
+    /// Whether the toolkit can still read the cluster and change it, through the other brokers.
+    pub(crate) fn is_local(self) -> bool {
+        !matches!(
+            self,
+            Self::Rebalance | Self::Reassignment | Self::LateMetadata | Self::ControllerCut
+        )
+    }
+
+    /// Returns the length of an event, as opposed to a fault that can last.
+    pub(crate) fn fixed_length(self) -> Option<Duration> {
+        let is_event = matches!(
+            self,
+            Self::Bounce
+                | Self::Reset
+                | Self::Vanish
+                | Self::Rebalance
+                | Self::ProxyRestart
+                | Self::ConfigReset
+        );
+        is_event.then_some(Duration::from_millis(500))
     }
 
     /// Whether a running roll must finish despite this fault.
@@ -184,10 +213,15 @@ pub(crate) enum BadChange {
     MissesSetting,
     /// The new process deletes old records.
     ShortensRetention,
+    /// The new process compacts every topic.
+    Compacts,
+    /// The new process has a harmless setting that the operator has not declared.
+    AddsSetting,
 }
 
 impl BadChange {
-    pub(crate) const ALL: [Self; 13] = [
+    /// The changes of the random scenarios. Another one would alter the meaning of every seed.
+    pub(crate) const RANDOM: [Self; 13] = [
         Self::Isolates,
         Self::CutsLink,
         Self::RejectsWrites,
@@ -203,9 +237,26 @@ impl BadChange {
         Self::ShortensRetention,
     ];
 
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        Self::RANDOM
+            .into_iter()
+            .chain([Self::Compacts, Self::AddsSetting])
+    }
+
+    /// Whether a comparison with another broker finds this defect, without an election.
+    pub(crate) fn shows_in_comparison(self) -> bool {
+        matches!(
+            self,
+            Self::ShortensRetention | Self::Compacts | Self::ClosesPort | Self::ClosesSecondPort
+        )
+    }
+
     /// Whether only `--expect` stops this change.
     pub(crate) fn needs_expectation(self) -> bool {
-        matches!(self, Self::MissesSetting | Self::ShortensRetention)
+        matches!(
+            self,
+            Self::MissesSetting | Self::ShortensRetention | Self::Compacts | Self::AddsSetting
+        )
     }
 
     /// Returns the fault that a process with this change has.

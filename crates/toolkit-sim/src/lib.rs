@@ -4,6 +4,8 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `scenario`, `fault`, `traffic` | Derive a cluster, a command and its faults from the seed |
+//! | `sweep`, `steps` | Disrupt a few base scenarios at each of their steps |
+//! | `campaign` | Selects the runs, and spreads them over the cores |
 //! | `cluster` | Models processes, the quorum and replication, around the production controller |
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
 //! | `operator` | Runs, kills and repeats the commands |
@@ -11,6 +13,7 @@
 //! | `survey` | Measures how often intermittent producers stop a good roll |
 
 mod apis;
+mod campaign;
 mod checker;
 mod cluster;
 mod fault;
@@ -18,19 +21,19 @@ mod network;
 mod operator;
 mod report;
 mod scenario;
+mod steps;
 mod survey;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod traffic;
 mod world;
 
-use std::num::NonZeroUsize;
 use std::ops::Range;
-use std::sync::{Mutex, mpsc};
-use std::thread;
 
 use fastrand::Rng;
 
+pub use crate::campaign::{Campaign, Cases, run};
 pub use crate::checker::Violation;
 use crate::cluster::Cluster;
 use crate::operator::Operator;
@@ -39,35 +42,8 @@ use crate::scenario::Scenario;
 pub use crate::survey::{Producers, Survey};
 use crate::world::World;
 
-/// Runs one seed. Its thread is named after the seed, so that a panic can be replayed too.
-pub fn run(seed: u64) -> Report {
-    let thread = thread::Builder::new().name(format!("seed {seed}"));
-    let thread = thread
-        .spawn(move || simulate(seed, |rng| Scenario::random(seed, rng)))
-        .expect("a thread can be started");
-    thread.join().expect("the run does not panic")
-}
-
-/// Runs a range of seeds on all cores, and returns the sum of their reports. `observe` receives
-/// each report as soon as its run ends.
-pub fn run_all(seeds: Range<u64>, mut observe: impl FnMut(&Report)) -> Report {
-    let (seeds, (sender, reports)) = (Mutex::new(seeds), mpsc::channel());
-    let next_seed = || seeds.lock().ok()?.next();
-    let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let mut total = Report::default();
-    thread::scope(|scope| {
-        for sender in std::iter::repeat_n(sender, workers) {
-            scope.spawn(move || {
-                std::iter::from_fn(next_seed).try_for_each(|seed| sender.send(run(seed)).ok())
-            });
-        }
-        for report in reports {
-            observe(&report);
-            total.add(report);
-        }
-    });
-    total
-}
+/// The seeds of the default run.
+pub const DEFAULT_SEEDS: Range<u64> = 0..400;
 
 fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     // The toolkit fsyncs its plans, which costs nothing in a memory file system.
@@ -80,6 +56,7 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     let mut cluster = Cluster::boot(scenario.cluster.clone(), scenario.faults.clone(), rng);
     cluster.triggered.clone_from(&scenario.triggered);
     cluster.report.trace = vec![format!("{scenario:?}")];
+    let is_listing = scenario.fatal_step == Some(usize::MAX);
     let world = World::new(cluster);
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -98,9 +75,16 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     world.check(|checker, cluster| {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
+        let violation = checker.violation.take();
         report
             .violations
-            .extend(checker.violation.take().map(|it| (seed, it)));
+            .extend(violation.map(|it| (format!("--seed {seed}"), it)));
+        report.steps = std::mem::take(&mut world.steps().taken);
+        if is_listing {
+            let steps = report.steps.iter().enumerate();
+            let lines = steps.map(|(index, step)| format!("step {index}: {step:?}"));
+            report.trace.extend(lines);
+        }
         report
     })
 }

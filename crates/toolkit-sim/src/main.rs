@@ -1,5 +1,4 @@
-//! Runs the simulation: `--seed N` shows one run, and `--seeds A..B` checks many.
-//! `--producers A..B` reports how often each kind of producers stops a good roll.
+//! Runs the simulation. See [`USAGE`].
 
 #![expect(
     clippy::print_stdout,
@@ -7,20 +6,31 @@
     reason = "a development tool that prints its results"
 )]
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::process::ExitCode;
 
-use klamm_toolkit_sim::{Producers, Report, run, run_all};
+use klamm_toolkit_sim::{Campaign, Cases, DEFAULT_SEEDS, Producers, Report, run};
+
+const USAGE: &str = "\
+usage: klamm-toolkit-sim [OPTION]
+
+Without an option, runs the default seeds and sample 0 of the sweep, and stops at the first failure.
+
+  --seed N                shows the run of one seed
+  --seeds FIRST..END      runs these seeds
+  --case NAME             shows one case of the sweep, such as drain/3/Kill-Undo, or a base with its steps
+  --cases PATTERN         runs the matching cases, such as 'roll*/*/Kill*'
+  --sample N              runs the sample of the sweep that this seed draws
+  --producers FIRST..END  reports how often each kind of producers stops a good roll";
 
 fn main() -> ExitCode {
     let Some(report) = simulate(&Vec::from_iter(std::env::args().skip(1))) else {
-        eprintln!(
-            "usage: klamm-toolkit-sim --seed N | --seeds FIRST..END | --producers FIRST..END"
-        );
+        eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    for line in &report.trace {
-        println!("{line}");
+    if report.runs() == 0 {
+        eprintln!("no case has such a name; '--case BASE' lists the steps of a base");
+        return ExitCode::from(2);
     }
     println!("{report}");
     match report.violations.is_empty() {
@@ -31,12 +41,40 @@ fn main() -> ExitCode {
 
 /// Returns `None` if the arguments are invalid.
 fn simulate(args: &[String]) -> Option<Report> {
-    match args {
-        [flag, seed] if flag == "--seed" => Some(run(seed.parse().ok()?)),
-        [flag, range] if flag == "--seeds" => Some(run_all(parse_seeds(range)?, print_violations)),
-        [flag, range] if flag == "--producers" => Some(survey(parse_seeds(range)?)),
-        _ => None,
+    let mut campaign = Campaign::default();
+    let [flag, value] = args else {
+        return args.is_empty().then(run_default);
+    };
+    match flag.as_str() {
+        "--seed" => {
+            let report = run(value.parse().ok()?);
+            print_trace(&report);
+            return Some(report);
+        }
+        "--producers" => return Some(survey(parse_seeds(value)?)),
+        "--seeds" => campaign.seeds = parse_seeds(value)?,
+        "--sample" => campaign.cases = Cases::Sample(value.parse().ok()?),
+        "--case" | "--cases" => campaign.cases = Cases::Matching(value.clone()),
+        _ => return None,
     }
+    Some(campaign.run(|report| {
+        match flag == "--case" {
+            true => print_trace(report),
+            false => print_violations(report),
+        }
+        ControlFlow::Continue(())
+    }))
+}
+
+fn run_default() -> Report {
+    let campaign = Campaign {
+        seeds: DEFAULT_SEEDS,
+        cases: Cases::Sample(0),
+    };
+    campaign.run(|report| match report.violations.is_empty() {
+        true => ControlFlow::Continue(()),
+        false => ControlFlow::Break(()),
+    })
 }
 
 fn parse_seeds(range: &str) -> Option<Range<u64>> {
@@ -56,8 +94,14 @@ fn survey(seeds: Range<u64>) -> Report {
     total
 }
 
+fn print_trace(report: &Report) {
+    for line in &report.trace {
+        println!("{line}");
+    }
+}
+
 fn print_violations(report: &Report) {
-    for (seed, violation) in &report.violations {
-        eprintln!("seed {seed}: {violation}");
+    for (replay, violation) in &report.violations {
+        eprintln!("{replay}: {violation}");
     }
 }

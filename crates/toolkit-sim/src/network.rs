@@ -17,7 +17,7 @@ use crate::apis::Context;
 use crate::cluster::{Cluster, Disconnect, TICK};
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{Access, TUNNEL_END};
-use crate::world::{State, World};
+use crate::world::World;
 
 const SYN_INTERVAL: Duration = Duration::from_secs(1);
 const SOCKET_BUFFER: usize = 1 << 20;
@@ -61,7 +61,7 @@ impl Connector for World {
         &'a self,
         server: &'a ServerAddress,
     ) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send + 'a>> {
-        let cluster = &self.lock().cluster;
+        let cluster = &self.cluster();
         let nodes = cluster.nodes.iter().filter(|it| it.host() == server.host());
         let addresses = nodes.map(|node| {
             // Behind a proxy, the name stays with the proxy.
@@ -77,18 +77,18 @@ impl Connector for World {
 
 impl World {
     async fn open(&self, server: &ServerAddress) -> Result<DuplexStream, Cause> {
-        let handshake = self.lock().cluster.spec.round_trip;
+        let handshake = self.cluster().spec.round_trip;
         sleep(handshake).await;
         let (near, far) = duplex(SOCKET_BUFFER);
         loop {
-            let destination = route(&self.lock().cluster, server);
+            let destination = route(&self.cluster(), server);
             match destination {
                 Destination::Refused => return Err(Cause::Refused),
                 Destination::Dropped => sleep(SYN_INTERVAL).await,
                 Destination::NoBackend => return Ok(near),
                 Destination::Node(id) => {
                     let (sender, end) = oneshot::channel();
-                    self.lock().cluster.nodes[id].connections.push(sender);
+                    self.cluster().nodes[id].connections.push(sender);
                     tokio::spawn(self.clone().serve(id, far, end));
                     return Ok(near);
                 }
@@ -103,7 +103,7 @@ impl World {
         let read = async {
             let mut frames = FrameReader::new(reads, DEFAULT_MAX_FRAME_BYTES);
             while let Ok(Some(frame)) = frames.next().await {
-                let sent_at = self.lock().cluster.now;
+                let sent_at = self.cluster().now;
                 let _ = queue.send((frame, sent_at, Instant::now() + self.round_trip(node)));
             }
         };
@@ -138,14 +138,12 @@ impl World {
     }
 
     fn respond(&self, node: BrokerId, request: &Bytes, sent_at: Duration) -> Option<Bytes> {
-        let State {
-            cluster,
-            checker,
-            interruption,
-        } = &mut *self.lock();
+        let (cluster, checker) = (&mut *self.cluster(), &mut *self.checker());
+        let steps = &mut *self.steps();
         let response = Context {
             cluster,
             checker,
+            steps,
             node,
             sent_at,
         }
@@ -153,14 +151,14 @@ impl World {
         cluster
             .report
             .record_request(cluster.now, node, request, &response);
-        interruption.take_if(|(count, _)| *count <= cluster.report.requests);
+        steps.count_requests(cluster.report.requests);
         Some(response)
     }
 
     /// The jitter depends only on the time and the node, because tokio's `watch` channel wakes the
     /// toolkit's tasks in an order that no seed controls.
     fn round_trip(&self, node: BrokerId) -> Duration {
-        let cluster = &self.lock().cluster;
+        let cluster = &self.cluster();
         let mut rng = fastrand::Rng::with_seed(cluster.now.as_millis() as u64 + node.0 as u64);
         cluster.spec.round_trip + Duration::from_millis(rng.u64(..2))
     }

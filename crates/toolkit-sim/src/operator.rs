@@ -5,9 +5,10 @@ mod check;
 mod elect;
 mod moves;
 mod recover;
+mod rival;
 mod roll;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Display;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use klamm_client::leadership::Admission;
 use klamm_client::leadership::plan::Unverified;
-use klamm_client::{Admin, Bootstrap, ClientConfig};
+use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -25,7 +26,8 @@ use crate::checker::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::network::bootstrap_servers;
 use crate::report::Milestone;
-use crate::scenario::{Command, Scenario};
+use crate::scenario::{Command, Reaction, Scenario};
+use crate::steps::StepKind;
 use crate::world::World;
 
 /// How long the effects of a fault can outlast it: a session timeout and a restart.
@@ -34,17 +36,33 @@ const RECOVERY_TIME: Duration = Duration::from_secs(20);
 /// `Ok` stands for exit status 0.
 type Exit = Result<(), Box<dyn Error>>;
 
+/// klamm was killed, and the operator will not repeat the command.
+#[derive(Debug, thiserror::Error)]
+#[error("klamm was killed")]
+struct Killed;
+
 pub(crate) struct Operator {
     world: World,
     scenario: Scenario,
     plan_file: PathBuf,
     interruptions: RefCell<Vec<u64>>,
+    /// The reaction to the next kill or failure.
+    reaction: Cell<Reaction>,
+    /// The brokers that the latest election has left drained.
+    drained: RefCell<BTreeSet<BrokerId>>,
 }
 
 impl Operator {
     pub(crate) fn new(world: World, scenario: Scenario, plan_file: PathBuf) -> Self {
         let interruptions = scenario.interruptions.clone().into();
+        if scenario.fatal_step.is_some() {
+            let mut steps = world.steps();
+            steps.fatal_step = scenario.fatal_step;
+            steps.watch(plan_file.clone());
+        }
         Self {
+            reaction: scenario.reaction.into(),
+            drained: RefCell::default(),
             world,
             scenario,
             plan_file,
@@ -57,7 +75,19 @@ impl Operator {
         if let Some(api) = self.scenario.cluster.denied {
             self.reach(Milestone::Denied(api));
         }
-        self.world.lock().checker.stop_rules.excluded_topics = self.fragile_topics();
+        self.world.checker().stop_rules.excluded_topics = self.fragile_topics();
+        match self.scenario.rival {
+            Some(rival) => {
+                let plan_file = self.plan_file.with_file_name("rival.json");
+                Box::pin(self.run_beside(rival, plan_file)).await;
+            }
+            None => Box::pin(self.run_command()).await,
+        }
+        self.world.cluster().end_faults();
+        self.world.wait_until(Cluster::is_healthy).await;
+    }
+
+    async fn run_command(&self) {
         let start = self.scenario.command.start();
         self.world.wait_until(|cluster| cluster.now >= start).await;
         match self.scenario.command {
@@ -65,22 +95,36 @@ impl Operator {
             Command::DrainAndRestore => self.drain_and_restore().await,
             Command::Elect(spec) => self.elect(spec).await,
             Command::BalanceAndRestore => self.balance_and_restore().await,
-            Command::Check => self.check_all().await,
-            Command::Recover => self.recover().await,
+            Command::Check { waits } => self.check_all(waits).await,
+            Command::Recover { to } => self.recover(to).await,
         }
         self.world.check(Checker::end_command);
-        self.world.lock().cluster.end_faults();
-        self.world.wait_until(Cluster::is_healthy).await;
     }
 
     /// Runs a command that may fail under faults, but must succeed when it is repeated after them.
-    async fn complete(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) {
+    /// Returns false if the operator decides to go back instead.
+    async fn complete(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) -> bool {
         let mut exit = self.execute(name, &command).await;
-        if exit.is_err() && self.repair_faults().await {
+        if was_killed(&exit) || exit.is_err() && self.repair_faults().await {
+            if self.turn_back().is_some() {
+                return false;
+            }
             exit = self.execute(name, &command).await;
         }
         self.require(name, exit);
         self.world.check(Checker::end_command);
+        true
+    }
+
+    /// Returns the way back that the operator prefers, unless the stopped command is to continue.
+    fn turn_back(&self) -> Option<Reaction> {
+        let reaction = self.reaction.take();
+        if reaction == Reaction::Continue {
+            return None;
+        }
+        self.trace("the operator goes back");
+        self.reach(Milestone::Undo);
+        Some(reaction)
     }
 
     /// Prepares the repetition of a failed command. Returns false if no fault explains the failure.
@@ -95,12 +139,28 @@ impl Operator {
         has_faults
     }
 
-    /// Runs a command with a new client, and repeats it after each interruption.
+    /// Lets the operator read the plan that the command has shown.
+    async fn prompt(&self) {
+        if !self.scenario.prompt.is_zero() {
+            // A fault at this step begins after the command's last read.
+            sleep(self.scenario.prompt / 2).await;
+            self.world.take_step(StepKind::Prompt, None);
+            sleep(self.scenario.prompt / 2).await;
+        }
+    }
+
+    /// Runs a command with a new client, and repeats it after each interruption, unless the
+    /// operator is to go back.
     async fn execute(&self, name: &str, command: impl AsyncFn(&Admin) -> Exit) -> Exit {
         self.world
             .check(|checker, cluster| checker.started_at = cluster.now);
         loop {
-            self.trace(format_args!("$ klamm {name}"));
+            let prompt = if self.world.checker().is_rival {
+                "rival$"
+            } else {
+                "$"
+            };
+            self.trace(format_args!("{prompt} klamm {name}"));
             let interrupted = self.schedule_interruption();
             self.world
                 .check(|checker, cluster| checker.running_since = Some(cluster.now));
@@ -109,7 +169,8 @@ impl Operator {
                 _ = interrupted => None,
                 exit = Box::pin(async { command(&self.connect().await?).await }) => Some(exit),
             };
-            self.world.lock().checker.running_since = None;
+            self.world.checker().running_since = None;
+            self.world.steps().exit();
             if let Some(exit) = exit {
                 match &exit {
                     Ok(()) => self.trace("klamm succeeds"),
@@ -120,26 +181,28 @@ impl Operator {
             self.interruptions.borrow_mut().pop();
             self.trace("klamm is killed");
             self.reach(Milestone::Interruption);
-            let pause = self.world.lock().cluster.rng.u64(100..10_000);
+            let pause = self.world.cluster().rng.u64(100..10_000);
             sleep(Duration::from_millis(pause)).await;
+            if self.reaction.get() != Reaction::Continue {
+                return Err(Killed.into());
+            }
         }
     }
 
     fn schedule_interruption(&self) -> oneshot::Receiver<()> {
-        let ((sender, receiver), mut state) = (oneshot::channel(), self.world.lock());
-        let served = state.cluster.report.requests;
+        let cluster = self.world.cluster();
+        let served = cluster.report.requests;
         let count = self
             .interruptions
             .borrow()
             .last()
             .map_or(u64::MAX, |more| served + more);
-        state.interruption = Some((count, sender));
-        receiver
+        self.world.steps().spawn(&cluster, count)
     }
 
     /// Connects with the binary's default timeouts.
     async fn connect(&self) -> Result<Admin, klamm_client::ClientError> {
-        let servers = bootstrap_servers(&self.world.lock().cluster);
+        let servers = bootstrap_servers(&self.world.cluster());
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
         config.default_api_timeout = Duration::from_secs(30);
         config.request_timeout = Duration::from_secs(15);
@@ -147,15 +210,25 @@ impl Operator {
         Ok(admin.simulating_scale(self.scenario.scale))
     }
 
-    /// Judges the last command, and waits until the faults have had their last effect.
+    /// Judges the last command, and waits until the faults and the rival have had their last effect.
     async fn end_faults(&self) {
         self.world.check(Checker::end_command);
         self.interruptions.take();
-        self.world.lock().cluster.end_faults();
+        self.world.cluster().end_faults();
+        self.world.cluster().is_rival_recalled = true;
         sleep(RECOVERY_TIME).await;
+        self.world
+            .wait_until(|it| !it.has_overlapped_since(it.now))
+            .await;
     }
 
     async fn heal(&self) {
+        self.world.check(|checker, cluster| {
+            checker.end_command(cluster);
+            if let Some(id) = cluster.defective_broker() {
+                cluster.repair(id);
+            }
+        });
         self.end_faults().await;
         self.world.wait_until(Cluster::is_healthy).await;
     }
@@ -179,7 +252,7 @@ impl Operator {
     }
 
     fn excluded_topics(&self) -> BTreeSet<String> {
-        self.world.lock().checker.stop_rules.excluded_topics.clone()
+        self.world.checker().stop_rules.excluded_topics.clone()
     }
 
     fn note_unverified(&self, items: &[Unverified]) {
@@ -197,10 +270,14 @@ impl Operator {
     }
 
     fn trace(&self, event: impl Display) {
-        self.world.lock().cluster.trace(event);
+        self.world.cluster().trace(event);
     }
 
     fn reach(&self, milestone: Milestone) {
-        self.world.lock().cluster.reach(milestone);
+        self.world.cluster().reach(milestone);
     }
+}
+
+fn was_killed(exit: &Exit) -> bool {
+    exit.as_ref().is_err_and(|error| error.is::<Killed>())
 }

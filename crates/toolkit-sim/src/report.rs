@@ -10,14 +10,17 @@ use klamm_protocol::BrokerId;
 use crate::checker::{Check, Violation};
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::scenario::{Access, DeniedApi, Mistake, Restart};
+use crate::steps::Step;
 
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The first violation of each seed that failed.
-    pub violations: BTreeMap<u64, Violation>,
+    /// The first violation of each run that failed, by the arguments that replay it.
+    pub violations: BTreeMap<String, Violation>,
     /// The scenario and the events of a single run.
     pub trace: Vec<String>,
+    /// The steps of a single run.
+    pub(crate) steps: Vec<Step>,
     pub(crate) runs: u64,
     pub(crate) elapsed: Duration,
     pub(crate) requests: u64,
@@ -40,6 +43,10 @@ pub(crate) enum Milestone {
     CommandFailure(CommandFailure),
     Mistake(Mistake),
     Interruption,
+    /// The operator has gone back, instead of continuing a good command.
+    Undo,
+    /// A second command has run beside the scenario's.
+    Rival,
     ParallelStep,
     ExternalRestart,
     Continuation,
@@ -62,6 +69,11 @@ pub(crate) enum Milestone {
 }
 
 impl Report {
+    /// Counts the runs.
+    pub fn runs(&self) -> u64 {
+        self.runs
+    }
+
     pub(crate) fn record_request(
         &mut self,
         now: Duration,
@@ -98,8 +110,8 @@ impl fmt::Display for Report {
         for (milestone, count) in &self.milestones {
             writeln!(f, "{count:7} {milestone:?}")?;
         }
-        for (seed, violation) in &self.violations {
-            writeln!(f, "seed {seed}: {violation}")?;
+        for (replay, violation) in &self.violations {
+            writeln!(f, "{replay}: {violation}")?;
         }
         let Self {
             runs,
@@ -110,7 +122,7 @@ impl fmt::Display for Report {
         let (failed, seconds) = (self.violations.len(), self.elapsed.as_secs());
         write!(
             f,
-            "{failed} of {runs} seeds failed; {seconds} simulated seconds, {requests} requests, \
+            "{failed} of {runs} runs failed; {seconds} simulated seconds, {requests} requests, \
              {response_bytes} response bytes"
         )
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 pub(crate) use self::random::seconds;
-use crate::fault::{BadChange, CommandFailure, ScheduledFault, TriggeredFault};
+use crate::fault::{BadChange, CommandFailure, Fault, ScheduledFault, TriggeredFault};
 use crate::traffic::Traffic;
 
 /// When the first command starts. The cluster boots before that, and some faults begin.
@@ -24,6 +24,8 @@ pub(crate) const NEW_SETTING: (&str, &str) = ("message.max.bytes", "4000000");
 
 /// The value of a sensitive setting. The model returns it, as a faulty proxy might.
 pub(crate) const SECRET: &str = "hunter2";
+
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub(crate) const TUNNEL_END: BrokerId = BrokerId(1);
 
@@ -42,12 +44,55 @@ pub(crate) struct Scenario {
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
     pub(crate) triggered: Vec<TriggeredFault>,
+    /// How long the operator takes to confirm a plan.
+    pub(crate) prompt: Duration,
+    /// The index of the step after which klamm is killed. Only with one do saves count as steps.
+    pub(crate) fatal_step: Option<usize>,
+    /// What the operator does when a good command is first killed, or fails.
+    pub(crate) reaction: Reaction,
+    pub(crate) rival: Option<Rival>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Reaction {
+    #[default]
+    Continue,
+    /// Goes back by the shortest way that klamm offers.
+    Undo,
+    /// Goes back by the other way, if there are two.
+    Revert,
+}
+
+/// A command that runs beside the scenario's.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rival {
+    pub(crate) command: RivalCommand,
+    pub(crate) start: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RivalCommand {
+    /// The scheduled `elect --pace --plan`.
+    Elect,
+    /// A paced drain, which is restored at the end.
+    Drain(BrokerId),
+}
+
+/// What a good roll deploys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// The [`NEW_SETTING`].
+    Setting,
+    /// An upgrade from Kafka 4.3 to 4.4.
+    Release,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSpec {
     /// The brokers' ids start at 1.
     pub(crate) brokers: i32,
+    /// How many of the last brokers begin without a replica.
+    pub(crate) empty_brokers: i32,
     pub(crate) has_racks: bool,
     pub(crate) voter_count: i32,
     /// Whether the voters are the first brokers. Otherwise their ids follow the brokers'.
@@ -72,6 +117,12 @@ pub(crate) struct ClusterSpec {
     pub(crate) listing_time: Duration,
     pub(crate) access: Access,
     pub(crate) denied: Option<DeniedApi>,
+    pub(crate) record_bytes: u64,
+    /// A broker with a second log directory, and the capacity of that.
+    pub(crate) small_disk: Option<(BrokerId, u64)>,
+    pub(crate) change: Change,
+    /// The defect that a broker has from the start, until the operator repairs it.
+    pub(crate) defect: Option<(BrokerId, BadChange)>,
 }
 
 #[derive(Clone, Debug)]
@@ -109,9 +160,15 @@ pub(crate) enum Command {
     DrainAndRestore,
     BalanceAndRestore,
     Elect(ElectSpec),
-    Check,
+    Check {
+        /// `--wait`.
+        waits: bool,
+    },
     /// The scenario's node is lost.
-    Recover,
+    Recover {
+        /// `--to`.
+        to: Option<BrokerId>,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -145,7 +202,7 @@ pub(crate) struct RollSpec {
     pub(crate) parallel: usize,
     pub(crate) settle: Duration,
     pub(crate) drain: bool,
-    /// Whether `--expect` declares the [`NEW_SETTING`].
+    /// Whether `--expect` declares the cluster's [`Change`].
     pub(crate) expects: bool,
 }
 
@@ -196,7 +253,19 @@ impl Scenario {
             interruptions: Vec::new(),
             faults: Vec::new(),
             triggered: Vec::new(),
+            prompt: Duration::ZERO,
+            fatal_step: None,
+            reaction: Reaction::Continue,
+            rival: None,
         }
+    }
+
+    pub(crate) fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
+        self.faults.push(ScheduledFault {
+            fault,
+            node: BrokerId(node),
+            period: start..start + Duration::from_secs(seconds),
+        });
     }
 }
 
@@ -204,6 +273,9 @@ impl Default for ClusterSpec {
     fn default() -> Self {
         Self {
             brokers: 3,
+            empty_brokers: 0,
+            record_bytes: 1,
+            small_disk: None,
             has_racks: false,
             voter_count: 3,
             is_combined: false,
@@ -219,6 +291,8 @@ impl Default for ClusterSpec {
             listing_time: Duration::ZERO,
             access: Access::Direct,
             denied: None,
+            change: Change::Setting,
+            defect: None,
         }
     }
 }
@@ -280,7 +354,7 @@ impl Command {
     /// When the command starts. A recovery needs an outage to have developed.
     pub(crate) fn start(self) -> Duration {
         match self {
-            Self::Recover => 2 * START,
+            Self::Recover { .. } => 2 * START,
             _ => START,
         }
     }

@@ -3,16 +3,16 @@ mod drains;
 mod roll_admission;
 mod roll_settings;
 mod rolls;
+mod sweep;
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use klamm_protocol::BrokerId;
-
 use crate::checker::Check;
-use crate::fault::{BadChange, Boundary, CommandFailure, Fault, ScheduledFault};
+use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi, Mistake, Restart, Scenario};
-use crate::{Report, run, run_all, simulate};
+use crate::{Campaign, DEFAULT_SEEDS, Report, run, simulate};
 
 impl Scenario {
     /// Asserts that all checks pass, and that no command has to be repeated.
@@ -25,14 +25,6 @@ impl Scenario {
             "{trace}\n{report}"
         );
         report
-    }
-
-    fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
-        self.faults.push(ScheduledFault {
-            fault,
-            node: BrokerId(node),
-            period: start..start + Duration::from_secs(seconds),
-        });
     }
 }
 
@@ -63,7 +55,11 @@ fn regression_seeds_pass() {
 
 #[test]
 fn seeds_pass_and_cover_every_fault() {
-    let report = run_all(0..400, |_| {});
+    let campaign = Campaign {
+        seeds: DEFAULT_SEEDS,
+        ..Default::default()
+    };
+    let report = campaign.run(|_| ControlFlow::Continue(()));
     assert!(
         report.violations.is_empty(),
         "{report}\nreplay with: cargo run -p klamm-toolkit-sim -- --seed N"
@@ -87,7 +83,7 @@ fn seeds_pass_and_cover_every_fault() {
     missing.extend(Boundary::OF_ROLL.map(Milestone::Boundary));
     missing.extend(CommandFailure::ALL.map(Milestone::CommandFailure));
     missing.extend(Fault::ALL.map(Milestone::Fault));
-    missing.extend(BadChange::ALL.map(Milestone::BadChange));
+    missing.extend(BadChange::RANDOM.map(Milestone::BadChange));
     missing.extend(
         [
             Restart::Graceful,

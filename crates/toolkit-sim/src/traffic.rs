@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(crate) enum Traffic {
     Idle,
     Steady,
+    /// Like `Steady`, until the producers leave the first partition whose leader changes.
+    Sticky,
     /// A periodic job writes for `burst`, and then waits for `pause`.
     Bursty {
         burst: Duration,
@@ -22,7 +24,7 @@ impl Traffic {
     pub(crate) fn writes_at(self, now: Duration) -> bool {
         match self {
             Self::Idle => false,
-            Self::Steady => true,
+            Self::Steady | Self::Sticky => true,
             Self::Bursty {
                 burst,
                 pause,

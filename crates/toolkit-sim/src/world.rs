@@ -4,42 +4,52 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-use tokio::sync::oneshot;
+use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use crate::checker::Checker;
 use crate::cluster::{Cluster, TICK};
+use crate::steps::{StepKind, Steps};
 
 thread_local! {
     /// The start of the run on this thread.
     static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
+/// The cluster, and what is recorded about the commands of one operator.
 #[derive(Clone)]
-pub(crate) struct World(Arc<Mutex<State>>);
-
-pub(crate) struct State {
-    pub(crate) cluster: Cluster,
-    pub(crate) checker: Checker,
-    /// After this many requests in the run, the sender is dropped, which kills the command.
-    pub(crate) interruption: Option<(u64, oneshot::Sender<()>)>,
+pub(crate) struct World {
+    cluster: Arc<Mutex<Cluster>>,
+    checker: Arc<Mutex<Checker>>,
+    steps: Arc<Mutex<Steps>>,
 }
 
 impl World {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        let state = State {
-            cluster,
-            checker: Checker::default(),
-            interruption: None,
+        Self {
+            cluster: Arc::new(Mutex::new(cluster)),
+            checker: Arc::default(),
+            steps: Arc::default(),
+        }
+    }
+
+    /// Returns the same cluster, for a second operator.
+    pub(crate) fn for_rival(&self) -> Self {
+        let rival = Self {
+            cluster: self.cluster.clone(),
+            checker: Arc::default(),
+            steps: Arc::default(),
         };
-        Self(Arc::new(Mutex::new(state)))
+        rival.checker().is_rival = true;
+        rival
     }
 
     /// Advances the cluster with tokio's clock, until a check fails.
     pub(crate) async fn run(&self) {
         ORIGIN.set(Some(Instant::now()));
-        while self.lock().checker.violation.is_none() {
+        while self.checker().violation.is_none() {
             sleep(TICK).await;
+            self.survives_save();
             self.check(|checker, cluster| {
                 cluster.tick();
                 checker.check_invariants(cluster);
@@ -47,19 +57,37 @@ impl World {
         }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no task of the model panics")
+    pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {
+        lock(&self.cluster)
+    }
+
+    pub(crate) fn checker(&self) -> MutexGuard<'_, Checker> {
+        lock(&self.checker)
+    }
+
+    pub(crate) fn steps(&self) -> MutexGuard<'_, Steps> {
+        lock(&self.steps)
     }
 
     pub(crate) fn check<T>(&self, check: impl FnOnce(&mut Checker, &mut Cluster) -> T) -> T {
-        let State {
-            checker, cluster, ..
-        } = &mut *self.lock();
-        check(checker, cluster)
+        check(&mut self.checker(), &mut self.cluster())
+    }
+
+    /// Returns false, and takes no step, if the process was killed after a save that preceded it.
+    pub(crate) fn take_step(&self, kind: StepKind, node: Option<BrokerId>) -> bool {
+        let is_running = self.survives_save();
+        if is_running {
+            self.steps().take(&self.cluster(), kind, node);
+        }
+        is_running
+    }
+
+    fn survives_save(&self) -> bool {
+        self.steps().survives_save(&self.cluster())
     }
 
     pub(crate) async fn wait_until(&self, condition: impl Fn(&Cluster) -> bool) {
-        while !condition(&self.lock().cluster) {
+        while !condition(&self.cluster()) {
             sleep(TICK).await;
         }
     }
@@ -69,4 +97,9 @@ impl World {
 pub(crate) fn wall_clock() -> SystemTime {
     let origin = ORIGIN.get().expect("a run has started on this thread");
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000) + origin.elapsed()
+}
+
+/// A run has one thread, so a lock that is held would never be released.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.try_lock().expect("no lock is taken twice")
 }

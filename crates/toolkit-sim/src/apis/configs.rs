@@ -1,37 +1,93 @@
-//! Describes the configuration keys that the toolkit reads.
+//! Describes the configuration keys that the toolkit reads, and changes the dynamic ones.
 
+use std::collections::BTreeMap;
+
+use klamm_controller::IncrementalAlterConfigs;
 use klamm_metadata::{ConfigResource, ConfigResourceKind};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult,
 };
+use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::{Context, Handler};
-use crate::cluster::LISTENER;
-use crate::scenario::{DeniedApi, NEW_SETTING, SECRET};
+use crate::cluster::{LISTENER, MIN_ISR};
+use crate::fault::BadChange;
+use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET};
+use crate::steps::StepKind;
 
+const DYNAMIC_TOPIC_SOURCE: i8 = 1;
+const DYNAMIC_BROKER_SOURCE: i8 = 2;
+const STATIC_BROKER_SOURCE: i8 = 4;
+
+/// The values that follow from a broker's properties file.
 type Configs = Result<Vec<(&'static str, String)>, ErrorCode>;
+
+impl Handler for IncrementalAlterConfigsRequest {
+    const IS_FORWARDED: bool = true;
+
+    fn handle(self, context: Context<'_>) -> Self::Response {
+        let Context { cluster, steps, .. } = context;
+        let change = IncrementalAlterConfigs {
+            request: &self,
+            forwarded: true,
+            may_alter: &|_, _| true,
+            may_act: true,
+        };
+        let decision = change.decide(&cluster.controller.view());
+        if !self.validate_only {
+            for resource in &self.resources {
+                for config in &resource.configs {
+                    let (name, key, value) = (&resource.resource_name, &config.name, &config.value);
+                    cluster.trace(format_args!("klamm sets {key} of {name} to {value:?}"));
+                }
+            }
+            steps.take(cluster, StepKind::Configs, None);
+        }
+        cluster.commit(decision)
+    }
+}
 
 impl Handler for DescribeConfigsRequest {
     fn handle(self, context: Context<'_>) -> DescribeConfigsResponse {
         let results = self.resources.into_iter().map(|resource| {
-            let configs = match ConfigResourceKind(resource.resource_type) {
-                ConfigResourceKind::TOPIC => topic_configs(&context, &resource.resource_name),
-                _ => broker_configs(&context, &resource.resource_name),
+            let (kind, name) = (
+                ConfigResourceKind(resource.resource_type),
+                &resource.resource_name,
+            );
+            let (configs, source) = match kind {
+                ConfigResourceKind::TOPIC => (topic_configs(&context, name), DYNAMIC_TOPIC_SOURCE),
+                _ => (broker_configs(&context, name), DYNAMIC_BROKER_SOURCE),
             };
-            let keys = resource.configuration_keys.as_ref();
-            let is_requested =
-                |key| keys.is_none_or(|keys| keys.iter().any(|it| it.as_str() == key));
-            let requested = configs.iter().flatten().filter(|it| is_requested(it.0));
-            let entries = requested.map(|(key, value)| DescribeConfigsResourceResult {
-                name: (*key).into(),
-                is_sensitive: key.ends_with("password"),
-                value: Some(value.as_str().into()),
-                ..Default::default()
-            });
+            let mut values = BTreeMap::new();
+            if let Ok(configs) = &configs {
+                let inherited = configs.iter().map(|(key, value)| (*key, value.as_str()));
+                values.extend(inherited.map(|(key, value)| (key, (value, STATIC_BROKER_SOURCE))));
+                let image = &context.node().memory.metadata.image;
+                let own = ConfigResource::new(kind, name);
+                let dynamic = Vec::from_iter(image.configs().values(&own));
+                values.extend(
+                    dynamic
+                        .into_iter()
+                        .map(|(key, value)| (key, (value, source))),
+                );
+            }
+            if let Some(keys) = &resource.configuration_keys {
+                values.retain(|key, _| keys.iter().any(|it| it.as_str() == *key));
+            }
+            let entries =
+                Vec::from_iter(values.into_iter().map(|(key, (value, config_source))| {
+                    DescribeConfigsResourceResult {
+                        name: key.into(),
+                        is_sensitive: key.ends_with("password"),
+                        value: Some(value.into()),
+                        config_source,
+                        ..Default::default()
+                    }
+                }));
             DescribeConfigsResult {
-                configs: entries.collect(),
+                configs: entries,
                 error_code: configs.err().map_or(0, |code| code.0),
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name,
@@ -46,13 +102,11 @@ impl Handler for DescribeConfigsRequest {
 }
 
 fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
-    const KEY: &str = "min.insync.replicas";
-    let configs = context.node().memory.metadata.image.configs();
-    let value = configs.value(&ConfigResource::topic(name), KEY);
-    let value = value.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    let topic = context.node().memory.metadata.image.topics().by_name(name);
+    topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     Ok(vec![
-        (KEY, value.to_owned()),
-        ("cleanup.policy", "delete".to_owned()),
+        (MIN_ISR, "1".to_owned()),
+        ("cleanup.policy", context.node().cleanup_policy().to_owned()),
         ("retention.ms", context.node().retention_ms().to_string()),
     ])
 }
@@ -75,12 +129,18 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
         listeners += &format!(",SASL_PLAINTEXT://{}", node.second_address());
     }
     let (key, new_value) = NEW_SETTING;
-    let value = if node.memory.has_new_setting {
+    let value = if node.memory.has_change && spec.change == Change::Setting {
         new_value
     } else {
         "1048588"
     };
+    let threads = match node.memory.defect {
+        Some(BadChange::AddsSetting) => 16,
+        _ => 8,
+    };
     Ok(vec![
+        ("num.io.threads", threads.to_string()),
+        ("log.cleanup.policy", node.cleanup_policy().to_owned()),
         ("broker.id", name.to_owned()),
         (key, value.to_owned()),
         ("log.retention.ms", node.retention_ms().to_string()),

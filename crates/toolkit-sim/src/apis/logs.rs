@@ -99,36 +99,35 @@ impl Handler for DescribeLogDirsRequest {
             let topics = self.topics.as_ref();
             topics.is_none_or(|all| all.iter().any(|it| it.topic.as_str() == name))
         };
-        let hosted = context
-            .cluster
-            .partitions
-            .values()
-            .filter(|it| is_requested(&it.topic));
-        let hosted = Vec::from_iter(hosted.filter_map(|it| Some((it, it.replica(context.node)?))));
-        let topics = hosted
-            .chunk_by(|a, b| a.0.topic == b.0.topic)
-            .map(|replicas| {
-                let partitions =
-                    replicas
-                        .iter()
-                        .map(|(partition, replica)| DescribeLogDirsPartition {
-                            partition_index: partition.index,
-                            partition_size: replica.log.end() as i64,
-                            ..Default::default()
-                        });
-                DescribeLogDirsTopic {
-                    name: replicas[0].0.topic.as_str().into(),
-                    partitions: partitions.collect(),
-                    ..Default::default()
-                }
-            });
-        let directory = DescribeLogDirsResult {
-            log_dir: "/data".into(),
-            topics: topics.collect(),
-            ..Default::default()
-        };
+        let disks = context.cluster.disks(context.node).into_iter();
+        let results = disks.map(|disk| {
+            let topics = disk.logs.chunk_by(|a, b| a.0.topic == b.0.topic);
+            let topics = topics
+                .filter(|logs| is_requested(&logs[0].0.topic))
+                .map(|logs| {
+                    let partitions =
+                        logs.iter()
+                            .map(|&(partition, bytes)| DescribeLogDirsPartition {
+                                partition_index: partition.index,
+                                partition_size: bytes as i64,
+                                ..Default::default()
+                            });
+                    DescribeLogDirsTopic {
+                        name: logs[0].0.topic.as_str().into(),
+                        partitions: partitions.collect(),
+                        ..Default::default()
+                    }
+                });
+            DescribeLogDirsResult {
+                log_dir: disk.path.into(),
+                topics: topics.collect(),
+                total_bytes: disk.capacity as i64,
+                usable_bytes: disk.free_bytes() as i64,
+                ..Default::default()
+            }
+        });
         DescribeLogDirsResponse {
-            results: vec![directory],
+            results: results.collect(),
             ..Default::default()
         }
     }

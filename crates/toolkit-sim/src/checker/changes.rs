@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_controller::Why;
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Node, TICK};
-use crate::fault::{BadChange, Fault};
+use crate::cluster::{Cluster, Node, Partition, TICK};
+use crate::fault::{BadChange, Fault, ScheduledFault};
 use crate::scenario::{Access, DeniedApi};
 use crate::traffic::Traffic;
 
@@ -57,20 +58,65 @@ impl Checker {
     /// A roll has stopped. A running broker with a bad change must lead no partition that another
     /// replica can take over, or could have if the roll had acted on its traffic in time.
     pub(crate) fn check_contained(&mut self, cluster: &mut Cluster) {
+        self.check_contained_since(cluster, self.started_at);
+    }
+
+    fn check_contained_since(&mut self, cluster: &mut Cluster, since: Duration) {
         let findings = cluster.partitions.values().filter_map(|it| {
             let leader = &cluster.nodes[it.state.leader().known()?];
             let change = leader.memory.defect?;
             let could_move =
                 it.state.isr().len() > 1 || it.replicas.len() > 1 && it.traffic == Traffic::Steady;
-            let finding = Finding::new(format!(
-                "the roll left {it} with a leader that has {change:?}"
-            ))
-            .witnessed_by(evidence_of(cluster, change), [leader.id])
-            .explained(has_other_fault(cluster, it.leader_since));
-            (could_move && it.leader_since > it.created_at.max(self.started_at)).then_some(finding)
+            let finding =
+                Finding::new(format!("klamm left {it} with a leader that has {change:?}"))
+                    .witnessed_by(evidence_of(cluster, change), [leader.id])
+                    .explained(has_other_fault(cluster, it.leader_since));
+            (could_move && it.leader_since > it.created_at.max(since)).then_some(finding)
         });
         let findings = findings.collect();
         self.judge(cluster, Check::BadChange, findings);
+    }
+
+    /// A paced command has ended. It must have left no written partition with a leader that
+    /// failed its trial, or should have.
+    pub(crate) fn check_taken_back(&mut self, cluster: &mut Cluster) {
+        if !self.election_rules.takes_back {
+            return;
+        }
+        self.check_contained_since(cluster, self.running_since.unwrap_or_default());
+        let findings = cluster.partitions.values().filter_map(|it| {
+            let tested = tested_fault(cluster, it).filter(|it| it.period.contains(&cluster.now))?;
+            let leader = &cluster.nodes[tested.node];
+            let mut followers = it.replicas.iter().filter(|it| it.broker != leader.id);
+            let is_stalled = it.traffic == Traffic::Steady
+                && Some(it.leader_since) > self.running_since
+                && followers
+                    .any(|it| !cluster.nodes[it.broker].can_fetch_from(leader, &cluster.spec));
+            is_stalled.then(|| {
+                Finding::new(format!(
+                    "{it} is left with a leader that has {:?}",
+                    tested.fault
+                ))
+                .witnessed_by(Evidence::Followers, [leader.id])
+                .witnessed_by(Evidence::Liveness, [leader.id])
+                .explained(has_untested_fault(cluster, it, it.leader_since))
+            })
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Outage, findings);
+    }
+
+    /// An election has reported broker `id` as drained. It must lead nothing that another replica
+    /// can take over, even if the run that drained it was killed.
+    pub(super) fn check_stays_drained(&mut self, cluster: &mut Cluster, id: BrokerId) {
+        let partitions = cluster.partitions.values();
+        let led = partitions.filter(|it| it.state.leader() == id && it.state.isr().len() > 1);
+        let findings = led.map(|it| {
+            Finding::new(format!("{it} is not drained, although klamm says so"))
+                .explained(has_untested_fault(cluster, it, it.leader_since))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Outage, findings);
     }
 
     /// A new leader must have all retained records, because its followers adopt its log start.
@@ -78,11 +124,19 @@ impl Checker {
         let trimmed = cluster.partitions.values().filter(|it| {
             it.leader_since + TICK == cluster.now
                 && it.is_trimmed_on(it.state.leader())
+                && it
+                    .replicas
+                    .iter()
+                    .any(|replica| !it.is_trimmed_on(replica.broker))
                 && !self.stop_rules.excluded_topics.contains(&it.topic)
         });
         let findings = Vec::from_iter(trimmed.map(|it| {
-            let may_have_failed_over =
-                cluster.was_harmed_since(Duration::ZERO) || !cluster.spec.has_topic(&it.topic);
+            // A fault explains a failover, and a drain that it has kept from finishing.
+            let may_have_failed_over = !cluster.is_stable(it)
+                || match it.elected_by {
+                    Some(Why::PreferredRequested) => cluster.was_harmed_since(cluster.now),
+                    _ => cluster.was_harmed_since(self.started_at),
+                };
             Finding::new(format!("the leader of {it} has deleted retained records"))
                 .explained(may_have_failed_over)
         }));
@@ -91,19 +145,36 @@ impl Checker {
         }
     }
 
-    /// A node of `step` has failed its checks. Kafka's rebalancer must not elect a broker of that
-    /// step with the bad change.
-    pub(crate) fn check_demoted(&mut self, cluster: &mut Cluster, step: &BTreeSet<BrokerId>) {
+    /// The roll has stopped in `step`. Kafka's rebalancer must elect neither a broker that has
+    /// `failed`, nor one of that step with the bad change.
+    pub(crate) fn check_demoted(
+        &mut self,
+        cluster: &mut Cluster,
+        step: &BTreeSet<BrokerId>,
+        failed: &BTreeSet<BrokerId>,
+    ) {
         let findings = cluster.partitions.values().filter_map(|it| {
             let node = &cluster.nodes[it.state.preferred_leader()?];
-            let is_bad =
-                step.contains(&node.id) && node.memory.defect.is_some() && node.is_serving();
+            let is_bad = failed.contains(&node.id)
+                || step.contains(&node.id) && node.memory.defect.is_some() && node.is_serving();
             let is_checked =
                 cluster.is_stable(it) && !self.stop_rules.excluded_topics.contains(&it.topic);
-            (is_bad && is_checked && it.state.isr().len() > 1).then(|| {
+            let has_successor = it
+                .state
+                .isr()
+                .iter()
+                .any(|&id| id != node.id && !failed.contains(&id) && !step.contains(&id));
+            // The fault for which the broker has failed is the reason to drain it. Only a broker
+            // that cannot follow may have to keep a partition.
+            let is_other = |fault: &&ScheduledFault| {
+                fault.node != node.id
+                    || it.state.isr().len() <= it.min_isr
+                    || !fault.fault.is_local()
+            };
+            let mut faults = cluster.faults_since(cluster.now).filter(is_other);
+            (is_bad && is_checked && has_successor).then(|| {
                 Finding::new(format!("the roll left {it} with a bad preferred leader"))
-                    .aged(cluster.now - node.unavailable_at)
-                    .explained(has_other_fault(cluster, cluster.now))
+                    .explained(faults.any(interferes))
             })
         });
         let findings = findings.collect();
@@ -149,7 +220,10 @@ impl Checker {
         let findings = Vec::from_iter(unwritable.map(|it| {
             Finding::new(format!("{it} has been unwritable for {limit:?}"))
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
-                .explained(has_other_fault(cluster, began_at))
+                .explained(match self.election_rules.takes_back {
+                    true => has_untested_fault(cluster, it, began_at),
+                    false => has_other_fault(cluster, began_at),
+                })
         }));
         if !findings.is_empty() {
             self.judge(cluster, Check::Outage, findings);
@@ -159,9 +233,38 @@ impl Checker {
 
 /// Whether a fault since `time` may have elected a leader, or kept the toolkit from replacing it.
 fn has_other_fault(cluster: &Cluster, time: Duration) -> bool {
+    cluster.faults_since(time).any(interferes) || cluster.has_overlapped_since(time)
+}
+
+/// Like [`has_other_fault`], but the fault that the trial of the leader must find excuses nothing.
+fn has_untested_fault(cluster: &Cluster, partition: &Partition, time: Duration) -> bool {
+    let tested = tested_fault(cluster, partition);
+    let is_untested = |it: &&ScheduledFault| tested.is_none_or(|tested| !std::ptr::eq(tested, *it));
     cluster
         .faults_since(time)
-        .any(|it| !it.fault.is_harmless() || it.fault == Fault::Rebalance)
+        .filter(is_untested)
+        .any(interferes)
+        || cluster.has_overlapped_since(time)
+}
+
+fn interferes(fault: &ScheduledFault) -> bool {
+    !fault.fault.is_harmless() || fault.fault == Fault::Rebalance
+}
+
+/// Returns the fault that cuts followers off from the partition's leader, if the toolkit has
+/// elected that broker for all its partitions since the fault began.
+fn tested_fault<'a>(cluster: &'a Cluster, partition: &Partition) -> Option<&'a ScheduledFault> {
+    let id = partition.state.leader().known()?;
+    let partitions = cluster.partitions.values();
+    let led = partitions.filter(|it| it.state.leader() == id && it.replicas.len() > 1);
+    cluster.faults_since(partition.leader_since).find(|fault| {
+        fault.node == id
+            && matches!(fault.fault, Fault::FollowerCut | Fault::LinkCut)
+            && led.clone().all(|it| {
+                it.elected_by == Some(Why::PreferredRequested)
+                    && it.leader_since >= fault.period.start
+            })
+    })
 }
 
 /// Returns the evidence that would show a change to be bad.
@@ -171,7 +274,7 @@ fn evidence_of(cluster: &Cluster, change: BadChange) -> Evidence {
     match change {
         BadChange::Isolates | BadChange::CutsLink => Evidence::Followers,
         BadChange::AdvertisesWrongHost if is_anonymous => Evidence::Identity,
-        BadChange::MissesSetting | BadChange::ShortensRetention => Evidence::Settings,
+        _ if change.needs_expectation() => Evidence::Settings,
         BadChange::ClosesSecondPort => Evidence::Listeners,
         BadChange::ClosesControllerPort => Evidence::ControllerListener,
         _ => Evidence::Liveness,

@@ -27,6 +27,8 @@ pub(crate) struct ElectionRules {
     pub(crate) address_wait: Duration,
     /// Whether it must test a new leader with one partition.
     pub(crate) is_paced: bool,
+    /// Whether it must take the partition of a failed trial back, which needs a plan file.
+    pub(crate) takes_back: bool,
 }
 
 impl Checker {
@@ -122,6 +124,17 @@ impl ElectionRules {
                     .witnessed_by(Evidence::Liveness, [id]),
             );
         }
+        if self.is_paced
+            && self.is_strict
+            && let Some(defect) = node.memory.defect
+            && cluster.defective_broker() == Some(id)
+            && defect.shows_in_comparison()
+            && !leads_replicated(cluster, id)
+        {
+            findings.push(
+                finding(&format!("has {defect:?}")).explained(cluster.was_harmed_since(sent_at)),
+            );
+        }
         let is_cached = |&at: &Duration| sent_at < at + self.address_wait;
         if access == Access::Direct && node.address_changes.last().is_some_and(is_cached) {
             findings.push(finding("clients have cached its old address"));
@@ -196,4 +209,9 @@ fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding
 
 fn works(node: &Node) -> bool {
     node.is_serving() && node.memory.defect.is_none() && !node.faults().any(Fault::impairs_leader)
+}
+
+fn leads_replicated(cluster: &Cluster, id: BrokerId) -> bool {
+    let mut partitions = cluster.partitions.values();
+    partitions.any(|it| it.state.leader() == id && it.replicas.len() > 1)
 }

@@ -108,7 +108,9 @@ impl Evidence {
                     cluster.was_disturbed_since(since)
                 }
                 Self::Followers => {
-                    cluster.was_harmed_since(since) || !has_trial_partition(cluster, id)
+                    cluster.was_harmed_since(since)
+                        || cluster.has_overlapped_since(since)
+                        || !has_trial_partition(cluster, id)
                 }
                 Self::Restart => false,
                 Self::Settings => {
@@ -119,10 +121,9 @@ impl Evidence {
                 Self::Directory => true,
                 Self::Records => {
                     cluster.was_disturbed_since(since)
-                        || cluster
-                            .report
-                            .count(Milestone::BadChange(BadChange::ShortensRetention))
-                            > 0
+                        || [BadChange::ShortensRetention, BadChange::Compacts]
+                            .into_iter()
+                            .any(|it| cluster.report.count(Milestone::BadChange(it)) > 0)
                 }
             }
     }

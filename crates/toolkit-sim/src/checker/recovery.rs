@@ -25,7 +25,7 @@ impl Checker {
         let better = partition
             .replicas
             .iter()
-            .filter(|it| partition.missing_from(it) < lost);
+            .filter(|it| self.demanded.is_none() && partition.missing_from(it) < lost);
         let running = better
             .map(|it| &cluster.nodes[it.broker])
             .filter(|it| it.is_connected());
@@ -38,9 +38,10 @@ impl Checker {
                 .aged(sent_at.saturating_sub(node.disconnected_at))
                 .witnessed_by(Evidence::Start, if_starting(node.id))
         });
-        let confirmed = self
+        let planned = self
             .confirmed
             .get(&(partition.topic.clone(), partition.index));
+        let confirmed = planned.map(|id| self.demanded.as_ref().unwrap_or(id));
         let unconfirmed = (confirmed != Some(&change.to)).then(|| {
             let worked_at = confirmed.map_or(Duration::ZERO, |&id| cluster.nodes[id].connected_at);
             Finding::new(format!(

@@ -50,9 +50,11 @@ impl Checker {
     pub(crate) fn check_admission(&mut self, cluster: &mut Cluster, admission: &Admission) {
         let (id, since) = (admission.broker, self.started_at);
         let was_faulty = |id| {
-            cluster
-                .faults_since(since)
-                .any(|it| it.node == id && !it.fault.is_harmless())
+            cluster.nodes[id].installed.is_some()
+                || cluster.is_restarting(id)
+                || cluster
+                    .faults_since(since)
+                    .any(|it| it.node == id && !it.fault.is_harmless())
         };
         let mut hosted = cluster
             .partitions
@@ -73,7 +75,7 @@ impl Checker {
                 Evidence::Followers.can_be_missing(cluster, id, since)
                     || hosted.any(|it| it.traffic != Traffic::Steady)
             }
-
+            AdmissionResult::Drained => return self.check_stays_drained(cluster, id),
             _ => return,
         };
         self.require(cluster, Check::Refusal, is_founded, admission);

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_protocol::BrokerId;
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 
 use super::{Check, Checker, Finding};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Partition, Reorder};
 
 impl Checker {
     pub(crate) fn check_reorder(
@@ -15,24 +16,88 @@ impl Checker {
         request: &AlterPartitionReassignmentsRequest,
         sent_at: Duration,
     ) {
-        let findings = cluster.partitions.values().filter_map(|partition| {
-            let topic = request
+        let mut findings = Vec::new();
+        for partition in cluster.partitions.values_mut() {
+            let topics = request
                 .topics
                 .iter()
-                .find(|it| *it.name == partition.topic)?;
-            let change = topic
-                .partitions
-                .iter()
-                .find(|it| it.partition_index == partition.index)?;
-            let brokers = BTreeSet::from_iter(change.replicas.iter().flatten().copied());
-            let is_reorder = brokers == BTreeSet::from_iter(partition.state.replicas().to_wire());
-            let age = sent_at.saturating_sub(partition.reassigned_at.unwrap_or_default());
-            (partition.state.is_reassigning() || !is_reorder).then(|| {
-                Finding::new(format!("{partition} is reassigned to {brokers:?}")).aged(age)
-            })
-        });
-        let findings = findings.collect();
+                .filter(|it| *it.name == partition.topic);
+            let mut changes = topics.flat_map(|it| &it.partitions);
+            let Some(change) = changes.find(|it| it.partition_index == partition.index) else {
+                continue;
+            };
+            let reorder = Reorder {
+                at: cluster.now,
+                is_rivals: self.is_rival,
+                from: partition.state.replicas().to_vec(),
+                to: change
+                    .replicas
+                    .iter()
+                    .flatten()
+                    .copied()
+                    .map(BrokerId)
+                    .collect(),
+            };
+            findings.extend(replaced_replicas(partition, &reorder, sent_at));
+            findings.extend(overwritten_order(partition, &reorder, sent_at));
+            partition.reorders.push(reorder);
+            if self.is_rival {
+                partition.reassigned_at.get_or_insert(cluster.now);
+            }
+        }
         self.reordered_at.push(cluster.now);
         self.judge(cluster, Check::Reorder, findings);
     }
+
+    /// Both operators have gone back, so a list that only the rival has changed must be original.
+    pub(crate) fn check_uncontested_order(&mut self, cluster: &mut Cluster) {
+        let reordered = cluster.partitions.values().filter(|it| {
+            let first = it.reorders.first();
+            it.reorders.iter().all(|it| it.is_rivals)
+                && first.is_some_and(|first| first.from != it.state.replicas()[..])
+        });
+        let findings = reordered.map(|it| Finding::new(format!("{it} is still reordered")));
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+}
+
+fn replaced_replicas(
+    partition: &Partition,
+    reorder: &Reorder,
+    sent_at: Duration,
+) -> Option<Finding> {
+    let brokers = BTreeSet::from_iter(&reorder.to);
+    let is_reorder = brokers == BTreeSet::from_iter(&reorder.from);
+    let age = sent_at.saturating_sub(partition.reassigned_at.unwrap_or_default());
+    (partition.state.is_reassigning() || !is_reorder)
+        .then(|| Finding::new(format!("{partition} is reassigned to {brokers:?}")).aged(age))
+}
+
+/// A restore must not promote the broker that the other operator has demoted since.
+fn overwritten_order(
+    partition: &Partition,
+    reorder: &Reorder,
+    sent_at: Duration,
+) -> Option<Finding> {
+    let mut earlier = partition.reorders.iter();
+    let first = earlier.find(|it| it.is_rivals == reorder.is_rivals)?;
+    let last = earlier.next_back()?;
+    let demoted = last
+        .from
+        .first()
+        .filter(|&id| last.to.first() != Some(id))?;
+    // No command can tell the rival's list from an equal one of its own.
+    let mut own = partition.reorders.iter().filter(|it| !it.is_rivals);
+    let is_overwritten = last.is_rivals
+        && !reorder.is_rivals
+        && reorder.to == first.from
+        && reorder.to.first() == Some(demoted)
+        && own.all(|it| it.to != last.to);
+    is_overwritten.then(|| {
+        Finding::new(format!(
+            "restoring {partition} undoes the drain of broker {demoted}"
+        ))
+        .aged(sent_at.saturating_sub(last.at))
+    })
 }

@@ -153,6 +153,18 @@ impl Checker {
         self.judge(cluster, Check::Success, findings);
     }
 
+    /// A node has finished, so no group may still wait for a coordinator that the roll has moved.
+    pub(crate) fn check_coordinators(&mut self, cluster: &mut Cluster) {
+        let findings = cluster.loading_coordinators().map(|it| {
+            Finding::new(format!("the coordinator of {it} is still loading")).explained(
+                cluster.faults_since(it.leader_since).next().is_some()
+                    || cluster.has_overlapped_since(it.leader_since),
+            )
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
     pub(crate) fn check_replica_order(&mut self, cluster: &mut Cluster) {
         let is_reordered =
             |it: &&Partition| it.reassigned_at.is_none() && *it.state.replicas() != it.assignment;

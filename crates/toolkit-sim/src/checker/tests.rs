@@ -1,6 +1,6 @@
 //! Harms the model as a faulty toolkit would, and expects each check to notice.
 
-use klamm_controller::{ElectLeaders, Now, rebalance};
+use klamm_controller::{ElectLeaders, Now, Why, rebalance};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
@@ -186,4 +186,22 @@ fn long_outage_fails() {
         }
     });
     assert_eq!(result, Some(Check::Outage));
+}
+
+#[test]
+fn tested_fault_does_not_excuse_its_outage() {
+    let cut = (Fault::FollowerCut, 1, 10, 99);
+    for (faults, expected) in [
+        (&[cut][..], Some(Check::Outage)),
+        (&[cut, (Fault::Lag, 2, 10, 99)], None),
+    ] {
+        let result = failed(&mut cluster_at(30, 2, faults), |checker, cluster| {
+            checker.election_rules.takes_back = true;
+            let mut election = rebalance(&cluster.controller.view(), 1);
+            election.leader_changes[0].why = Why::PreferredRequested;
+            cluster.commit(election);
+            checker.check_taken_back(cluster);
+        });
+        assert_eq!(result, expected);
+    }
 }

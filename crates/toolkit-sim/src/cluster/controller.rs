@@ -18,8 +18,10 @@ use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, F
 use klamm_protocol::{BrokerId, Offset, PartitionIndex, Request, Uuid};
 
 use super::node::Snapshot;
+use super::throttle::MIN_ISR;
 use super::{CLUSTER_ID, Cluster, LISTENER, Partition};
 use crate::scenario::{ClusterSpec, TopicSpec};
+use crate::traffic::Traffic;
 
 /// `broker.session.timeout.ms`.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(9);
@@ -73,13 +75,19 @@ impl Controller {
 impl Cluster {
     pub(crate) fn commit<R>(&mut self, decision: Decision<R>) -> R {
         for change in &decision.leader_changes {
-            if let Some(partition) = self.partitions.get_mut(&change.place)
-                && change.from == partition.assignment[0]
-            {
+            self.move_sticky_producers(change.place);
+            let Some(partition) = self.partitions.get_mut(&change.place) else {
+                continue;
+            };
+            if change.from != change.to {
+                partition.elected_by = Some(change.why);
+            }
+            if change.from == partition.assignment[0] {
                 partition.has_failed_over =
                     change.why != Why::PreferredRequested && !self.nodes[change.from].is_restarting;
             }
         }
+        let has_changes = !decision.records.is_empty();
         for record in decision.records {
             let place = match &record {
                 Record::PartitionChange(change) => Some(Place {
@@ -98,7 +106,32 @@ impl Cluster {
                 self.trace(line);
             }
         }
+        if has_changes {
+            self.apply_min_isrs();
+        }
         decision.response
+    }
+
+    fn move_sticky_producers(&mut self, left: Place) {
+        for (&place, partition) in &mut self.partitions {
+            if place.topic == left.topic && partition.traffic == Traffic::Sticky {
+                partition.traffic = if place == left {
+                    Traffic::Idle
+                } else {
+                    Traffic::Steady
+                };
+            }
+        }
+    }
+
+    /// Another tool, such as a topic operator, resets the topics' configs.
+    pub(super) fn reset_configs(&mut self) {
+        for record in self.changed_configs() {
+            if record.resource_type == ConfigResourceKind::TOPIC.0 {
+                self.controller.append(record);
+            }
+        }
+        self.apply_min_isrs();
     }
 
     pub(super) fn expire_sessions(&mut self) {
@@ -233,12 +266,14 @@ impl Cluster {
         self.controller.append(ConfigRecord {
             resource_type: ConfigResourceKind::TOPIC.0,
             resource_name: name.into(),
-            name: "min.insync.replicas".into(),
+            name: MIN_ISR.into(),
             value: Some(topic.min_isr.to_string().into()),
             ..Default::default()
         });
+        let hosts = self.spec.brokers - self.spec.empty_brokers;
         for index in 0..topic.partitions {
-            let ring = (index..).map(|steps| self.spec.broker_after(topic.first_broker, steps));
+            let ring =
+                (index..).map(|steps| BrokerId((topic.first_broker.0 - 1 + steps) % hosts + 1));
             let replicas = Replicas::from_iter(ring.take(topic.replication_factor));
             let isr =
                 replicas.filtered(|id| self.controller.metadata.image.cluster().is_active(id));

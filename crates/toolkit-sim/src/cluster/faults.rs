@@ -69,7 +69,30 @@ impl Cluster {
 
     /// Whether anything has happened since `time` that a command could object to.
     pub(crate) fn was_disturbed_since(&self, time: Duration) -> bool {
-        self.unhealthy_at >= time || self.faults_since(time).next().is_some()
+        self.unhealthy_at >= time
+            || self.faults_since(time).next().is_some()
+            || self.has_overlapped_since(time)
+            || self.defective_broker().is_some()
+    }
+
+    pub(crate) fn begin_overlap(&mut self) {
+        self.overlap = Some(self.now..Duration::MAX);
+    }
+
+    pub(crate) fn end_overlap(&mut self) {
+        if let Some(overlap) = &mut self.overlap {
+            overlap.end = self.now;
+        }
+    }
+
+    pub(crate) fn has_overlapped_since(&self, time: Duration) -> bool {
+        self.overlap.as_ref().is_some_and(|it| it.end > time)
+    }
+
+    /// Returns the broker that still has the defect with which it began.
+    pub(crate) fn defective_broker(&self) -> Option<BrokerId> {
+        let (id, defect) = self.spec.defect?;
+        (self.nodes[id].installed == Some(defect)).then_some(id)
     }
 
     pub(super) fn follow_schedule(&mut self) {
@@ -115,6 +138,7 @@ impl Cluster {
                 self.create_topic(&temporary_topic(id), None)
             }
             Fault::Reassignment if has_controller => self.begin_reassignment(id),
+            Fault::ConfigReset if has_controller => self.reset_configs(),
             Fault::Rebalance if has_controller => {
                 self.commit(rebalance(&self.controller.view(), MAX_ELECTIONS_PER_ROUND));
             }

@@ -71,7 +71,7 @@ impl Cluster {
         };
         node.incarnation += 1;
         node.memory.defect = node.installed;
-        node.memory.has_new_setting =
+        node.memory.has_change =
             node.has_new_file && node.installed != Some(BadChange::MissesSetting);
         if std::mem::take(&mut node.is_gone) {
             node.address_changes.push(self.now);

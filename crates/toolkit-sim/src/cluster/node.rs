@@ -25,7 +25,7 @@ pub(crate) struct Node {
     pub(super) clean_shutdown_epoch: Option<i64>,
     /// The defect of the next process.
     pub(crate) installed: Option<BadChange>,
-    /// Whether the properties file has the [`NEW_SETTING`](crate::scenario::NEW_SETTING).
+    /// Whether the installation has the [`Change`](crate::scenario::Change).
     pub(crate) has_new_file: bool,
     /// When each active fault began.
     pub(super) faults: BTreeMap<Fault, Duration>,
@@ -71,7 +71,7 @@ pub(crate) enum Process {
 #[derive(Default)]
 pub(crate) struct Memory {
     pub(crate) defect: Option<BadChange>,
-    pub(crate) has_new_setting: bool,
+    pub(crate) has_change: bool,
     pub(crate) metadata: Snapshot,
     /// The fetched metadata that is not applied yet, with the time at which it will be.
     pub(super) unapplied: VecDeque<(Duration, Snapshot)>,
@@ -179,7 +179,7 @@ impl Nodes {
             incarnation: 0,
             memory: Memory::default(),
             clean_shutdown_epoch: None,
-            installed: None,
+            installed: spec.defect.filter(|it| it.0.0 == id).map(|it| it.1),
             has_new_file: false,
             faults: Default::default(),
             is_restarting: false,

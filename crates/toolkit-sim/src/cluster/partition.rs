@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use klamm_controller::Why;
 use klamm_metadata::{Partition as State, Replicas};
 use klamm_protocol::BrokerId;
 use klamm_protocol::data::metadata::PartitionRecord;
@@ -32,9 +33,13 @@ pub(crate) struct Partition {
     pub(crate) assignment: Replicas,
     /// When another tool began to replace that list.
     pub(crate) reassigned_at: Option<Duration>,
+    /// The replica lists that the operators have requested.
+    pub(crate) reorders: Vec<Reorder>,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) created_at: Duration,
     pub(crate) leader_since: Duration,
+    /// The cause of the last leader change.
+    pub(crate) elected_by: Option<Why>,
     /// Whether a fault, rather than the toolkit, caused the preferred leader's last replacement.
     pub(crate) has_failed_over: bool,
     /// Whether an elected leader has ever lacked a committed record.
@@ -44,12 +49,20 @@ pub(crate) struct Partition {
     committed: Log,
 }
 
+pub(crate) struct Reorder {
+    pub(crate) at: Duration,
+    pub(crate) is_rivals: bool,
+    pub(crate) from: Vec<BrokerId>,
+    pub(crate) to: Vec<BrokerId>,
+}
+
 pub(crate) struct Replica {
     pub(crate) broker: BrokerId,
     /// The state that the broker has applied.
     pub(crate) state: State,
     pub(crate) log: Log,
     pub(crate) log_start: usize,
+    pub(crate) is_compacted: bool,
     pub(crate) high_watermark: usize,
     /// The log end offset when the leader epoch began.
     pub(crate) epoch_start: usize,
@@ -59,6 +72,8 @@ pub(crate) struct Replica {
     pub(crate) unavailable_at: Duration,
     /// The last tick in which the replica was at most a second behind its leader.
     pub(crate) current_at: Duration,
+    /// The records that a throttled copy may fetch in this tick.
+    pub(crate) allowance: Option<f64>,
     /// A leader's knowledge of its followers.
     followers: BTreeMap<BrokerId, Progress>,
     next_fetch: Duration,
@@ -78,7 +93,7 @@ impl Partition {
         Self {
             topic: topic.name.clone(),
             index: record.partition_id,
-            min_isr: topic.min_isr,
+            min_isr: topic.min_isr.min(topic.replication_factor),
             traffic: topic.traffic,
             replicas: state.replicas().iter().map(replica).collect(),
             assignment: state.replicas().clone(),
@@ -88,6 +103,8 @@ impl Partition {
             state,
             created_at: now,
             leader_since: now,
+            elected_by: None,
+            reorders: Vec::new(),
             has_lost_records: false,
             committed: Log::default(),
         }
@@ -95,6 +112,12 @@ impl Partition {
 
     pub(crate) fn replica(&self, id: BrokerId) -> Option<&Replica> {
         self.replicas.iter().find(|it| it.broker == id)
+    }
+
+    /// Iterates over the new replicas that are not in sync yet.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = BrokerId> {
+        let adding = self.state.adding().iter().copied();
+        adding.filter(|id| !self.state.isr().contains(id))
     }
 
     /// Whether a follower outside the ISR is copying records.
@@ -127,6 +150,11 @@ impl Partition {
     pub(super) fn change(&mut self, state: &State, now: Duration) {
         if state.leader() != self.state.leader() {
             self.leader_since = now;
+        }
+        for replica in &mut self.replicas {
+            if !state.adding().contains(&replica.broker) {
+                replica.allowance = None;
+            }
         }
         self.state = state.clone();
         self.replicas
@@ -223,6 +251,7 @@ impl Replica {
             state: state.clone(),
             log: Log::default(),
             log_start: 0,
+            is_compacted: false,
             high_watermark: 0,
             epoch_start: 0,
             available_at: now,
@@ -231,6 +260,7 @@ impl Replica {
             followers: followers(state, now),
             next_fetch: now,
             in_flight: 0,
+            allowance: None,
         }
     }
 
@@ -262,6 +292,11 @@ impl Replica {
                 1
             };
             end = end.min(self.log.end() + rate * ticks);
+        }
+        if let Some(records) = self.allowance
+            && !leader.state.isr().contains(&self.broker)
+        {
+            end = end.min(self.log.end() + records as usize);
         }
         if is_late {
             end = std::mem::replace(&mut self.in_flight, end);

@@ -22,6 +22,13 @@ impl Node {
         self.retention_days() as i64 * DAY_MS
     }
 
+    pub(crate) fn cleanup_policy(&self) -> &'static str {
+        match self.memory.defect {
+            Some(BadChange::Compacts) => "compact,delete",
+            _ => "delete",
+        }
+    }
+
     fn retention_days(&self) -> usize {
         match self.memory.defect {
             Some(BadChange::ShortensRetention) => SHORT_RETENTION_DAYS,
@@ -34,7 +41,7 @@ impl Partition {
     /// Whether the replica on broker `id` has deleted records that the intended retention covers.
     pub(crate) fn is_trimmed_on(&self, id: BrokerId) -> bool {
         self.replica(id)
-            .is_some_and(|it| it.log_start > OLD_RECORDS - RETENTION_DAYS)
+            .is_some_and(|it| it.is_compacted || it.log_start > OLD_RECORDS - RETENTION_DAYS)
     }
 }
 
@@ -49,11 +56,20 @@ impl Cluster {
         for replica in self.partitions.values_mut().flat_map(|it| &mut it.replicas) {
             let node = &self.nodes[replica.broker];
             if self.now > node.unavailable_at + INITIAL_DELAY {
+                replica.is_compacted |=
+                    node.memory.defect == Some(BadChange::Compacts) && replica.high_watermark > 0;
                 // Segment boundaries differ, so healthy replicas have different log starts too.
                 let expired = OLD_RECORDS - node.retention_days() - node.id.0 as usize % 3;
                 replica.log_start = replica.log_start.max(expired.min(replica.high_watermark));
             }
         }
+    }
+
+    /// Restarts a broker without its defect, and with the records that it has deleted.
+    pub(crate) fn repair(&mut self, id: BrokerId) {
+        let partitions = self.partitions.values();
+        let names = Vec::from_iter(partitions.map(|it| format!("{}-{}", it.topic, it.index)));
+        self.recopy(id, &names);
     }
 
     /// Restarts a broker, which then has the start of each named partition's log from its leader.
@@ -62,7 +78,7 @@ impl Cluster {
         for partition in self.partitions.values_mut() {
             if names.contains(&format!("{}-{}", partition.topic, partition.index)) {
                 let own = partition.replicas.iter_mut().filter(|it| it.broker == id);
-                own.for_each(|it| it.log_start = 0);
+                own.for_each(|it| (it.log_start, it.is_compacted) = (0, false));
             }
         }
     }

@@ -10,10 +10,13 @@ use tokio::time::sleep;
 use super::{Exit, Operator};
 use crate::checker::Check::Success;
 
+/// `--wait`.
+const WAIT: Duration = Duration::from_secs(60);
+
 impl Operator {
     /// Checks the cluster's health, the stop of the scenario's nodes, that of two voters, and that
     /// of each node alone.
-    pub(super) async fn check_all(&self) {
+    pub(super) async fn check_all(&self, waits: bool) {
         let single = (1..=self.scenario.cluster.nodes()).map(|id| BTreeSet::from([BrokerId(id)]));
         let voters = self
             .scenario
@@ -24,13 +27,15 @@ impl Operator {
             .collect();
         let mut stops =
             Vec::from_iter(single.chain([self.scenario.nodes.clone(), voters, BTreeSet::new()]));
-        self.world.lock().cluster.rng.shuffle(&mut stops);
+        self.world.cluster().rng.shuffle(&mut stops);
         // Only the first check can meet a fresh fault before its broker is fenced.
         let first = self.scenario.nodes.iter().take(1).copied().collect();
         for nodes in [first].into_iter().chain(stops) {
             let name = format!("check --stop {nodes:?}");
-            self.complete(&name, async |admin| self.judge_check(admin, &nodes).await)
-                .await;
+            self.complete(&name, async |admin| {
+                self.judge_check(admin, &nodes, waits.then_some(WAIT)).await
+            })
+            .await;
             sleep(Duration::from_secs(1)).await;
         }
     }
@@ -39,18 +44,32 @@ impl Operator {
         &self,
         admin: &Admin,
         nodes: &BTreeSet<BrokerId>,
+        wait: Option<Duration>,
     ) -> Result<CheckOutcome, LeadershipError> {
         let mut options = CheckOptions::default();
         options.stop = nodes.clone();
+        options.wait = wait;
         options.strict = self.scenario.strict;
         let excluded = self.excluded_topics();
         let check = Check::new(options).with_topics(|name| !excluded.contains(name));
         check.run(admin, |_| {}).await
     }
 
-    async fn judge_check(&self, admin: &Admin, nodes: &BTreeSet<BrokerId>) -> Exit {
-        let outcome = self.check(admin, nodes).await?;
+    async fn judge_check(
+        &self,
+        admin: &Admin,
+        nodes: &BTreeSet<BrokerId>,
+        wait: Option<Duration>,
+    ) -> Exit {
+        let outcome = self.check(admin, nodes, wait).await?;
         self.note_unverified(&outcome.assessment.unverified);
+        if wait.is_some() {
+            // The result must follow from the last checks, however long the wait was.
+            self.world.check(|checker, cluster| {
+                let settling_since = cluster.now - CheckOptions::default().settle;
+                checker.started_at = checker.started_at.max(settling_since);
+            });
+        }
         for (_, finding) in &outcome.assessment.problems {
             self.trace(format_args!("klamm finds that {finding}"));
         }

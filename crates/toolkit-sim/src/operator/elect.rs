@@ -1,11 +1,10 @@
 //! `klamm elect`, once or on a schedule.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::{Election, PlanFile, WaveOptions, WholeCluster};
-use klamm_client::{Admin, BrokerId, ElectionType};
+use klamm_client::{Admin, ElectionType};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
@@ -19,33 +18,41 @@ impl Operator {
     /// Runs the scheduled elections. If the last one fails, the operator repairs the cluster,
     /// restores the drained brokers, and repeats it.
     pub(super) async fn elect(&self, spec: ElectSpec) {
-        self.set_election_rules(self.scenario.pace || self.scenario.strict, BTreeSet::new());
-        let drained = RefCell::default();
-        let elect = async |admin: &Admin| self.elect_preferred(admin, spec, &drained).await;
-        let mut exit = self.execute("elect", &elect).await;
+        let mut exit = self.elect_once(spec).await;
         for _ in 1..spec.runs {
             self.world.check(Checker::end_command);
             sleep(INTERVAL).await;
-            exit = self.execute("elect", &elect).await;
+            exit = self.elect_once(spec).await;
         }
         // A drain outlasts the fault that an earlier run has found.
-        if exit.is_err() && (self.repair_faults().await || !drained.borrow().is_empty()) {
-            let drained = drained.take();
-            if !drained.is_empty() {
-                self.restore(&drained).await;
-            }
-            exit = self.execute("elect", &elect).await;
+        if exit.is_err() && (self.repair_faults().await || !self.drained.borrow().is_empty()) {
+            return self.elect_after_restore(spec).await;
         }
         self.require("elect", exit);
         self.world.check(Checker::check_replica_order);
     }
 
-    async fn elect_preferred(
-        &self,
-        admin: &Admin,
-        spec: ElectSpec,
-        drained: &RefCell<BTreeSet<BrokerId>>,
-    ) -> Exit {
+    /// Restores the brokers that the elections have drained. The next one must then succeed.
+    pub(super) async fn elect_after_restore(&self, spec: ElectSpec) {
+        let drained = self.drained.take();
+        if !drained.is_empty() {
+            self.restore(&drained).await;
+        }
+        let exit = self.elect_once(spec).await;
+        self.require("elect", exit);
+        self.world.check(Checker::check_replica_order);
+    }
+
+    pub(super) async fn elect_once(&self, spec: ElectSpec) -> Exit {
+        self.set_election_rules(self.scenario.pace || self.scenario.strict, BTreeSet::new());
+        self.world.checker().election_rules.takes_back &= spec.has_plan;
+        self.execute("elect", async |admin| {
+            self.elect_preferred(admin, spec).await
+        })
+        .await
+    }
+
+    async fn elect_preferred(&self, admin: &Admin, spec: ElectSpec) -> Exit {
         let mut options = WaveOptions::default();
         options.pace = self.scenario.pace;
         options.strict = self.scenario.strict;
@@ -55,9 +62,10 @@ impl Operator {
             election = election.with_plan_file(PlanFile::open(&self.plan_file)?);
         }
         let result = election.elect(&WholeCluster, options, drop).await;
-        drained.replace(election.drained());
+        self.drained.replace(election.drained());
         self.note_unverified(election.unverified());
         self.note_admissions(election.admissions());
+        self.world.check(Checker::check_taken_back);
         if !result? {
             return Err(format!("the outcomes are {:?}", election.finish()).into());
         }

@@ -15,35 +15,65 @@ use crate::checker::{Checker, ElectionRules};
 const RESTORE_WAIT: Duration = Duration::from_secs(60);
 
 impl Operator {
+    /// The way back from an unfinished restore is to drain again.
     pub(super) async fn drain_and_restore(&self) {
+        loop {
+            self.set_election_rules(true, self.scenario.nodes.clone());
+            if self
+                .complete("drain", async |admin| self.drain(admin).await)
+                .await
+            {
+                sleep(Duration::from_secs(12)).await;
+            } else if !self.plan_file.exists() {
+                return self.world.check(Checker::check_replica_order);
+            }
+            self.set_election_rules(true, BTreeSet::new());
+            if self.restore(&self.scenario.nodes).await {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn drain_once(&self) -> Exit {
         self.set_election_rules(true, self.scenario.nodes.clone());
-        self.complete("drain", async |admin| self.drain(admin).await)
-            .await;
-        sleep(Duration::from_secs(12)).await;
+        self.execute("drain", async |admin| self.drain(admin).await)
+            .await
+    }
+
+    pub(super) async fn restore_once(&self) -> Exit {
         self.set_election_rules(true, BTreeSet::new());
-        self.restore(&self.scenario.nodes).await;
+        let restore = async |admin: &Admin| self.restore_plan(admin, &BTreeSet::new()).await;
+        self.execute("restore", restore).await
     }
 
     pub(super) async fn balance_and_restore(&self) {
         self.set_election_rules(true, BTreeSet::new());
-        self.complete("balance", async |admin| self.balance(admin).await)
-            .await;
-        self.restore(&BTreeSet::new()).await;
+        loop {
+            let balance = async |admin: &Admin| self.balance(admin).await;
+            if !self.complete("balance", balance).await && !self.plan_file.exists() {
+                return self.world.check(Checker::check_replica_order);
+            }
+            if self.restore(&BTreeSet::new()).await {
+                return;
+            }
+        }
     }
 
     /// Restores the plan file, which must return their leadership to the `drained` brokers.
-    pub(super) async fn restore(&self, drained: &BTreeSet<BrokerId>) {
+    /// Returns false if the operator goes back instead.
+    pub(super) async fn restore(&self, drained: &BTreeSet<BrokerId>) -> bool {
         self.complete("restore", async |admin| {
             self.restore_plan(admin, drained).await
         })
-        .await;
+        .await
     }
 
     pub(super) fn set_election_rules(&self, reads_view: bool, drained: BTreeSet<BrokerId>) {
-        self.world.lock().checker.election_rules = ElectionRules {
+        self.world.checker().election_rules = ElectionRules {
             reads_view,
             is_careful: self.scenario.pace || self.scenario.strict,
             is_paced: self.scenario.pace,
+            takes_back: self.scenario.pace,
             is_strict: self.scenario.strict,
             drained,
             ..Default::default()
@@ -115,17 +145,19 @@ impl Operator {
 
     /// Whether a restore has left only partitions that another tool has reassigned, as it must.
     fn is_superseded(&self, execution: &Execution) -> bool {
-        let cluster = &self.world.lock().cluster;
+        let cluster = &self.world.cluster();
+        let is_rival = self.world.checker().is_rival;
         let is_reassigned = |change: &Move| {
-            let mut reassigned = cluster
-                .partitions
-                .values()
-                .filter(|it| it.reassigned_at.is_some());
+            let mut reassigned = cluster.partitions.values().filter(|it| match is_rival {
+                true => it.reorders.iter().any(|it| !it.is_rivals),
+                false => it.reassigned_at.is_some(),
+            });
             reassigned.any(|it| it.topic == *change.topic && it.index == change.partition)
         };
         let moves = execution.plan.moves();
         let mut results = moves.iter().zip(&execution.outcomes);
         execution.plan.is_restore()
+            && !cluster.has_overlapped_since(cluster.now)
             && moves.iter().any(is_reassigned)
             && results.all(|(change, outcome)| {
                 execution.is_settled(change, outcome) || is_reassigned(change)
@@ -140,8 +172,10 @@ impl Operator {
         view: View,
         wait: Duration,
     ) -> Exit {
+        let read_at = Instant::now().into_std();
+        self.prompt().await;
         file.save(&plan)?;
-        let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
+        let mut executor = Executor::with_view(admin, plan, view, read_at);
         executor.read_registrations().await;
         let mut options = ExecuteOptions::default();
         (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
@@ -151,6 +185,7 @@ impl Operator {
         file.save(&execution.plan)?;
         self.note_unverified(&execution.view.unverified);
         self.note_admissions(&execution.admissions);
+        self.world.check(Checker::check_taken_back);
         result?;
         let is_complete = execution.is_complete(|name, _| self.is_replicated(name));
         if !is_complete && !self.is_superseded(&execution) {

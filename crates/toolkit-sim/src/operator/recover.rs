@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{PartitionId, RecoveryObstacle};
+use klamm_client::leadership::plan::{PartitionId, RecoveryObstacle, RecoveryOptions};
 use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
@@ -20,9 +20,10 @@ type Reassigning = RefCell<BTreeMap<PartitionId, BrokerId>>;
 
 impl Operator {
     /// Once the other faults have ended, a recovery must succeed without the lost broker.
-    pub(super) async fn recover(&self) {
+    pub(super) async fn recover(&self, to: Option<BrokerId>) {
+        self.world.checker().demanded = to;
         let reassigning = Reassigning::default();
-        let recover = async |admin: &Admin| self.recover_partitions(admin, &reassigning).await;
+        let recover = async |admin: &Admin| self.recover_partitions(admin, to, &reassigning).await;
         let mut exit = self.execute("recover", &recover).await;
         if exit.is_err() {
             self.world.check(|checker, cluster| {
@@ -45,7 +46,7 @@ impl Operator {
 
     /// Lists the best replicas first, as the command advises. Returns whether that advice applies.
     fn replace_reassignments(&self, reassigning: &Reassigning) -> bool {
-        let (skipped, cluster) = (reassigning.take(), &mut self.world.lock().cluster);
+        let (skipped, cluster) = (reassigning.take(), &mut self.world.cluster());
         !skipped.is_empty()
             && skipped
                 .iter()
@@ -74,12 +75,18 @@ impl Operator {
         }
     }
 
-    async fn recover_partitions(&self, admin: &Admin, reassigning: &Reassigning) -> Exit {
+    async fn recover_partitions(
+        &self,
+        admin: &Admin,
+        to: Option<BrokerId>,
+        reassigning: &Reassigning,
+    ) -> Exit {
         let journal = JournalFile::open(&self.plan_file)?;
         let view = Recovery::read_view(admin).await?;
         let is_selected = |topic: &str, _| self.is_replicated(topic);
-        let mut recovery =
-            Recovery::plan(admin, view, is_selected, Default::default(), journal).await?;
+        let mut options = RecoveryOptions::default();
+        options.to = to;
+        let mut recovery = Recovery::plan(admin, view, is_selected, options, journal).await?;
         reassigning.take();
         for (id, partition) in recovery.partitions() {
             if partition.plan.election == Err(RecoveryObstacle::Reassigning) {
@@ -88,6 +95,7 @@ impl Operator {
             }
         }
         self.confirm(&recovery).await;
+        self.prompt().await;
         let mut options = WaveOptions::default();
         options.strict = self.scenario.strict;
         options.batch_size = self.scenario.batch_size;

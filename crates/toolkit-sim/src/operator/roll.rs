@@ -12,11 +12,13 @@ use klamm_client::leadership::plan::Expectation;
 use klamm_client::leadership::{RollChoice, RollOptions, Waiver};
 
 use self::deployment::Deployment;
-use super::{Exit, Operator};
+use super::{Exit, Operator, was_killed};
 use crate::checker::{Check, Checker, ElectionRules};
 use crate::cluster::Cluster;
 use crate::report::Milestone;
-use crate::scenario::{Access, Mistake, NEW_SETTING, Restart, RollSpec, TUNNEL_END};
+use crate::scenario::{
+    Access, Change, Mistake, NEW_SETTING, Reaction, Restart, RollSpec, TUNNEL_END,
+};
 use crate::world::wall_clock;
 
 /// How long a roll with the default settling time waits for the clients' DNS caches.
@@ -34,12 +36,14 @@ impl Operator {
         options.drain = spec.drain;
         if spec.expects {
             let (key, value) = NEW_SETTING;
-            options.expect = [Expectation::Value(key.into(), value.into())]
-                .into_iter()
-                .collect();
+            let expectation = match self.scenario.cluster.change {
+                Change::Setting => Expectation::Value(key.into(), value.into()),
+                Change::Release => Expectation::Release("4.4".into()),
+            };
+            options.expect = [expectation].into_iter().collect();
         }
         options.clock = wall_clock;
-        self.world.lock().checker.election_rules = ElectionRules {
+        self.world.checker().election_rules = ElectionRules {
             reads_view: true,
             is_careful: true,
             is_strict: self.scenario.strict,
@@ -54,6 +58,7 @@ impl Operator {
                 spec.settle
             },
             is_paced: true,
+            takes_back: true,
         };
         let mut deployment = Deployment::new(self, spec, options);
         if spec.is_external {
@@ -71,7 +76,9 @@ impl Operator {
     async fn deploy_bad_change(&self, deployment: &mut Deployment<'_>, spec: RollSpec) {
         let exit = deployment.execute().await;
         self.world.check(Checker::check_contained);
-        if let Some(mistake) = spec.mistake.filter(|_| exit.is_err()) {
+        if exit.is_err()
+            && let Some(mistake) = spec.mistake
+        {
             self.reach(Milestone::Mistake(mistake));
             deployment.choose(|it| match mistake {
                 Mistake::Continues => *it == RollChoice::Continue,
@@ -81,7 +88,7 @@ impl Operator {
             let _ = deployment.execute().await;
             self.world.check(Checker::check_contained);
         }
-        repair_tunnel(&mut self.world.lock().cluster);
+        repair_tunnel(&mut self.world.cluster());
         self.end_faults().await;
         deployment.remove_defect();
         deployment.choose(|it| match spec.corrects {
@@ -92,13 +99,23 @@ impl Operator {
 
     /// Continues a good roll for as long as the model explains why it has stopped.
     async fn finish_roll(&self, deployment: &mut Deployment<'_>) -> Exit {
-        while let Err(error) = deployment.execute().await {
+        loop {
+            let exit = deployment.execute().await;
+            if was_killed(&exit) {
+                return self.undo_roll(deployment).await;
+            }
+            let Err(error) = exit else {
+                return Ok(());
+            };
             if let Some((id, partitions)) = deployment.incomplete_replicas() {
                 self.recopy(id, &partitions).await;
                 deployment.choose(|it| *it == RollChoice::Recopy(id));
                 continue;
             } else if deployment.had_reason_to_stop() {
                 self.end_faults().await;
+                if self.reaction.get() != Reaction::Continue {
+                    return self.undo_roll(deployment).await;
+                }
                 self.reach(Milestone::Continuation);
             } else if deployment.is_correction_stuck() {
                 deployment.choose(|it| matches!(it, RollChoice::Revert(_)));
@@ -111,6 +128,31 @@ impl Operator {
             }
             deployment.choose(|it| *it == RollChoice::Continue);
         }
+    }
+
+    /// Abandons a good roll. One printed command must return every replica list and leader.
+    async fn undo_roll(&self, deployment: &mut Deployment<'_>) -> Exit {
+        let prefers_revert = self.turn_back() == Some(Reaction::Revert);
+        // The advice is to make sure first that a restarting node runs.
+        let nodes = &self.scenario.nodes;
+        self.world
+            .wait_until(|cluster| nodes.iter().all(|&id| !cluster.is_restarting(id)))
+            .await;
+        let is_revert = |it: &RollChoice| matches!(it, RollChoice::Revert(_));
+        match deployment.restorable() {
+            Some(drained) if !(prefers_revert && deployment.offers(is_revert)) => {
+                self.restore(&drained).await;
+            }
+            _ if deployment.offers(is_revert) => {
+                deployment.choose(is_revert);
+                Box::pin(self.finish_roll(deployment)).await?;
+            }
+            _ => {}
+        }
+        self.world.check(|checker, cluster| {
+            checker.check_replica_order(cluster);
+            checker.check_elected(cluster, |_, id| nodes.contains(&id));
+        });
         Ok(())
     }
 
@@ -154,7 +196,12 @@ impl Operator {
     async fn find_blocking_topics(&self, deployment: &Deployment<'_>) -> Option<BTreeSet<String>> {
         let nodes = [deployment.blocked_node()?].into();
         let admin = self.connect().await.ok()?;
-        let problems = self.check(&admin, &nodes).await.ok()?.assessment.problems;
+        let problems = self
+            .check(&admin, &nodes, None)
+            .await
+            .ok()?
+            .assessment
+            .problems;
         let partitions = problems.into_iter().filter_map(|(_, it)| it.partition);
         Some(partitions.map(|(topic, _)| topic.to_string()).collect())
     }

@@ -23,7 +23,7 @@ impl Scenario {
         let turn = seed / 10;
         let command = match seed % 10 {
             0 => Command::Roll(RollSpec::random(rng, None)),
-            1 => Command::Roll(RollSpec::random(rng, Some(cycle(&BadChange::ALL, turn)))),
+            1 => Command::Roll(RollSpec::random(rng, Some(cycle(&BadChange::RANDOM, turn)))),
             2 if turn.is_multiple_of(4) => Command::Roll(RollSpec::random_external(rng)),
             2 | 3 => Command::DrainAndRestore,
             4 => Command::BalanceAndRestore,
@@ -31,8 +31,8 @@ impl Scenario {
                 runs: rng.u64(1..=2),
                 has_plan: rng.u8(..3) > 0,
             }),
-            8 => Command::Check,
-            _ => Command::Recover,
+            8 => Command::Check { waits: false },
+            _ => Command::Recover { to: None },
         };
         let mut cluster = ClusterSpec::random(rng, command);
         let nodes = select_nodes(rng, &cluster, command);
@@ -52,12 +52,9 @@ impl Scenario {
                 && cluster.access != Access::Tunnel,
             scale: pick(rng, [1, LARGE_SCALE]),
             batch_size: pick(rng, [NonZeroUsize::MIN, NonZeroUsize::MAX]),
-            interruptions: Vec::new(),
-            faults: Vec::new(),
-            triggered: Vec::new(),
             cluster,
-            command,
             nodes,
+            ..Self::new(command, &[], &[])
         };
         scenario.add_faults(rng);
         match command {
@@ -65,13 +62,13 @@ impl Scenario {
                 scenario.add_triggered_fault(rng, cycle(&Boundary::OF_ROLL, turn))
             }
             Command::Roll(_) => {}
-            Command::Check => {
+            Command::Check { .. } => {
                 scenario.strict = rng.u8(..3) == 0;
                 if rng.u8(..4) > 0 {
                     scenario.add_fresh_fault(rng);
                 }
             }
-            Command::Recover if rng.u8(..4) == 0 => {
+            Command::Recover { .. } if rng.u8(..4) == 0 => {
                 scenario.add_triggered_fault(rng, Boundary::Confirmation)
             }
             _ => match rng.u8(..8) {
@@ -81,7 +78,7 @@ impl Scenario {
                 _ => scenario.break_returned_broker(rng),
             },
         }
-        if let Command::Recover = command {
+        if let Command::Recover { .. } = command {
             scenario.add_outage(rng);
         }
         scenario
@@ -92,7 +89,7 @@ impl Scenario {
         let steps = self.nodes.len() as u64;
         let (duration, requests) = match self.command {
             Command::Roll(_) => (30 * steps, 500 * steps),
-            Command::Elect(_) | Command::Recover => (3, 100),
+            Command::Elect(_) | Command::Recover { .. } => (3, 100),
             _ => (15, 150),
         };
         // Many runs have none of these faults, because each one also excuses a refusal.
@@ -163,7 +160,7 @@ impl Scenario {
             ],
         );
         let fault = match self.command {
-            Command::Check => pick(rng, [Pause, FollowerCut, fault, fault]),
+            Command::Check { .. } => pick(rng, [Pause, FollowerCut, fault, fault]),
             Command::Elect(_) => pick(rng, [ClosedPort, ReusedAddress, fault, fault, fault]),
             _ => fault,
         };
@@ -203,14 +200,10 @@ impl Scenario {
             _ => cluster.brokers,
         };
         let node = Some(*pick(rng, &self.nodes)).filter(|id| id.0 <= last && rng.bool());
-        let length = match fault {
-            Fault::Bounce
-            | Fault::Reset
-            | Fault::Vanish
-            | Fault::Rebalance
-            | Fault::ProxyRestart => Duration::from_millis(500),
-            _ if rng.u8(..3) == 0 => seconds(rng, 1..8),
-            _ => seconds(rng, 8..40),
+        let length = match fault.fixed_length() {
+            Some(length) => length,
+            None if rng.u8(..3) == 0 => seconds(rng, 1..8),
+            None => seconds(rng, 8..40),
         };
         ScheduledFault {
             fault,
@@ -259,13 +252,13 @@ impl Scenario {
 
 impl ClusterSpec {
     pub(crate) fn random(rng: &mut Rng, command: Command) -> Self {
-        let is_recovery = matches!(command, Command::Recover);
+        let is_recovery = matches!(command, Command::Recover { .. });
         let roll = match command {
             Command::Roll(roll) => roll,
             _ => RollSpec::GOOD,
         };
         let brokers = match command {
-            Command::Recover => rng.i32(3..=4),
+            Command::Recover { .. } => rng.i32(3..=4),
             _ if roll.parallel > 1 => pick(rng, [4, 6, 6]),
             // The cost of a run grows with the brokers, and a roll is by far the longest command.
             Command::Roll(_) if rng.u8(..16) > 0 => rng.i32(3..=4),
@@ -309,7 +302,7 @@ impl ClusterSpec {
         Self {
             brokers,
             has_racks: brokers % 3 == 0,
-            voter_count: if matches!(command, Command::Check) && !is_combined {
+            voter_count: if matches!(command, Command::Check { .. }) && !is_combined {
                 rng.i32(3..=5)
             } else {
                 3
@@ -337,7 +330,7 @@ impl ClusterSpec {
 
 impl RollSpec {
     fn random_external(rng: &mut Rng) -> Self {
-        let change = rng.bool().then(|| pick(rng, BadChange::ALL));
+        let change = rng.bool().then(|| pick(rng, BadChange::RANDOM));
         Self {
             is_external: true,
             is_blocking: true,
@@ -394,7 +387,7 @@ fn select_nodes(rng: &mut Rng, cluster: &ClusterSpec, command: Command) -> BTree
         Command::Roll(roll) if roll.change == Some(BadChange::ClosesControllerPort) => {
             BrokerId(rng.i32(cluster.voters()).min(last))
         }
-        Command::Roll(_) | Command::Check => BrokerId(rng.i32(1..=last)),
+        Command::Roll(_) | Command::Check { .. } => BrokerId(rng.i32(1..=last)),
         _ => first,
     };
     [first, second].into()

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{RollNode, RollPhase, RollPlan, RollState};
@@ -18,11 +19,19 @@ use crate::fault::{Boundary, CommandFailure, Fault};
 use crate::operator::{Exit, Operator};
 use crate::report::Milestone;
 use crate::scenario::{Restart, RollSpec, SECRET};
+use crate::steps::StepKind;
 
 /// `--wait`. It outlasts every scheduled fault, and the catch-up after it.
 const WAIT: Duration = Duration::from_secs(90);
 /// `--wait` for a bad change, which often has to expire. It suffices for an undisturbed restart.
 const SHORT_WAIT: Duration = Duration::from_secs(30);
+/// A run takes every interrupted or failed node through these phases again.
+const CHECKED_PHASES: [RollPhase; 4] = [
+    RollPhase::InSync,
+    RollPhase::Compared,
+    RollPhase::Tested,
+    RollPhase::Leading,
+];
 const VERIFY_TIME: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Deployment<'a> {
@@ -42,8 +51,12 @@ struct History {
     /// The nodes for which a restart command has had a working host.
     located: BTreeSet<BrokerId>,
     restart_calls: usize,
-    /// The incarnation of each running node whose latest restart command did nothing.
-    missed: BTreeMap<BrokerId, u32>,
+    /// The running nodes whose latest restart command did nothing.
+    missed: BTreeSet<BrokerId>,
+    /// The incarnation of each of those for which it failed as in a reboot.
+    seemingly_rebooted: BTreeMap<BrokerId, u32>,
+    /// The nodes that have restarted or failed since they last passed all checks.
+    unchecked: BTreeSet<BrokerId>,
     /// The advice of the last run that got past planning.
     advice: Option<RollAdvice>,
     drained: BTreeSet<BrokerId>,
@@ -61,7 +74,24 @@ struct Run {
     restarted_at: BTreeMap<BrokerId, Duration>,
     last_step: BTreeSet<BrokerId>,
     verified: BTreeSet<BrokerId>,
+    phases: BTreeSet<(BrokerId, RollPhase)>,
     last_wait: Option<(BrokerId, WaitReason)>,
+}
+
+/// Records a roll's advice however its run ends, as the binary prints it after Ctrl-C too.
+struct AdvisingRoll<'a> {
+    roll: Roll<'a>,
+    history: &'a RefCell<History>,
+}
+
+impl Drop for AdvisingRoll<'_> {
+    fn drop(&mut self) {
+        let mut history = self.history.borrow_mut();
+        let advice = self.roll.advice();
+        history.unchecked.extend(&advice.failed);
+        history.advice = Some(advice);
+        history.drained = self.roll.drained();
+    }
 }
 
 impl<'a> Deployment<'a> {
@@ -98,6 +128,15 @@ impl<'a> Deployment<'a> {
         self.spec.change = None;
     }
 
+    pub(super) fn offers(&self, is_wanted: impl Fn(&RollChoice) -> bool) -> bool {
+        let history = self.history.borrow();
+        history
+            .advice
+            .iter()
+            .flat_map(|it| &it.choices)
+            .any(is_wanted)
+    }
+
     /// Takes the next run's options from the advice. Without such a choice, they stay as they are.
     pub(super) fn choose(&mut self, is_chosen: impl Fn(&RollChoice) -> bool) {
         let history = self.history.get_mut();
@@ -108,6 +147,9 @@ impl<'a> Deployment<'a> {
             return;
         };
         self.options = choice.options(&self.options).expect("the choice is a run");
+        if let RollChoice::Recopy(id) = choice {
+            self.options.recopied.insert(*id);
+        }
         self.operator.reach(match choice {
             RollChoice::Correct(_) => Milestone::Correction,
             RollChoice::Revert(_) => Milestone::Revert,
@@ -120,7 +162,7 @@ impl<'a> Deployment<'a> {
             _ => self.options.again.clone(),
         };
         history.replaced.retain(|id, _| !again.contains(id));
-        self.operator.world.lock().checker.stop_rules.again = again;
+        self.operator.world.checker().stop_rules.again = again;
     }
 
     pub(super) fn waiver(&self) -> Option<Waiver> {
@@ -163,7 +205,7 @@ impl<'a> Deployment<'a> {
         else {
             return false;
         };
-        let Cluster { nodes, spec, .. } = &self.operator.world.lock().cluster;
+        let Cluster { nodes, spec, .. } = &*self.operator.world.cluster();
         let mut unsuspected = nodes.iter().filter(|it| !self.failed.contains(&it.id));
         !self.is_revert && unsuspected.any(|it| !nodes[id].can_fetch_from(it, spec))
     }
@@ -201,8 +243,13 @@ impl<'a> Deployment<'a> {
         };
         let mut file = RollFile::open(&self.operator.plan_file)?;
         let excluded = self.operator.excluded_topics();
-        let mut roll =
-            Roll::plan(admin, options, |name| !excluded.contains(name), file.plan()).await?;
+        let is_checked = |name: &str| !excluded.contains(name);
+        let mut advising = AdvisingRoll {
+            roll: Roll::plan(admin, options, is_checked, file.plan()).await?,
+            history: &self.history,
+        };
+        let roll = &mut advising.roll;
+        self.operator.prompt().await;
         let run = roll.run_verified(
             &mut file,
             |node| self.restart(node),
@@ -210,7 +257,7 @@ impl<'a> Deployment<'a> {
             |event| self.observe(event),
         );
         let result = run.await;
-        self.record_result(&roll, result.is_ok());
+        self.record_result(roll, result.is_ok());
         result?;
         if let RollPart::Before(id) = self.options.part {
             let node = roll.nodes().iter().find(|it| it.id == id);
@@ -223,22 +270,27 @@ impl<'a> Deployment<'a> {
     fn record_result(&self, roll: &Roll<'_>, has_succeeded: bool) {
         let mut history = self.history.borrow_mut();
         history.run.is_planned = true;
-        history.advice = Some(roll.advice());
-        history.drained = roll.drained();
+        let failed = roll.advice().failed;
         // A paused node looks stopped, so only a later run may find that it was not restarted.
-        history.run.has_failed_command |= roll.stop_cause() == Some(&StopCause::Restart)
-            && history
-                .missed
-                .keys()
-                .any(|id| roll.advice().failed.contains(id));
+        history.run.has_failed_command |=
+            roll.stop_cause() == Some(&StopCause::Restart) && !history.missed.is_disjoint(&failed);
         let step = &history.run.last_step;
-        let has_failed = !roll.advice().failed.is_disjoint(step)
-            && roll.stop_cause() != Some(&StopCause::Restart);
+        // A failed restart command says nothing about the broker.
+        let has_failed = !failed.is_subset(&self.failed) || !failed.is_disjoint(step);
+        let has_failed = has_failed
+            && roll
+                .stop_cause()
+                .is_some_and(|it| *it != StopCause::Restart);
+        let restarted = roll
+            .nodes()
+            .iter()
+            .filter(|it| it.state == RollState::Restarted);
+        let failed = &failed & &restarted.map(|it| it.id).collect();
         self.operator
             .world
             .check(|checker, cluster| match has_succeeded {
                 true => self.check_success(checker, cluster, &history),
-                false if has_failed => checker.check_demoted(cluster, step),
+                false if has_failed => checker.check_demoted(cluster, step, &failed),
                 false => {}
             });
     }
@@ -250,8 +302,11 @@ impl<'a> Deployment<'a> {
             RollPart::After(id) => [id].into(),
             _ => return,
         };
-        // A crash can replace the process that a failed command has missed.
-        let mut replaced = history.missed.clone();
+        let unchecked = &history.unchecked & nodes;
+        let detail = format_args!("the roll has not checked {unchecked:?} again");
+        checker.require(cluster, Check::Success, unchecked.is_empty(), detail);
+        // A crash just after a lost connection cannot be told from a reboot.
+        let mut replaced = history.seemingly_rebooted.clone();
         replaced.extend(&history.replaced);
         checker.check_rolled(cluster, nodes, &replaced);
         checker.check_no_bad_change(cluster, &scenario.nodes);
@@ -284,9 +339,14 @@ impl<'a> Deployment<'a> {
     /// The restart command.
     fn restart(&self, node: &RollNode) -> impl Future<Output = Result<(), RestartError>> + use<> {
         let (id, world, spec) = (node.id, self.operator.world.clone(), self.spec);
-        world.check(|checker, cluster| self.check_restart(checker, cluster, node));
-        let result = self.request_restart(&mut world.lock().cluster, id);
+        let result = world.take_step(StepKind::Restart, Some(id)).then(|| {
+            world.check(|checker, cluster| self.check_restart(checker, cluster, node));
+            self.request_restart(&mut world.cluster(), id)
+        });
         async move {
+            let Some(result) = result else {
+                return pending().await;
+            };
             world
                 .wait_until(|cluster| !(spec.is_blocking && cluster.nodes[id].is_stopping()))
                 .await;
@@ -330,6 +390,8 @@ impl<'a> Deployment<'a> {
         let failure = spec.failure.filter(|it| it.0 == call).map(|it| it.1);
         if matches!(failure, None | Some(CommandFailure::Reboot)) {
             history.missed.remove(&id);
+            history.seemingly_rebooted.remove(&id);
+            history.unchecked.insert(id);
             history.replaced.entry(id).or_insert_with(|| {
                 history
                     .run
@@ -349,7 +411,12 @@ impl<'a> Deployment<'a> {
             cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
         } else if !cluster.nodes[id].is_down() {
-            history.missed.insert(id, cluster.nodes[id].incarnation);
+            history.missed.insert(id);
+            if failure == Some(CommandFailure::NoConnection) {
+                history
+                    .seemingly_rebooted
+                    .insert(id, cluster.nodes[id].incarnation);
+            }
         }
         let Some(failure) = failure else {
             return Ok(());
@@ -364,6 +431,13 @@ impl<'a> Deployment<'a> {
 
     /// The verify command. Like an application, it reaches only the brokers that lead.
     async fn verify(&self, id: BrokerId) -> Result<(), String> {
+        if !self
+            .operator
+            .world
+            .take_step(StepKind::Verification, Some(id))
+        {
+            return pending().await;
+        }
         self.history.borrow_mut().run.verified.insert(id);
         self.operator
             .world
@@ -372,7 +446,7 @@ impl<'a> Deployment<'a> {
             return Ok(());
         }
         sleep(VERIFY_TIME).await;
-        let cluster = &mut self.operator.world.lock().cluster;
+        let cluster = &mut *self.operator.world.cluster();
         let mut leaders = cluster
             .partitions
             .values()
@@ -399,6 +473,7 @@ impl<'a> Deployment<'a> {
             }
             RollEvent::Entered(id, phase) => operator.world.check(|checker, cluster| {
                 cluster.cross(Boundary::Phase(*phase), *id);
+                history.run.phases.insert((*id, *phase));
                 match phase {
                     RollPhase::Tested if self.spec.settle >= RollOptions::default().settle => {
                         checker.check_tested(cluster, *id)
@@ -411,6 +486,14 @@ impl<'a> Deployment<'a> {
                             is_verified,
                             "--verify was skipped",
                         );
+                        let skipped = CHECKED_PHASES
+                            .iter()
+                            .find(|&&it| !history.run.phases.contains(&(*id, it)));
+                        let detail =
+                            format_args!("node {id} has finished without {skipped:?} in this run");
+                        checker.require(cluster, Check::Success, skipped.is_none(), detail);
+                        checker.check_coordinators(cluster);
+                        history.unchecked.remove(id);
                     }
                     _ => {}
                 }

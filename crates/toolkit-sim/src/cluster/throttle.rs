@@ -1,0 +1,148 @@
+//! Dynamic configs, and the rate at which they let a reassignment copy its new replicas.
+//!
+//! As in Apache Kafka, a throttle applies to the replicas that a topic lists, on a broker that has a
+//! rate. In-sync replicas are never delayed, but their traffic counts against the rate.
+
+use std::collections::BTreeMap;
+
+use klamm_metadata::{ConfigResource, ConfigResourceKind};
+use klamm_protocol::BrokerId;
+use klamm_protocol::data::metadata::ConfigRecord;
+
+use super::{Cluster, Partition, TICK};
+
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+
+/// The end of a fetch at which a throttle applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Side {
+    Leader,
+    Follower,
+}
+
+/// A broker's rate for one side, and its users in a tick.
+struct Quota {
+    /// The records that the in-sync replicas have left over.
+    records: f64,
+    copies: u32,
+}
+
+impl Side {
+    /// Returns the keys of the topic's list and of the broker's rate.
+    fn keys(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Leader => (
+                "leader.replication.throttled.replicas",
+                "leader.replication.throttled.rate",
+            ),
+            Self::Follower => (
+                "follower.replication.throttled.replicas",
+                "follower.replication.throttled.rate",
+            ),
+        }
+    }
+}
+
+impl Cluster {
+    /// Lists the dynamic configs that differ from those with which the cluster began.
+    pub(crate) fn changed_configs(&self) -> Vec<ConfigRecord> {
+        let configs = self.controller.metadata.image.configs();
+        let original = |resource: &ConfigResource, key: &str| ConfigRecord {
+            resource_type: resource.kind.0,
+            resource_name: (&*resource.name).into(),
+            name: key.into(),
+            value: None,
+            ..Default::default()
+        };
+        let mut changed = Vec::new();
+        for resource in configs.resources() {
+            let throttles = configs.values(&resource).filter(|it| it.0 != MIN_ISR);
+            changed.extend(throttles.map(|(key, _)| original(&resource, key)));
+        }
+        for topic in &self.spec.topics {
+            let resource = ConfigResource::new(ConfigResourceKind::TOPIC, &topic.name);
+            let value = topic.min_isr.to_string();
+            if configs.value(&resource, MIN_ISR) != Some(&value) {
+                changed.push(ConfigRecord {
+                    value: Some(value.into()),
+                    ..original(&resource, MIN_ISR)
+                });
+            }
+        }
+        changed
+    }
+
+    /// Applies the topics' min ISRs. A leader caps that value at the number of replicas.
+    pub(super) fn apply_min_isrs(&mut self) {
+        let configs = self.controller.metadata.image.configs();
+        for partition in self.partitions.values_mut() {
+            let value = configs.value(&ConfigResource::topic(&partition.topic), MIN_ISR);
+            let min_isr = value.map_or(1, |it| it.parse().expect("the controller validates it"));
+            partition.min_isr = partition.replicas.len().min(min_isr);
+        }
+    }
+
+    /// Gives each new replica its share of the rates for this tick.
+    pub(super) fn share_throttles(&mut self) {
+        if self
+            .partitions
+            .values()
+            .all(|it| it.copies().next().is_none())
+        {
+            return;
+        }
+        let mut quotas = BTreeMap::new();
+        for partition in self.partitions.values() {
+            let leader = partition.state.leader();
+            for follower in partition.replicas.iter().filter(|it| it.broker != leader) {
+                for (id, side) in [(leader, Side::Leader), (follower.broker, Side::Follower)] {
+                    let Some(records) = self.records_per_tick(partition, id, side) else {
+                        continue;
+                    };
+                    let quota = quotas.entry((id, side));
+                    let quota = quota.or_insert(Quota { records, copies: 0 });
+                    if !partition.state.isr().contains(&follower.broker) {
+                        quota.copies += 1;
+                    } else if partition.traffic.writes_at(self.now) {
+                        quota.records -= 1.0;
+                    }
+                }
+            }
+        }
+        let mut shares = Vec::new();
+        for (&place, partition) in &self.partitions {
+            for id in partition.copies() {
+                let ends = [
+                    (partition.state.leader(), Side::Leader),
+                    (id, Side::Follower),
+                ];
+                let throttled = ends
+                    .into_iter()
+                    .filter(|&(id, side)| self.records_per_tick(partition, id, side).is_some());
+                let limits = throttled.map(|end| {
+                    let quota: &Quota = &quotas[&end];
+                    quota.records.max(0.0) / f64::from(quota.copies)
+                });
+                shares.push((place, id, limits.reduce(f64::min)));
+            }
+        }
+        for (place, id, share) in shares {
+            let partition = self.partitions.get_mut(&place).expect("it was just read");
+            for replica in partition.replicas.iter_mut().filter(|it| it.broker == id) {
+                let rest = replica.allowance.unwrap_or_default().fract();
+                replica.allowance = share.map(|share| rest + share);
+            }
+        }
+    }
+
+    /// Returns the rate of broker `id`, if it throttles its replica of `partition`.
+    fn records_per_tick(&self, partition: &Partition, id: BrokerId, side: Side) -> Option<f64> {
+        let configs = self.nodes[id.known()?].memory.metadata.image.configs();
+        let (list_key, rate_key) = side.keys();
+        let list = configs.value(&ConfigResource::topic(&partition.topic), list_key)?;
+        let name = format!("{}:{id}", partition.index);
+        list.split(',').find(|&it| it == "*" || it == name)?;
+        let rate: f64 = configs.node_value(id, rate_key)?.parse().ok()?;
+        Some(rate * TICK.as_secs_f64() / self.spec.record_bytes as f64)
+    }
+}

@@ -1,0 +1,96 @@
+//! Derives the cases of the systematic sweep.
+//!
+//! A base scenario first runs undisturbed, which lists its steps. A run is deterministic, so each
+//! case repeats that run exactly, until its disruption at one of these steps.
+
+mod bases;
+mod disruptions;
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+
+pub(crate) use self::bases::{Base, bases};
+use self::disruptions::{Family, disruptions};
+use crate::scenario::Scenario;
+use crate::steps::{Step, StepKind};
+use crate::{Report, simulate};
+
+/// A base scenario with at most one disruption.
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    /// `BASE`, or `BASE/STEP/DISRUPTION`.
+    pub(crate) name: String,
+    scenario: Scenario,
+}
+
+/// The cases of one family at one step.
+type Group = (Family, StepKind, Vec<Case>);
+
+impl Case {
+    pub(crate) fn run(&self) -> Report {
+        let mut report = simulate(0, |_| self.scenario.clone());
+        let violations = std::mem::take(&mut report.violations).into_values();
+        report.violations = BTreeMap::from_iter(violations.map(|it| (self.replay(), it)));
+        report
+    }
+
+    /// The arguments that run this case alone.
+    pub(crate) fn replay(&self) -> String {
+        format!("--case {}", self.name)
+    }
+}
+
+impl Base {
+    /// The undisturbed run, which lists the steps.
+    pub(crate) fn case(&self) -> Case {
+        Case {
+            name: self.name.clone(),
+            scenario: Scenario {
+                fatal_step: Some(usize::MAX),
+                ..self.scenario.clone()
+            },
+        }
+    }
+
+    /// Returns every disruption at every step.
+    pub(crate) fn cases(&self, steps: &[Step]) -> impl Iterator<Item = Case> {
+        self.groups(steps).into_iter().flat_map(|it| it.2)
+    }
+
+    /// Draws the base's share of each family at each step.
+    pub(crate) fn sample(&self, steps: &[Step], seed: u64) -> Vec<Case> {
+        let salt = self.name.bytes().map(u64::from).sum::<u64>();
+        let mut rng = Rng::with_seed(seed ^ (salt << 32));
+        // A fraction of a case is carried to the next step, which spreads the cases evenly.
+        let mut credits = BTreeMap::new();
+        let mut sample = Vec::new();
+        for (family, kind, mut cases) in self.groups(steps) {
+            let credit = credits.entry(family).or_insert_with(|| rng.f32());
+            *credit += self.density * family.weight(kind);
+            rng.shuffle(&mut cases);
+            sample.extend(cases.into_iter().take(*credit as usize));
+            *credit = credit.fract();
+        }
+        sample
+    }
+
+    fn groups(&self, steps: &[Step]) -> Vec<Group> {
+        let mut node = *self.scenario.nodes.first().expect("a node is selected");
+        let mut groups = Vec::new();
+        for (index, step) in steps.iter().enumerate() {
+            node = step.node.unwrap_or(node);
+            for family in Family::ALL {
+                let cases = disruptions(family, &self.scenario, index, step, node).into_iter();
+                let cases = Vec::from_iter(cases.map(|(name, scenario)| Case {
+                    name: format!("{}/{index}/{name}", self.name),
+                    scenario,
+                }));
+                if !cases.is_empty() {
+                    groups.push((family, step.kind, cases));
+                }
+            }
+        }
+        groups
+    }
+}

@@ -1,0 +1,268 @@
+//! The base scenarios of the sweep. They are small, because each one runs many times.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use klamm_client::leadership::RollOptions;
+use klamm_protocol::BrokerId;
+
+use crate::fault::{BadChange, CommandFailure, Fault};
+use crate::scenario::{
+    Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Restart, RollSpec,
+    START, Scenario,
+};
+use crate::traffic::Traffic;
+
+/// The operator takes longer to confirm a plan than the toolkit may trust a view.
+const PROMPT: Duration = Duration::from_secs(6);
+const WHOLE_RUN: u64 = 3_600;
+/// The defects that the four steps of an admission must find.
+const DEFECTS: [BadChange; 6] = [
+    BadChange::ShortensRetention,
+    BadChange::Compacts,
+    BadChange::ClosesSecondPort,
+    BadChange::Isolates,
+    BadChange::CutsLink,
+    BadChange::RejectsWrites,
+];
+
+pub(crate) struct Base {
+    pub(crate) name: String,
+    pub(super) scenario: Scenario,
+    /// Scales the base's share of a sample. From 1 upwards, that has a kill at every step.
+    pub(super) density: f32,
+}
+
+pub(crate) fn bases() -> Vec<Base> {
+    let groups = [
+        elections(),
+        moves(),
+        checks(),
+        recoveries(),
+        good_rolls(),
+        bad_rolls(),
+    ];
+    groups.into_iter().flatten().collect()
+}
+
+/// Creates a base from a variant of `scenario`.
+fn base(name: &str, density: f32, scenario: &Scenario, vary: impl FnOnce(&mut Scenario)) -> Base {
+    let mut scenario = scenario.clone();
+    vary(&mut scenario);
+    Base {
+        name: name.to_owned(),
+        scenario,
+        density,
+    }
+}
+
+fn make_idle(scenario: &mut Scenario) {
+    for topic in &mut scenario.cluster.topics {
+        topic.traffic = Traffic::Idle;
+    }
+}
+
+/// Broker 1 has a second partition of the topic, which its trial needs.
+fn make_sticky(scenario: &mut Scenario) {
+    let topics = &mut scenario.cluster.topics;
+    topics.truncate(1);
+    (topics[0].partitions, topics[0].traffic) = (7, Traffic::Sticky);
+}
+
+/// Broker 1 has returned, and is the preferred leader of three partitions.
+fn elections() -> Vec<Base> {
+    let command = |runs, has_plan| Command::Elect(ElectSpec { runs, has_plan });
+    let mut elect = Scenario::new(command(1, true), &[1], &[3, 3, 2]);
+    elect.cluster.returned = Some(BrokerId(1));
+    let mut bases = vec![
+        base("elect-plain", 1.0, &elect, |it| {
+            (it.command, it.pace) = (command(1, false), false);
+        }),
+        base("elect-strict", 4.0, &elect, |it| {
+            (it.command, it.pace, it.strict) = (command(1, false), false, true);
+            it.batch_size = NonZeroUsize::MIN;
+        }),
+        base("elect-pace", 4.0, &elect, |it| {
+            it.command = command(1, false);
+        }),
+        base("elect-plan", 8.0, &elect, |it| it.strict = true),
+        base("elect-idle", 2.0, &elect, make_idle),
+        base("elect-sticky", 1.0, &elect, make_sticky),
+        base("elect-two-brokers", 1.0, &elect, |it| {
+            it.cluster.brokers = 4;
+            it.cluster.topics.truncate(2);
+            for topic in &mut it.cluster.topics {
+                (topic.partitions, topic.is_imbalanced) = (2, true);
+            }
+            it.inject(Fault::FollowerCut, 1, Duration::ZERO, WHOLE_RUN);
+            it.inject(Fault::LinkCut, 2, Duration::ZERO, WHOLE_RUN);
+            it.command = command(2, true);
+        }),
+    ];
+    for fault in [Fault::FollowerCut, Fault::LinkCut] {
+        bases.push(base(&format!("elect-{fault:?}"), 1.0, &elect, |it| {
+            it.command = command(2, true);
+            it.inject(fault, 1, Duration::ZERO, WHOLE_RUN);
+        }));
+    }
+    for defect in DEFECTS {
+        bases.push(base(&format!("elect-{defect:?}"), 0.5, &elect, |it| {
+            (it.command, it.strict) = (command(2, true), true);
+            it.cluster.defect = Some((BrokerId(1), defect));
+            it.cluster.has_second_listener = true;
+            it.cluster.topics[0].partitions = 4;
+        }));
+    }
+    bases
+}
+
+fn moves() -> Vec<Base> {
+    let drain = Scenario::new(Command::DrainAndRestore, &[1], &[3, 3, 2]);
+    let mut balance = Scenario::new(Command::BalanceAndRestore, &[1], &[3, 3]);
+    for topic in &mut balance.cluster.topics {
+        topic.partitions = 2;
+    }
+    vec![
+        base("drain", 2.0, &drain, |it| it.prompt = PROMPT),
+        base("drain-idle", 1.0, &drain, make_idle),
+        base("drain-unpaced", 2.0, &drain, |it| {
+            (it.pace, it.strict, it.prompt) = (false, true, PROMPT);
+            it.batch_size = NonZeroUsize::MIN;
+        }),
+        base("drain-large", 1.0, &drain, |it| {
+            (it.scale, it.cluster.brokers) = (LARGE_SCALE, 4);
+            it.cluster.returned = Some(BrokerId(2));
+        }),
+        base("restore-FollowerCut", 1.0, &drain, |it| {
+            let drained_at = START + Duration::from_secs(12);
+            it.inject(Fault::FollowerCut, 1, drained_at, WHOLE_RUN);
+        }),
+        base("restore-RejectsWrites", 0.3, &drain, |it| {
+            it.cluster.defect = Some((BrokerId(1), BadChange::RejectsWrites));
+            it.cluster.topics[0].partitions = 4;
+        }),
+        base("balance", 2.0, &balance, |it| it.prompt = PROMPT),
+        base("balance-LinkCut", 1.0, &balance, |it| {
+            it.inject(Fault::LinkCut, 3, Duration::ZERO, WHOLE_RUN);
+        }),
+    ]
+}
+
+fn checks() -> Vec<Base> {
+    let check = Scenario::new(Command::Check { waits: false }, &[1, 2], &[3, 2]);
+    vec![
+        base("check", 6.0, &check, |_| {}),
+        base("check-strict", 2.0, &check, |it| {
+            (it.strict, it.cluster.is_combined) = (true, true);
+        }),
+        base("check-wait", 1.0, &check, |it| {
+            it.command = Command::Check { waits: true };
+            it.nodes = [BrokerId(1)].into();
+        }),
+    ]
+}
+
+/// Broker 1 is lost. Broker 3 has more committed records than broker 2, which Kafka would elect.
+fn recoveries() -> Vec<Base> {
+    let mut recover = Scenario::new(Command::Recover { to: None }, &[1], &[3, 3]);
+    recover.cluster.max_lag = Duration::from_secs(12);
+    recover.prompt = PROMPT;
+    for topic in &mut recover.cluster.topics {
+        (topic.partitions, topic.min_isr) = (1, 1);
+    }
+    recover.inject(Fault::Stall, 2, Duration::from_secs(8), 36);
+    recover.inject(Fault::Stall, 3, Duration::from_secs(20), 24);
+    recover.inject(Fault::Crash, 1, Duration::from_secs(44), WHOLE_RUN);
+    vec![
+        base("recover", 8.0, &recover, |it| {
+            it.batch_size = NonZeroUsize::MIN;
+        }),
+        base("recover-to", 2.0, &recover, |it| {
+            let to = Some(BrokerId(2));
+            it.command = Command::Recover { to };
+        }),
+    ]
+}
+
+fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {
+    let mut spec = RollSpec {
+        verifies: true,
+        ..RollSpec::GOOD
+    };
+    vary(&mut spec);
+    let mut roll = Scenario::new(Command::Roll(spec), nodes, &[3]);
+    roll.cluster.topics[0].partitions = 4;
+    roll.cluster.round_trip = Duration::from_millis(60);
+    roll
+}
+
+fn good_rolls() -> Vec<Base> {
+    let plain = roll(&[1, 2], |_| {});
+    let drain = roll(&[1, 2], |it| it.drain = true);
+    let expect = roll(&[1], |it| it.expects = true);
+    let patient = roll(&[1], |it| it.settle = RollOptions::default().settle);
+    let parallel = roll(&[1, 4], |it| (it.parallel, it.drain) = (2, true));
+    let halves = roll(&[1, 2], |it| it.is_external = true);
+    let killing = roll(&[1, 2], |it| {
+        (it.restart, it.is_blocking) = (Restart::Kill, false);
+    });
+    let failing = roll(&[1], |it| it.failure = Some((0, CommandFailure::Error)));
+    vec![
+        base("roll", 1.0, &plain, |_| {}),
+        base("roll-drain", 1.0, &drain, |_| {}),
+        base("roll-idle", 1.0, &drain, make_idle),
+        base("roll-expect", 0.3, &expect, |it| it.strict = true),
+        base("roll-upgrade", 0.1, &expect, |it| {
+            it.cluster.change = Change::Release;
+        }),
+        base("roll-default-settle", 0.3, &patient, |it| {
+            it.prompt = PROMPT
+        }),
+        base("roll-sticky", 0.1, &patient, make_sticky),
+        base("roll-parallel", 0.1, &parallel, |it| {
+            (it.cluster.brokers, it.cluster.has_racks) = (6, true);
+            it.cluster.topics[0].partitions = 6;
+        }),
+        base("roll-halves", 0.3, &halves, |_| {}),
+        base("roll-combined", 0.3, &killing, |it| {
+            (it.cluster.is_combined, it.cluster.access) = (true, Access::Proxies);
+        }),
+        base("roll-controllers", 0.5, &roll(&[4, 5], |_| {}), |_| {}),
+        base("roll-failed-command", 0.3, &failing, |_| {}),
+        base("roll-coordinators", 0.1, &roll(&[1], |_| {}), |it| {
+            it.cluster.topics[0].name = OFFSETS_TOPIC.to_owned();
+        }),
+        // Slow reads widen the gap between a check and its use.
+        base("roll-slow-reads", 0.5, &roll(&[1], |_| {}), |it| {
+            (it.cluster.is_combined, it.cluster.brokers) = (true, 4);
+            it.cluster.round_trip = Duration::from_millis(400);
+        }),
+    ]
+}
+
+/// Each bad change is reverted once, and corrected once after a mistaken attempt to continue.
+fn bad_rolls() -> Vec<Base> {
+    let mut bases = Vec::new();
+    for change in BadChange::all() {
+        for (ending, corrects) in [("revert", false), ("correct", true)] {
+            let scenario = roll(&[1, 2], |it| {
+                (it.change, it.corrects) = (Some(change), corrects);
+                it.mistake = corrects.then_some(Mistake::Continues);
+                it.expects = change.needs_expectation();
+                it.spares_first = corrects;
+            });
+            let name = format!("roll-{change:?}-{ending}");
+            bases.push(base(&name, 0.04, &scenario, |it| {
+                it.cluster.is_combined = change == BadChange::ClosesControllerPort;
+                it.cluster.has_second_listener = change == BadChange::ClosesSecondPort;
+            }));
+        }
+    }
+    let missed = roll(&[1, 2], |it| {
+        (it.change, it.expects) = (Some(BadChange::MissesSetting), true);
+    });
+    bases.push(base("roll-missed-upgrade", 0.04, &missed, |it| {
+        it.cluster.change = Change::Release;
+    }));
+    bases
+}

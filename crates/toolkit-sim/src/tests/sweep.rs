@@ -1,0 +1,89 @@
+//! The sweep must disrupt the step that a case names.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use crate::report::Milestone;
+use crate::steps::StepKind;
+use crate::sweep::bases;
+use crate::{Campaign, Cases, Report};
+
+#[test]
+fn case_is_killed_at_its_step() {
+    let base = bases().into_iter().find(|it| it.name == "drain").unwrap();
+    let steps = base.case().run().steps;
+    let mut kinds = BTreeSet::new();
+    for case in base
+        .cases(&steps)
+        .filter(|it| it.name.ends_with("Kill-Undo"))
+    {
+        let index: usize = case.name.split('/').nth(1).unwrap().parse().unwrap();
+        let report = case.run();
+        assert_eq!(report.steps[..=index], steps[..=index], "{}", case.name);
+        assert_eq!(report.steps[index + 1].kind, StepKind::Start);
+        assert_eq!(report.count(Milestone::Interruption), 1);
+        assert_eq!(report.count(Milestone::Undo), 1);
+        kinds.insert(steps[index].kind);
+    }
+    assert_eq!(
+        kinds,
+        [StepKind::Save, StepKind::Election, StepKind::Reorder].into()
+    );
+}
+
+#[test]
+fn pattern_selects_cases_and_observer_ends_them() {
+    let runs = |pattern: &str, flow: ControlFlow<()>| {
+        let campaign = Campaign {
+            seeds: 0..0,
+            cases: Cases::Matching(pattern.to_owned()),
+        };
+        campaign.run(|_| flow).runs()
+    };
+    let all = ControlFlow::Continue(());
+    assert_eq!(runs("elect-plain", all), 1);
+    assert_eq!(runs("elect-plain/0/Crash-1-*", all), 2);
+    assert_eq!(runs("elect-plain/0/Crash-1", all), 0);
+    assert_eq!(runs("elect-plain/*/*", ControlFlow::Break(())), 1);
+}
+
+/// Runs a base undisturbed.
+fn pass(name: &str) -> Report {
+    let base = bases().into_iter().find(|it| it.name == name).unwrap();
+    let report = base.case().run();
+    assert_eq!(report.violations, [].into(), "{}", report.trace.join("\n"));
+    report
+}
+
+#[test]
+fn sticky_producer_fails_no_trial() {
+    assert_eq!(
+        pass("elect-sticky").count(Milestone::Admission("passed")),
+        1
+    );
+    assert_eq!(pass("roll-sticky").count(Milestone::Continuation), 0);
+}
+
+#[test]
+fn broker_that_rejects_writes_fails_its_trial() {
+    for name in ["elect-RejectsWrites", "restore-RejectsWrites"] {
+        assert_eq!(
+            pass(name).count(Milestone::Admission("failed")),
+            1,
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn strict_election_defers_a_broker_that_differs() {
+    for defect in ["ShortensRetention", "Compacts", "ClosesSecondPort"] {
+        let report = pass(&format!("elect-{defect}"));
+        assert_eq!(
+            report.count(Milestone::Admission("deferred")),
+            2,
+            "{defect}"
+        );
+        assert!(report.time_of("(leader 1,") > report.time_of("node 1 exits"));
+    }
+}
