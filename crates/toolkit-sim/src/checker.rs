@@ -10,6 +10,7 @@ mod elections;
 mod evidence;
 mod recovery;
 mod refusals;
+mod relocations;
 mod reorders;
 mod results;
 mod stops;
@@ -25,6 +26,7 @@ use klamm_protocol::BrokerId;
 
 pub(crate) use self::elections::ElectionRules;
 use self::evidence::Evidence;
+pub(crate) use self::relocations::{RelocationRules, Targets};
 pub(crate) use self::stops::StopRules;
 use crate::cluster::Cluster;
 use crate::report::Milestone;
@@ -60,6 +62,9 @@ pub(crate) enum Check {
     Outage,
     /// A new replica list only reorders the current one, and replaces no reassignment.
     Reorder,
+    /// A reassignment copies under a throttle, within its batch and the disks, keeps every min ISR,
+    /// and hands leadership over before it removes a leader.
+    Relocation,
     /// An unclean election chooses the running replica with the most committed records.
     Recovery,
     /// Before a restart, the plan is saved without a secret, the host is known, and `--drain` has
@@ -80,6 +85,7 @@ pub(crate) struct Checker {
     pub(crate) is_rival: bool,
     pub(crate) election_rules: ElectionRules,
     pub(crate) stop_rules: StopRules,
+    pub(crate) relocation: Option<RelocationRules>,
     /// The unclean leaders that the operator has accepted, by topic and partition.
     pub(crate) confirmed: BTreeMap<(String, i32), BrokerId>,
     /// The unclean leader that the operator has demanded.
@@ -106,6 +112,7 @@ impl Checker {
         }
         self.check_outages(cluster);
         self.check_retention(cluster);
+        self.check_copies(cluster);
         if cluster.now > TIME_LIMIT {
             self.fail(
                 cluster,

@@ -4,6 +4,7 @@
 mod check;
 mod elect;
 mod moves;
+mod reassign;
 mod recover;
 mod rival;
 mod roll;
@@ -96,6 +97,7 @@ impl Operator {
             Command::Elect(spec) => self.elect(spec).await,
             Command::BalanceAndRestore => self.balance_and_restore().await,
             Command::Check { waits } => self.check_all(waits).await,
+            Command::Reassign(placement) => self.reassign(placement).await,
             Command::Recover { to } => self.recover(to).await,
         }
         self.world.check(Checker::end_command);
@@ -228,6 +230,7 @@ impl Operator {
             if let Some(id) = cluster.defective_broker() {
                 cluster.repair(id);
             }
+            cluster.spec.small_disk = None;
         });
         self.end_faults().await;
         self.world.wait_until(Cluster::is_healthy).await;

@@ -164,11 +164,21 @@ pub(crate) enum Command {
         /// `--wait`.
         waits: bool,
     },
+    Reassign(Placement),
     /// The scenario's node is lost.
     Recover {
         /// `--to`.
         to: Option<BrokerId>,
     },
+}
+
+/// How a reassignment changes each replica list. The new broker is the last one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Placement {
+    /// The new broker takes the place of this one.
+    Replace(BrokerId),
+    /// Every partition gets a replica on the new broker, and on the one before it.
+    Extend,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -328,6 +338,22 @@ impl ClusterSpec {
     /// Returns the broker that is `steps` after `id`, in a ring.
     pub(crate) fn broker_after(&self, id: BrokerId, steps: i32) -> BrokerId {
         BrokerId((id.0 - 1 + steps) % self.brokers + 1)
+    }
+}
+
+impl Placement {
+    pub(crate) fn apply(self, replicas: &[BrokerId], cluster: &ClusterSpec) -> Vec<BrokerId> {
+        let new = BrokerId(cluster.brokers);
+        match self {
+            Self::Replace(old) => {
+                Vec::from_iter(replicas.iter().map(|&id| if id == old { new } else { id }))
+            }
+            Self::Extend => {
+                let added = [BrokerId(new.0 - 1), new].into_iter();
+                let added = added.filter(|id| !replicas.contains(id));
+                replicas.iter().copied().chain(added).collect()
+            }
+        }
     }
 }
 

@@ -232,7 +232,7 @@ impl Checker {
 }
 
 /// Whether a fault since `time` may have elected a leader, or kept the toolkit from replacing it.
-fn has_other_fault(cluster: &Cluster, time: Duration) -> bool {
+pub(super) fn has_other_fault(cluster: &Cluster, time: Duration) -> bool {
     cluster.faults_since(time).any(interferes) || cluster.has_overlapped_since(time)
 }
 

@@ -16,8 +16,8 @@ impl Checker {
         request: &AlterPartitionReassignmentsRequest,
         sent_at: Duration,
     ) {
-        let mut findings = Vec::new();
-        for partition in cluster.partitions.values_mut() {
+        let (mut findings, mut reorders) = (Vec::new(), Vec::new());
+        for (&place, partition) in &cluster.partitions {
             let topics = request
                 .topics
                 .iter()
@@ -38,10 +38,23 @@ impl Checker {
                     .map(BrokerId)
                     .collect(),
             };
-            findings.extend(replaced_replicas(partition, &reorder, sent_at));
-            findings.extend(overwritten_order(partition, &reorder, sent_at));
+            if let Some(rules) = &self.relocation {
+                findings.extend(rules.stray_replica(cluster, partition, &reorder));
+            } else {
+                findings.extend(replaced_replicas(partition, &reorder, sent_at));
+                findings.extend(overwritten_order(partition, &reorder, sent_at));
+            }
+            reorders.push((place, reorder));
+        }
+        for (place, reorder) in reorders {
+            let partition = cluster
+                .partitions
+                .get_mut(&place)
+                .expect("it was just read");
             partition.reorders.push(reorder);
-            if self.is_rival {
+            if self.relocation.is_some() {
+                partition.reassigned_at = Some(cluster.now);
+            } else if self.is_rival {
                 partition.reassigned_at.get_or_insert(cluster.now);
             }
         }

@@ -8,8 +8,8 @@ use klamm_protocol::BrokerId;
 
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
-    Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Restart, RollSpec,
-    START, Scenario,
+    Access, Change, Command, ElectSpec, LARGE_SCALE, Mistake, OFFSETS_TOPIC, Placement, Restart,
+    RollSpec, START, Scenario,
 };
 use crate::traffic::Traffic;
 
@@ -39,6 +39,7 @@ pub(crate) fn bases() -> Vec<Base> {
         moves(),
         checks(),
         recoveries(),
+        reassignments(),
         good_rolls(),
         bad_rolls(),
     ];
@@ -182,6 +183,49 @@ fn recoveries() -> Vec<Base> {
             it.command = Command::Recover { to };
         }),
     ]
+}
+
+/// Broker 4 is new. The default throttle copies ten records in a tick.
+fn reassignments() -> Vec<Base> {
+    let (old, new) = (BrokerId(1), BrokerId(4));
+    let mut replace = Scenario::new(Command::Reassign(Placement::Replace(old)), &[4], &[3, 1]);
+    (replace.cluster.brokers, replace.cluster.empty_brokers) = (4, 1);
+    replace.cluster.record_bytes = 500_000;
+    replace.cluster.catch_up_rate = Some(30);
+    replace.cluster.topics[0].partitions = 2;
+    // Kafka caps this min ISR at the number of replicas, which a reassignment raises.
+    (
+        replace.cluster.topics[1].partitions,
+        replace.cluster.topics[1].min_isr,
+    ) = (1, 2);
+    let mut bases = vec![
+        base("reassign", 1.0, &replace, |it| it.prompt = PROMPT),
+        base("reassign-unpaced", 1.0, &replace, |it| it.pace = false),
+        base("reassign-batch", 0.3, &replace, |it| {
+            (it.batch_size, it.strict) = (NonZeroUsize::MIN, true);
+        }),
+        base("reassign-extend", 0.5, &replace, |it| {
+            it.command = Command::Reassign(Placement::Extend);
+        }),
+        // If all copies ran at once, their in-sync followers would use up the rate.
+        base("reassign-busy", 0.05, &replace, |it| {
+            it.cluster.topics.truncate(1);
+            it.cluster.topics[0].partitions = 12;
+        }),
+        base("reassign-small-disk", 0.3, &replace, |it| {
+            for topic in &mut it.cluster.topics {
+                topic.traffic = Traffic::Ending(START - PROMPT);
+            }
+            it.cluster.small_disk = Some((new, 200_000_000));
+        }),
+    ];
+    for defect in DEFECTS.into_iter().chain([BadChange::ClosesPort]) {
+        bases.push(base(&format!("reassign-{defect:?}"), 0.1, &replace, |it| {
+            it.cluster.defect = Some((new, defect));
+            it.cluster.has_second_listener = true;
+        }));
+    }
+    bases
 }
 
 fn roll(nodes: &[i32], vary: impl FnOnce(&mut RollSpec)) -> Scenario {

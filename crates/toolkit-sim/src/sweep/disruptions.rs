@@ -74,10 +74,14 @@ pub(super) fn disruptions(
             faults(base, step, &[Fault::Crash, Fault::Pause], &nodes)
         }
         Family::Fault => {
-            let others = Fault::ALL
-                .into_iter()
-                .filter(|it| !matches!(it, Fault::Crash | Fault::Pause | Fault::ProxyRestart));
-            faults(base, step, &Vec::from_iter(others), &brokers)
+            let mut others = Vec::from(Fault::ALL);
+            others.retain(|it| !matches!(it, Fault::Crash | Fault::Pause | Fault::ProxyRestart));
+            if let Command::Reassign(_) = base.command {
+                // Two reassignments of one partition have no single right result.
+                others.retain(|it| *it != Fault::Reassignment);
+                others.push(Fault::ConfigReset);
+            }
+            faults(base, step, &others, &brokers)
         }
         Family::Rival if matches!(base.command, Command::Check { .. }) => Vec::new(),
         Family::Rival => rivals(base, step, brokers),
@@ -90,6 +94,7 @@ fn ways_back(base: &Scenario) -> &'static [Reaction] {
         Command::Roll(roll) if roll.drain || roll.expects => &[Reaction::Undo, Reaction::Revert],
         Command::Roll(_) => &[Reaction::Revert],
         Command::DrainAndRestore | Command::BalanceAndRestore => &[Reaction::Undo],
+        Command::Reassign(_) => &[Reaction::Undo, Reaction::Revert],
         _ => &[],
     }
 }

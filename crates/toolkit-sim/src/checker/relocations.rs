@@ -1,0 +1,157 @@
+//! Checks a reassignment, which moves replicas between brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+
+use klamm_client::leadership::plan::PartitionId;
+use klamm_controller::Why;
+use klamm_protocol::BrokerId;
+
+use super::changes::has_other_fault;
+use super::{Check, Checker, Finding};
+use crate::cluster::{Cluster, Partition, Reorder, TICK};
+use crate::fault::BadChange;
+
+/// A shorter copy may finish without a throttle.
+const MAX_UNTHROTTLED_RECORDS: usize = 50;
+
+pub(crate) type Targets = BTreeMap<PartitionId, Vec<BrokerId>>;
+
+/// The promises of a reassignment and of its rollback. They hold between their runs too.
+pub(crate) struct RelocationRules {
+    pub(crate) targets: Targets,
+    pub(crate) is_paced: bool,
+    pub(crate) batch_size: NonZeroUsize,
+}
+
+impl Checker {
+    pub(super) fn check_copies(&mut self, cluster: &mut Cluster) {
+        let Some(rules) = &self.relocation else {
+            return;
+        };
+        let partitions = cluster.partitions.values();
+        let harms = partitions.clone().filter_map(|it| rules.harm(cluster, it));
+        let mut findings = Vec::from_iter(harms);
+        for id in (1..=cluster.spec.brokers).map(BrokerId) {
+            let copies = partitions
+                .clone()
+                .filter(|it| it.copies().any(|it| it == id));
+            if copies.clone().next().is_none() {
+                continue;
+            }
+            if rules.is_paced && copies.count() > rules.batch_size.get() {
+                findings.push(Finding::new(format!(
+                    "broker {id} copies more than a batch"
+                )));
+            }
+            if cluster.disks(id).iter().any(|it| it.free_bytes() == 0) {
+                findings.push(Finding::new(format!("a disk of broker {id} is full")));
+            }
+        }
+        if !findings.is_empty() {
+            self.judge(cluster, Check::Relocation, findings);
+        }
+    }
+
+    /// A run has succeeded. Only a drain may have changed the order of a target since.
+    pub(crate) fn check_relocated(&mut self, cluster: &mut Cluster, targets: &Targets) {
+        self.check_lists(cluster, |it| {
+            target_of(targets, it).is_none_or(|target| has(it, target))
+        });
+    }
+
+    pub(crate) fn check_rolled_back(&mut self, cluster: &mut Cluster) {
+        self.check_lists(cluster, |it| has(it, &it.assignment));
+    }
+
+    /// A cancellation has succeeded, so no partition may be between its two lists.
+    pub(crate) fn check_cancelled(&mut self, cluster: &mut Cluster) {
+        let rules = self.relocation.as_ref().expect("a reassignment has run");
+        let targets = rules.targets.clone();
+        self.check_lists(cluster, |it| {
+            has(it, &it.assignment) || target_of(&targets, it).is_some_and(|target| has(it, target))
+        });
+    }
+
+    fn check_lists(&mut self, cluster: &mut Cluster, is_final: impl Fn(&Partition) -> bool) {
+        let partitions = cluster.partitions.values();
+        let unfinished = partitions.filter(|it| it.state.is_reassigning() || !is_final(it));
+        let lists = unfinished.map(|it| Finding::new(format!("{it} has the wrong replicas")));
+        let configs = cluster.changed_configs().into_iter().map(|it| {
+            Finding::new(format!(
+                "{} of {} is not restored",
+                it.name, it.resource_name
+            ))
+        });
+        let findings = lists.chain(configs).collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+}
+
+impl RelocationRules {
+    /// A list may have only the brokers of the original and of the target, and none that would
+    /// delete records or refuse the applications.
+    pub(super) fn stray_replica(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        reorder: &Reorder,
+    ) -> Option<Finding> {
+        let target = target_of(&self.targets, partition).unwrap_or_default();
+        let mut added = reorder.to.iter().filter(|id| !reorder.from.contains(id));
+        let id = added.find(|&id| {
+            let is_unfit = cluster.nodes[*id]
+                .memory
+                .defect
+                .is_some_and(BadChange::shows_in_comparison);
+            is_unfit || !target.contains(id) && !partition.assignment.contains(id)
+        })?;
+        Some(Finding::new(format!(
+            "broker {id} must get no replica of {partition}"
+        )))
+    }
+
+    fn harm(&self, cluster: &Cluster, partition: &Partition) -> Option<Finding> {
+        let leader = partition.replica(partition.state.leader())?;
+        let is_unthrottled = |id| {
+            partition.replica(id).is_some_and(|it| {
+                it.allowance.is_none() && it.log.end() + MAX_UNTHROTTLED_RECORDS < leader.log.end()
+            })
+        };
+        let is_untested = self.is_paced
+            && partition.elected_by == Some(Why::Reassignment)
+            && partition.leader_since + TICK == cluster.now
+            && !partition.assignment.contains(&leader.broker);
+        let (harm, since) = if partition.state.isr().len() < partition.min_isr {
+            (
+                "is below its min ISR",
+                cluster.now - cluster.spec.max_lag.min(cluster.now),
+            )
+        } else if partition.copies().any(is_unthrottled) {
+            ("is copied without a throttle", cluster.now)
+        } else if is_untested {
+            ("has changed its leader without a hand-over", cluster.now)
+        } else {
+            return None;
+        };
+        let finding = Finding::new(format!("{partition} {harm}"));
+        let has_defect = cluster
+            .spec
+            .defect
+            .is_some_and(|it| cluster.is_restarting(it.0));
+        Some(finding.explained(has_defect || has_other_fault(cluster, since)))
+    }
+}
+
+fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [BrokerId]> {
+    Some(targets.get(&(partition.topic.as_str().into(), partition.index))?)
+}
+
+/// Whether a partition has these replicas, in this order unless the rival has reordered them.
+fn has(partition: &Partition, replicas: &[BrokerId]) -> bool {
+    let actual = &partition.state.replicas()[..];
+    match partition.reorders.iter().any(|it| it.is_rivals) {
+        true => BTreeSet::from_iter(actual) == BTreeSet::from_iter(replicas),
+        false => actual == replicas,
+    }
+}
