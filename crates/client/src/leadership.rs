@@ -47,6 +47,7 @@ mod roll;
 pub(crate) mod testing;
 mod weights;
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use klamm_plan::{Finding, PartitionId, PlanError, Unverified};
@@ -164,6 +165,14 @@ impl LeadershipError {
 async fn require_alter(admin: &Admin) -> Result<(), LeadershipError> {
     let mut election = Election::new(admin, ElectionType::Preferred);
     election.run(&[], Default::default(), |_| {}).await
+}
+
+/// A future whose type is erased. A caller that spawns a run must prove that it is `Send`, which
+/// would exceed the compiler's default recursion limit if it had to follow every nested future.
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+    Box::pin(future)
 }
 
 fn topic_partition((topic, index): &PartitionId) -> TopicPartition {

@@ -11,8 +11,8 @@ use klamm_plan::{
 use tokio::time::Instant;
 
 use crate::leadership::{
-    ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile, ViewOptions,
-    read_view,
+    BoxFuture, ExecuteOptions, Execution, Executor, LeadershipError, PlanFile, RollFile,
+    ViewOptions, read_view,
 };
 use crate::{Admin, BrokerId};
 
@@ -103,15 +103,24 @@ impl Evacuation {
             partition.is_some_and(|it| is_selected(topic, it))
                 && !kept.contains(&(topic.into(), index))
         })?;
-        let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
+        let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
+        self.execute(executor).await.map(Some)
+    }
+
+    fn execute<'a>(
+        &self,
+        mut executor: Executor<'a>,
+    ) -> BoxFuture<'a, Result<Execution, LeadershipError>> {
         let options = ExecuteOptions {
             batch_size: NonZeroUsize::MAX,
             leader_wait: (!self.is_urgent).then_some(Duration::ZERO),
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
-        Box::pin(executor.run(options, |_| {})).await?;
-        Ok(Some(executor.finish()))
+        Box::pin(async move {
+            executor.run(options, |_| {}).await?;
+            Ok(executor.finish())
+        })
     }
 
     /// Returns the writable partitions that a drain would make unwritable. That takes a broker

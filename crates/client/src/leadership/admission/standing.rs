@@ -2,15 +2,24 @@
 //! that was interrupted, or whose partition was not taken back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use klamm_plan::View;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
+use super::POLL_INTERVAL;
 use super::sample::Replica;
+use super::traffic::growth;
 use crate::ReplicaOffsetKind::HighWatermark;
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The most partitions of one broker that are searched for a committed record.
 const SEARCHED_PARTITIONS: usize = 100;
+/// The most partitions that a broker is assumed to keep from earlier trials.
+const FEW_PARTITIONS: usize = 10;
+/// How long these may receive no record before the broker needs a trial.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
 
 /// Returns the brokers that need no trial, because they lead a partition with a follower in its
 /// ISR. A single partition may be that of a failed trial, so it must lack no follower.
@@ -24,27 +33,64 @@ pub(crate) fn proven_leaders(view: &View, ignored: &BTreeSet<BrokerId>) -> BTree
     counts.into_keys().collect()
 }
 
-/// Whether broker `id` is to lead a partition with records, while its only proof is new partitions
-/// that have committed none. The controller creates those with a full ISR, before any fetch.
-pub(crate) async fn has_only_new_partitions(
+/// Returns those brokers whose ISRs prove nothing after all, because of the partitions' offsets.
+/// Each broker is to receive its `incoming` partitions.
+pub(crate) async fn doubtful_leaders(
     admin: &Admin,
     view: &View,
-    id: BrokerId,
+    incoming: BTreeMap<BrokerId, Vec<TopicPartition>>,
+) -> BTreeSet<BrokerId> {
+    let mut tests = JoinSet::new();
+    for (id, incoming) in incoming {
+        let partitions = view.cluster.partitions();
+        let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
+        let led = Vec::from_iter(led.take(SEARCHED_PARTITIONS));
+        let is_new = (led.iter()).all(|(.., it)| it.leader_epoch.is_some_and(|epoch| epoch.0 == 0));
+        let led = Vec::from_iter(
+            (led.into_iter()).map(|(name, _, it)| TopicPartition::new(name.clone(), it.index)),
+        );
+        if (is_new || led.len() <= FEW_PARTITIONS)
+            && let Some(broker) = Replica::new(admin, view, id)
+        {
+            tests.spawn(async move {
+                let is_doubtful = match is_new {
+                    true => has_committed_nothing(&broker, &led, &incoming).await,
+                    false => is_silent(&broker, &led, &incoming).await,
+                };
+                is_doubtful.then_some(id)
+            });
+        }
+    }
+    tests.join_all().await.into_iter().flatten().collect()
+}
+
+/// Whether the new partitions that `broker` leads have committed no record, while an `incoming` one
+/// has records. The controller creates a partition with a full ISR, before any fetch.
+async fn has_committed_nothing(
+    broker: &Replica,
+    led: &[TopicPartition],
     incoming: &[TopicPartition],
 ) -> bool {
-    let partitions = view.cluster.partitions();
-    let led = partitions.filter(|(.., it)| it.leader == Some(id) && it.reported_isr.len() > 1);
-    let new = led.take(SEARCHED_PARTITIONS).map(|(name, _, it)| {
-        let is_new = it.leader_epoch.is_some_and(|epoch| epoch.0 == 0);
-        is_new.then(|| TopicPartition::new(name.clone(), it.index))
-    });
-    let new: Option<Vec<_>> = new.collect();
-    let Some((new, broker)) = new.zip(Replica::new(admin, view, id)) else {
-        return false;
-    };
-    let committed = broker.offsets(&new, HighWatermark).await;
+    let committed = broker.offsets(led, HighWatermark).await;
     committed.values().all(|it| it.offset.0 == 0)
         && (broker.log_ends(incoming).await.values()).any(|it| it.offset.0 > 0)
+}
+
+/// Whether an `incoming` partition is being written, but none that `broker` leads. Those may be left
+/// from the trial of a broker that rejects its producers.
+async fn is_silent(broker: &Replica, led: &[TopicPartition], incoming: &[TopicPartition]) -> bool {
+    let incoming_ends = broker.log_ends(incoming).await;
+    if incoming_ends.values().all(|it| it.offset.0 == 0) {
+        return false;
+    }
+    let (led_ends, started) = (broker.log_ends(led).await, Instant::now());
+    while started.elapsed() < MAX_SILENCE {
+        sleep(POLL_INTERVAL).await;
+        if !growth(&led_ends, &broker.log_ends(led).await).is_empty() {
+            return false;
+        }
+    }
+    !growth(&incoming_ends, &broker.log_ends(incoming).await).is_empty()
 }
 
 /// Returns the leaders that are alone in all their ISRs, each with a missing follower that

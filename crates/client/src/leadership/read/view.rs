@@ -44,8 +44,8 @@ pub(crate) use scope::{Scope, partitions_where};
 pub(crate) use starting::find_starting;
 
 use self::metadata::MetadataReader;
-use crate::leadership::LeadershipError;
 use crate::leadership::read::metadata::require_complete;
+use crate::leadership::{LeadershipError, boxed};
 use crate::{Admin, BrokerId, ClientError, QuorumReplica};
 
 /// Selects the evidence that [`read_view`] collects in addition to every broker's metadata.
@@ -185,12 +185,12 @@ async fn read_scope(
     let known = previous.into_iter().flat_map(|view| &view.brokers);
     let known = Vec::from_iter(known.filter(|(id, _)| !retested.contains(id)));
     // Boxing keeps this large future out of those of all callers.
-    let (view, mut reader) = Box::pin(read_metadata(admin, scope, &known)).await?;
+    let (view, mut reader) = boxed(read_metadata(admin, scope, &known)).await?;
     if previous.is_none() {
         platform::require_supported(admin, &view, query).await?;
     }
     let evidence = add_evidence(admin, view, &mut reader, options, scope, &known);
-    let mut view = Box::pin(evidence).await?;
+    let mut view = boxed(evidence).await?;
     if options.is_unprivileged {
         require_current(&mut view, &reader)?;
         return Ok(view);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_plan::{DrainReason, Obstacle, Partition, Plan, View};
 
 use super::{PacedWork, Pacer, name_of};
-use crate::leadership::admission::standing::{has_only_new_partitions, proven_leaders};
+use crate::leadership::admission::standing::{doubtful_leaders, proven_leaders};
 use crate::leadership::admission::{
     Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
 };
@@ -50,12 +50,8 @@ impl<N: FnMut(Event)> Pacer<N> {
                 incoming.entry(id).or_default().push(name_of::<W>(change));
             }
         }
-        for (id, names) in incoming {
-            if has_only_new_partitions(work.admin(), work.view(), id, &names).await {
-                proven.remove(&id);
-            }
-        }
-        self.terms.admitted.extend(proven);
+        let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
+        self.terms.admitted.extend(&proven - &doubtful);
     }
 
     /// Returns a broker that `wave` would elect, and that has not been admitted.
