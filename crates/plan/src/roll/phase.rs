@@ -94,16 +94,18 @@ impl RollNode {
         if self.phase() == RollPhase::Verified {
             self.enter(RollPhase::Starting);
         }
+        // A restart that has failed, or has not happened, says nothing about the node.
+        if self.phase() != RollPhase::Stopping {
+            self.last_checks = Some(CheckResult::Failed);
+        }
         self.failure = Some(cause);
-        self.record_checks();
     }
 
-    /// Remembers the result of the node's checks, if they have one. A restart that has failed, or
-    /// has not happened, says nothing about the node.
+    /// Remembers the result of the node's checks, before another restart replaces its phase.
     pub(super) fn record_checks(&mut self) {
         if self.state == RollState::Finished {
             self.last_checks = Some(CheckResult::Passed);
-        } else if self.state == RollState::Restarted && self.failure.is_some() {
+        } else if self.has_failed_check() {
             self.last_checks = Some(CheckResult::Failed);
         }
     }

@@ -359,8 +359,13 @@ fn order_counts_only_where_kafka_uses_it() {
             "a:2,a:1",
             true,
         ),
-        ("listeners", "A://:1,B://:2", "B://:2,A://:1", false),
-        ("listeners", "A://:1,B://:2", "A://:1", true),
+        (
+            "advertised.listeners",
+            "A://:1,B://:2",
+            "B://:2,A://:1",
+            false,
+        ),
+        ("advertised.listeners", "A://:1,B://:2", "A://:1", true),
         (
             "log.cleanup.policy",
             "compact,delete",
