@@ -26,7 +26,7 @@ use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassig
 use klamm_protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseTopic,
 };
-use klamm_protocol::{ErrorCode, Request};
+use klamm_protocol::{ApiKey, ErrorCode, Request};
 use klamm_server::EmbeddedCluster;
 use klamm_testkit::eventually;
 use serde_json::Value;
@@ -727,13 +727,13 @@ async fn restore_distinguishes_unauthorized_topics_from_deleted_topics() {
         "drained_brokers": [1], "state": "applied", "partitions": [{"topic": "t", "partition": 0,
         "original": [1, 2], "target": [2, 1], "elect": true, "applied": true}]}"#;
     let path = file("hidden-topic-plan.json", plan);
-    let server = FakeServer::offering(&[
-        (MetadataRequest::KEY, MetadataRequest::STABLE),
-        (
-            ListPartitionReassignmentsRequest::KEY,
-            ListPartitionReassignmentsRequest::STABLE,
-        ),
-    ]);
+    let apis = [
+        MetadataRequest::KEY,
+        ListPartitionReassignmentsRequest::KEY,
+        ApiKey::ALTER_PARTITION_REASSIGNMENTS,
+        ApiKey::ELECT_LEADERS,
+    ];
+    let server = FakeServer::offering(&apis.map(|api| (api, api.stable_versions())));
     server.on(|_, _: ListPartitionReassignmentsRequest| Reply::Answer(Default::default()));
     let command = format!(
         "restore {} --bootstrap-server {}",

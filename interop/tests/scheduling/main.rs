@@ -107,7 +107,8 @@ impl Site {
         let own_min_isr = [("min.insync.replicas", "1")];
         cluster.create_topic("logs", &[&[1, 2], &[2, 3], &[1, 3]], &own_min_isr);
         cluster.create_topic("archive", &[&[1, 2]], &own_min_isr);
-        start_producer(&cluster, "archive", 10, 100_000);
+        // Whatever the throttle, a replica copies a megabyte every few seconds.
+        start_producer(&cluster, "archive", 10, 300_000);
         cluster.admin("produce_stop", json!({ "topic": "archive" }));
         start_producer(&cluster, "orders", 50, 100);
 

@@ -134,7 +134,7 @@ async fn unavailable_optional_read_is_not_verified() {
     let diskless = healthy(&modern(), 1);
     (diskless.broker(1)).on(|_, _: DescribeLogDirsRequest| Reply::Answer(Default::default()));
     for (cluster, reason) in [
-        (denying, "ListPartitionReassignments failed"),
+        (denying, "not authorized: ListPartitionReassignments"),
         (diskless, "reports no log directory"),
         (without(ApiKey::DESCRIBE_LOG_DIRS), "DescribeLogDirs"),
     ] {
