@@ -107,7 +107,8 @@ fn even_cluster_stays_even() {
         let mut rng = Rng::with_seed(seed);
         let (old, added) = (rng.i32(3..=8), rng.i32(1..=3));
         let mut view = without_racks(old + added, &[]);
-        let size = rng.choice([1, 2, 3, 12, 50]).unwrap();
+        // Each topic must be even too, because levelling it precedes levelling the totals.
+        let size = rng.choice([1, old, 3 * old, 10 * old]).unwrap();
         let shape = [old * (1 + 40 / size), size, rng.i32(1..=3)];
         add_topics(&mut view.cluster, old, shape);
         let after = filled(&view, &Vec::from_iter(old + 1..=old + added)).cluster;
