@@ -28,7 +28,7 @@ pub(crate) struct Comparison {
     pub(crate) objections: BTreeMap<BrokerId, Vec<Objection>>,
     /// The settings and listeners that could not be read.
     pub(crate) unverified: Vec<Unverified>,
-    /// The listeners whose probe also fails on a present leader, as behind a firewall.
+    /// The listeners that klamm cannot probe on a present leader either, as behind a firewall.
     pub(crate) inconclusive: Vec<Unverified>,
 }
 

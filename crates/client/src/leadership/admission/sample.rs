@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::ReplicaOffsetKind::{self, HighWatermark, LogEnd};
 use crate::leadership::observe;
-use crate::leadership::read::view::{Brokers, forwarder, read_setting};
+use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder, read_setting};
 use crate::{Admin, ReplicaOffset, ServerAddress, TopicPartition, TopicSelection};
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,13 +95,15 @@ impl Replica {
         self.offsets(names, LogEnd).await
     }
 
-    /// Returns those offsets that could be read.
+    /// Returns those offsets that could be read. After a timeout, the next view would find the broker
+    /// blocked, so this allows it as much time as a view does.
     pub(super) async fn offsets(
         &self,
         names: &[TopicPartition],
         kind: ReplicaOffsetKind,
     ) -> BTreeMap<TopicPartition, ReplicaOffset> {
-        let offsets = (self.admin).replica_offsets(self.id, names, kind, READ_TIMEOUT);
+        let timeout = evidence_timeout(&self.admin);
+        let offsets = (self.admin).replica_offsets(self.id, names, kind, timeout);
         let results = offsets.await.into_iter().flatten();
         results
             .filter_map(|(name, it)| Some((name, it.ok()?)))
@@ -109,7 +111,9 @@ impl Replica {
     }
 
     pub(super) async fn log_end(&self, name: &TopicPartition) -> Option<ReplicaOffset> {
-        self.log_ends(std::slice::from_ref(name)).await.remove(name)
+        let names = std::slice::from_ref(name);
+        let offsets = (self.admin).replica_offsets(self.id, names, LogEnd, READ_TIMEOUT);
+        offsets.await.ok()?.remove(name)?.ok()
     }
 }
 

@@ -35,7 +35,7 @@ use super::pacing::{
     Activity, LeaderChange, MAX_EXTRA_GAP, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
 };
 use super::request::{Outcome, elect};
-use crate::leadership::admission::DrainRecord;
+use crate::leadership::admission::{DrainRecord, TrafficWatch};
 use crate::leadership::read::view::{Reading, evidence_timeout, wait_for_followers};
 use crate::leadership::{Admission, Event, LeadershipError, topic_partition};
 use crate::{Admin, BrokerId, ElectionType, MAX_ELECTIONS_PER_REQUEST, TopicPartition};
@@ -189,6 +189,8 @@ pub(super) struct Pacer<N> {
     /// The brokers that this run has elected.
     leaders: BTreeSet<BrokerId>,
     terms: Terms,
+    /// The traffic of the brokers that await their admission.
+    traffic: BTreeMap<BrokerId, TrafficWatch>,
     /// Whether the last round's request was abandoned.
     has_timed_out: bool,
     /// The durations of the last two reads.
@@ -209,6 +211,7 @@ impl<N: FnMut(Event)> Pacer<N> {
             reachable: BTreeSet::new(),
             leaders: BTreeSet::new(),
             terms,
+            traffic: BTreeMap::new(),
             has_timed_out: false,
             read_times: [Duration::ZERO; 2],
             cluster_size: 0,

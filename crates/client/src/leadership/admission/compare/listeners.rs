@@ -50,8 +50,13 @@ pub(super) async fn compare(
             }
         }
     }
-    let unlisted = probed.into_values().filter_map(Result::err);
-    comparison.unverified.extend(unlisted.map(|it| it.item));
+    for unlisted in probed.into_values().filter_map(Result::err) {
+        // The comparison of the settings already names a broker that cannot be read at all.
+        match unlisted.is_transient {
+            true => comparison.unverified.push(unlisted.item),
+            false => comparison.inconclusive.push(unlisted.item),
+        }
+    }
 }
 
 /// What is wrong with a listener. The first field is its name.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{Change, ChangeKind, Hazard, Unverified, View};
+use klamm_plan::{Change, ChangeKind, Expectation, Expectations, Hazard, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::{AdmissionStep, Comparison, Pairs, brokers_of};
@@ -53,12 +53,13 @@ pub(super) async fn compare(
             (comparison.unverified).push(Unverified::new(Some(id), subject, reason));
         }
     }
+    let accepted = Expectations::from_iter(accepted.iter().cloned().map(Expectation::Key));
     let mut differences = Vec::new();
     for (&broker, leaders) in pairs {
         for (&leader, topics) in leaders {
             if let (Ok(own), Ok(other)) = (&profiles[&broker], &profiles[&leader]) {
                 let mut changes = own.changes_since(other);
-                changes.retain(|it| harm(it).is_some() && !is_accepted(accepted, it));
+                changes.retain(|it| harm(it).is_some() && !accepted.covers_key(&it.key));
                 differences.extend(changes.into_iter().map(|it| (broker, leader, it, topics)));
             }
         }
@@ -95,12 +96,6 @@ fn harm(change: &Change) -> Option<&'static str> {
         return Some("delete");
     }
     (limit(&change.after)? < limit(&change.before)?).then_some("reject")
-}
-
-fn is_accepted(accepted: &BTreeSet<String>, change: &Change) -> bool {
-    let in_other_unit = |key: &str| matches!(key, "log.retention.hours" | "log.retention.minutes");
-    (accepted.iter())
-        .any(|key| *key == change.key || in_other_unit(key) && change.key == "log.retention.ms")
 }
 
 /// Whether the broker's `key` applies to a topic that sets the `own` configs.

@@ -74,6 +74,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         remaining: &mut Vec<&W::Change>,
     ) -> Result<(), LeadershipError> {
         if work.admissions().iter().any(|it| it.broker == broker) {
+            self.traffic.remove(&broker);
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
             drain_refused(work, broker).await;
             return Ok(());
@@ -94,6 +95,7 @@ impl<N: FnMut(Event)> Pacer<N> {
         // The other brokers still get their leaders.
         gate.ignore(broker);
         self.leaders.remove(&broker);
+        self.traffic.remove(&broker);
         skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
         drain_refused(work, broker).await;
         if refusal_of(work, broker).stranded.is_some() {
@@ -109,23 +111,27 @@ impl<N: FnMut(Event)> Pacer<N> {
         broker: BrokerId,
         remaining: &mut Vec<&W::Change>,
     ) -> Result<Option<Admission>, LeadershipError> {
-        let changes: BTreeMap<_, _> = (remaining.iter())
-            .filter(|it| electable_leader(work, it) == Some(broker))
-            .map(|&it| (name_of::<W>(it), it))
-            .collect();
-        let (admin, partitions) = (
-            work.admin().clone(),
-            Vec::from_iter(changes.keys().cloned()),
-        );
+        let mut incoming = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for &change in remaining.iter() {
+            if let Some(id) = electable_leader(work, change)
+                && !self.terms.admitted.contains(&id)
+            {
+                (incoming.entry(id).or_default()).insert(name_of::<W>(change), change);
+            }
+        }
+        // The brokers are admitted in turn, but share the time that finding steady traffic takes.
+        let admin = work.admin().clone();
+        self.traffic.retain(|_, watch| !watch.has_failed());
+        for (&id, changes) in &incoming {
+            let names = changes.keys().cloned().collect();
+            let start = || TrafficWatch::start(&admin, work.view(), id, names);
+            self.traffic.entry(id).or_insert_with(start);
+        }
+        let changes = incoming.remove(&broker).unwrap_or_default();
         let candidate = Candidate {
             broker,
-            traffic: Some(TrafficWatch::start(
-                &admin,
-                work.view(),
-                broker,
-                partitions.clone(),
-            )),
-            partitions,
+            traffic: self.traffic.remove(&broker),
+            partitions: changes.keys().cloned().collect(),
             accepted: self.terms.accepted.clone(),
             is_strict: self.terms.is_strict,
             search_time: SEARCH_TIME,
