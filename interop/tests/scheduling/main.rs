@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use klamm_harness::java::json;
 use klamm_harness::{Cluster, Process, Spec, Test, binary, poll};
+use klamm_protocol::ApiKey;
 
 use crate::prometheus::Prometheus;
 use crate::scale::MINUTE;
@@ -82,17 +83,18 @@ fn min_isr(site: &Site) {
     set_min_isr(1);
 }
 
-/// Broker 3 returns, but its followers cannot connect to it.
+/// Broker 3 returns with working listeners, but its followers cannot fetch from it.
 fn broken_broker(site: &Site) {
     let cluster = &site.cluster;
     for follower in [1, 2] {
-        cluster.link(follower, 3).close();
+        cluster.link(follower, 3).stall_api(ApiKey::FETCH);
     }
     cluster.restart(3);
+    cluster.wait("the drain", || {
+        let partitions = cluster.all_partitions();
+        (partitions.iter()).all(|it| it.leader != 3 && it.replicas[0] != 3)
+    });
     site.wait_for_alert(ELECTION_ALERT, None);
-    for partition in cluster.all_partitions() {
-        assert!(partition.leader != 3 && partition.replicas[0] != 3);
-    }
 }
 
 impl Site {
