@@ -193,7 +193,7 @@ fn only_a_failed_broker_needs_a_trial() {
         let stored = RollPlan::from_json(&roll.to_json()).unwrap();
         stored.export_drain().unwrap().failed_leaders()
     };
-    roll.begin_drain(cluster, &ids(&[1, 2]), |_, _| true)
+    roll.begin_drain(cluster, &ids(&[1, 4]), |_, _| true)
         .unwrap();
     assert_eq!(failed(&roll), ids(&[]));
 
@@ -203,10 +203,10 @@ fn only_a_failed_broker_needs_a_trial() {
     roll.begin_drain(cluster, &ids(&[1]), |_, _| true).unwrap();
     assert_eq!(failed(&roll), ids(&[1]));
 
-    roll.nodes[1].fail("crash".to_owned());
-    assert_eq!(failed(&roll), ids(&[1, 2]));
+    roll.nodes[3].fail("crash".to_owned());
+    assert_eq!(failed(&roll), ids(&[1, 4]));
     roll.finish_restore(&ids(&[1]));
-    assert_eq!(failed(&roll), ids(&[2]));
+    assert_eq!(failed(&roll), ids(&[4]));
 }
 
 #[test]

@@ -48,8 +48,8 @@ async fn lagging_replica_is_skipped() {
         );
         assert_eq!(finished.count(&Outcome::Changed), PARTITIONS - 1);
         assert_eq!(f.elected_at(1), None);
-        // A paced run first tests both new leaders.
-        let start = start + u32::from(f.options.pace) * 2 * MAX_ADMISSION;
+        // A paced run first tests both new leaders, after one search for steady traffic.
+        let start = start + u32::from(f.options.pace) * (10 * SECOND + 2 * MAX_ADMISSION);
         assert!(
             f.elected_at(3) < Some(start + 5 * SECOND),
             "the others must not wait"
