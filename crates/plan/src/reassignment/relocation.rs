@@ -24,7 +24,7 @@ pub(super) struct Relocation {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The copy has not been requested.
+    /// Nothing has been requested.
     Waiting,
     /// The copy is running, or is about to be requested.
     Copying,
@@ -111,7 +111,7 @@ impl Relocation {
             Stage::Finished
         } else if is_target {
             Stage::Misordered
-        } else if has_target {
+        } else if has_target && (self.is_requested || goal != self.original) {
             Stage::Copied
         } else if self.is_requested {
             Stage::Overruled
@@ -146,8 +146,15 @@ impl Relocation {
         list
     }
 
-    pub(super) fn removes_leader(&self, now: &Partition) -> bool {
-        now.leader.is_some_and(|id| !self.target.contains(&id))
+    /// Whether leadership must move before the target is requested. Otherwise the controller would
+    /// elect a successor, or its rebalancing a new broker, while no old replica is left to return to.
+    pub(super) fn needs_hand_over(&self, now: &Partition) -> bool {
+        let (Some(leader), first) = (now.leader, self.target[0]) else {
+            return false;
+        };
+        let promotes_new = leader != first && !self.is_undo && !self.original.contains(&first);
+        let removes_copy = self.copy_list(now).len() > self.target.len();
+        !self.target.contains(&leader) || promotes_new && removes_copy
     }
 
     pub(super) fn assignment(&self, view: &View) -> Assignment {

@@ -1,7 +1,8 @@
 //! Decides the next steps of a run of reassignments.
 //!
-//! A partition that keeps its leader needs one request. One whose target lacks its leader takes
-//! three steps, so that no good copy is removed before the new leader has been admitted:
+//! A partition that keeps its leader needs one request. One whose target lacks its leader, or
+//! begins with a new broker, takes three steps, so that no good copy is removed before the new
+//! leader has been admitted:
 //!
 //! 1. **Copy:** add the new replicas after the present ones (`copies`).
 //! 2. **Hand over:** move the leadership to the first target replica (`hand_over`).
@@ -60,6 +61,8 @@ pub struct ReassignmentSchedule {
     admitted: BTreeSet<BrokerId>,
     /// Whether the run has been [aborted](Self::abort).
     is_aborted: bool,
+    /// Whether the run only reverts partitions, and must start no copy.
+    is_backing_out: bool,
     /// The time of the latest view. All times count from the creation of the schedule.
     now: Duration,
     /// When a copy last started or gained on the writes.
@@ -146,7 +149,9 @@ impl ReassignmentSchedule {
                 relocations.insert(relocation.id.clone(), relocation);
             }
         }
-        Self::of(relocations, options).started(view)
+        let mut schedule = Self::of(relocations, options);
+        schedule.is_backing_out = true;
+        schedule.started(view)
     }
 
     fn of(relocations: BTreeMap<PartitionId, Relocation>, options: ScheduleOptions) -> Self {
@@ -168,6 +173,10 @@ impl ReassignmentSchedule {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.now, now));
         for relocation in self.relocations.values_mut() {
             relocation.update(view);
+            if self.is_backing_out && relocation.stage == Stage::Waiting {
+                let cause = "the reassignment finished before it was cancelled";
+                relocation.stage = Stage::Failed(cause.to_owned());
+            }
             relocation.obstacle = match (&relocation.stage, view.reassignments.get(&relocation.id))
             {
                 (Stage::Copying, Some(running)) => running.obstacle(view, &relocation.id),
@@ -186,7 +195,7 @@ impl ReassignmentSchedule {
 
     /// Starts no more partitions, and returns the unfinished ones to their original lists.
     pub fn abort(&mut self, view: &View) {
-        self.is_aborted = true;
+        (self.is_aborted, self.is_backing_out) = (true, true);
         for relocation in self.relocations.values_mut().filter(|it| !it.is_undo) {
             if relocation.is_underway() {
                 revert(relocation, view);
@@ -224,8 +233,10 @@ impl ReassignmentSchedule {
 
     /// Adds the partitions that are being copied to `journal`, and removes the finished ones.
     pub fn update_journal(&self, view: &View, journal: &mut ReassignmentJournal) {
-        for relocation in self.in_stage(&Stage::Copying).filter(|it| !it.is_undo) {
-            journal.add_relocation(&view.cluster, relocation);
+        if !self.is_backing_out {
+            for relocation in self.in_stage(&Stage::Copying) {
+                journal.add_relocation(&view.cluster, relocation);
+            }
         }
         for relocation in self.in_stage(&Stage::Finished) {
             journal.remove_relocation(&relocation.id);

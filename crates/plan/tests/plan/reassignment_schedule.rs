@@ -182,6 +182,8 @@ fn first_request_is_the_target_unless_a_hand_over_follows() {
         first(&[4, 2, 3], |it| it.dirs(1)[0].is_cordoned = true),
         list(&[4, 2, 3])
     );
+    assert_eq!(first(&[4, 1, 2], |_| {}), list(&[1, 2, 3, 4]));
+    assert_eq!(first(&[1, 2], |_| {}), list(&[1, 2]));
     let without_3 = |it: &mut Run| it.partition(0).reported_isr = list(&[1, 2]);
     assert_eq!(first(&[4, 5, 2], without_3), list(&[1, 2, 4, 5]));
 }
@@ -232,6 +234,24 @@ fn abort_reverts_each_stage() {
     );
     run.journal.forget_settled(&run.view);
     assert!(run.journal.is_empty());
+}
+
+#[test]
+fn abort_starts_no_copy_for_a_partition_that_has_just_finished() {
+    let mut run = Run::new(1, &[1, 2], 0).to(&[1, 3]);
+    run.start();
+    run.schedule.abort(&run.view);
+    run.complete_copies();
+    assert!(run.start().is_empty());
+    assert_eq!(run.schedule.open_count(), 0);
+}
+
+#[test]
+fn cordon_during_a_run_leaves_the_hand_over_unverified() {
+    let mut run = copied();
+    assert!(run.schedule.unverified_hand_overs(&run.view).is_empty());
+    run.dirs(1)[0].is_cordoned = true;
+    assert_eq!(run.schedule.unverified_hand_overs(&run.view).len(), 1);
 }
 
 #[test]
@@ -338,7 +358,7 @@ fn copies_must_fit_into_the_fullest_directory() {
 
     run.prepare(&[1, 4]).unwrap();
     assert!(
-        run.schedule.unverified(&run.view)[0]
+        run.schedule.unverified_disks(&run.view)[0]
             .subject
             .contains("fit on broker 4")
     );

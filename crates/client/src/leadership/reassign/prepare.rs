@@ -70,7 +70,8 @@ impl Reassigner<'_> {
         });
         self.foreign_rates = current;
 
-        self.unverified = schedule.unverified(&self.view);
+        self.unverified = schedule.unverified_disks(&self.view);
+        self.add_unverified(schedule.unverified_hand_overs(&self.view));
         self.compare_brokers(schedule.incoming()).await?;
         (self.plan, self.schedule, self.scheduled_at) = (plan, schedule, scheduled_at);
         Ok(())
@@ -100,6 +101,18 @@ impl Reassigner<'_> {
             true => Ok(()),
             false => Err(ReassignError::Incompatible(differences)),
         }
+    }
+
+    /// Records the hand-overs that a new cordon rules out. A strict run stops at them.
+    pub(super) fn check_hand_overs(&mut self) -> Result<(), LeadershipError> {
+        let items = self.schedule.unverified_hand_overs(&self.view);
+        if self.options.strict
+            && let Some(item) = items.first()
+        {
+            return Err(LeadershipError::Unverified(item.clone()));
+        }
+        self.add_unverified(items);
+        Ok(())
     }
 
     pub(super) fn add_unverified(&mut self, items: Vec<Unverified>) {

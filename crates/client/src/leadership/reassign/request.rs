@@ -16,7 +16,7 @@ impl Reassigner<'_> {
         &mut self,
         lists: &BTreeMap<PartitionId, Vec<BrokerId>>,
     ) -> Result<(), ClientError> {
-        let mut last_accepted = None;
+        let mut last_changed = None;
         // The controller's limit on records per operation applies to reassignments as well.
         for batch in Vec::from_iter(lists).chunks(MAX_ELECTIONS_PER_REQUEST) {
             let targets = batch.iter();
@@ -28,7 +28,13 @@ impl Reassigner<'_> {
                     for (id, result) in results {
                         let id = (id.topic, id.partition.0);
                         match result {
-                            Ok(()) => self.schedule.accept(last_accepted.insert(id)),
+                            Ok(()) => {
+                                self.schedule.accept(&id);
+                                let before = self.view.cluster.partition(&id.0, id.1);
+                                if before.map(|it| &it.replicas) != lists.get(&id) {
+                                    last_changed = Some(id);
+                                }
+                            }
                             Err(error) => self.schedule.reject(&id, error.to_string()),
                         }
                     }
@@ -41,7 +47,7 @@ impl Reassigner<'_> {
                 Err(error) => return Err(error),
             }
         }
-        if let Some(id) = last_accepted {
+        if let Some(id) = last_changed {
             self.wait_for_propagation(&id).await;
         }
         Ok(())

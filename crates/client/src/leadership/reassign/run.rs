@@ -68,6 +68,10 @@ impl Reassigner<'_> {
             Ok(()) => self.restore_configs().await,
             Err(error) if error.causes_back_out() => {
                 notify(ReassignEvent::BackingOut);
+                // Copies may have finished during a trial.
+                if let Err(error) = self.read(false).await {
+                    notify(ReassignEvent::Retrying(error));
+                }
                 self.schedule.abort(&self.view);
                 // The report shows what remains, and the first error explains it.
                 if let Err(error) = self.revert(&mut notify).await {
@@ -157,6 +161,7 @@ impl Reassigner<'_> {
             }
             return Ok(true);
         }
+        self.check_hand_overs()?;
         self.start_copies(notify).await?;
         notify(ReassignEvent::Progress(self.report()));
         self.finish_copies(notify).await

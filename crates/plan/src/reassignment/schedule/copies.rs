@@ -189,7 +189,7 @@ impl ReassignmentSchedule {
 /// Returns the list that starts a copy.
 fn first_list(view: &View, relocation: &Relocation, now: &Partition, pace: bool) -> Vec<BrokerId> {
     let list = relocation.copy_list(now);
-    if pace && relocation.removes_leader(now) && view.first_cordoned(&list).is_none() {
+    if pace && relocation.needs_hand_over(now) && view.first_cordoned(&list).is_none() {
         list
     } else {
         relocation.target.clone()

@@ -172,7 +172,7 @@ impl ReassignmentSchedule {
         }
         if let Some(cause) = relocation.target.iter().find_map(obstacle) {
             Action::Wait(cause)
-        } else if can_elect && relocation.removes_leader(now) {
+        } else if can_elect && relocation.needs_hand_over(now) {
             Action::HandOver(relocation.target[0])
         } else {
             Action::Remove

@@ -30,33 +30,36 @@ impl ReassignmentSchedule {
         incoming
     }
 
-    /// Lists the disks whose space is unknown, and the hand-overs that cannot take place.
-    pub fn unverified(&self, view: &View) -> Vec<Unverified> {
-        let (mut receivers, mut cordoned) = (BTreeSet::new(), BTreeSet::new());
-        for relocation in self.unfinished() {
-            if relocation.stage == Stage::Waiting {
-                receivers.extend(relocation.adding(view));
-            }
+    /// Lists the brokers that are to receive a copy, and whose space is unknown.
+    pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
+        let waiting = self.in_stage(&Stage::Waiting);
+        let mut receivers = BTreeSet::from_iter(waiting.flat_map(|it| it.adding(view)));
+        let space = view.disk_space();
+        receivers.retain(|id| !space.contains_key(id));
+        Vec::from_iter(receivers.into_iter().map(|id| {
+            let subject = format!("that the new replicas fit on broker {id}");
+            Unverified::new(Some(id), subject, "it does not report its free space")
+        }))
+    }
+
+    /// Lists the cordoned brokers that rule out a hand-over.
+    pub fn unverified_hand_overs(&self, view: &View) -> Vec<Unverified> {
+        let mut cordoned = BTreeSet::new();
+        for relocation in self.unfinished().filter(|it| !it.is_undo) {
             if let Some(now) = relocation.partition(view)
                 && self.options.pace
-                && relocation.removes_leader(now)
+                && !self.is_backing_out
+                && relocation.needs_hand_over(now)
             {
                 cordoned.extend(view.first_cordoned(&relocation.copy_list(now)));
             }
         }
-        let space = view.disk_space();
-        receivers.retain(|id| !space.contains_key(id));
-        let disks = receivers.into_iter().map(|id| {
-            let subject = format!("that the new replicas fit on broker {id}");
-            Unverified::new(Some(id), subject, "it does not report its free space")
-        });
-        let hand_overs = cordoned.into_iter().map(|id| {
+        Vec::from_iter(cordoned.into_iter().map(|id| {
             let subject = format!("that the new leaders of broker {id}'s partitions work");
             let reason = "Kafka rejects every replica list with a cordoned broker, so the \
                           controller elects them without pacing or a trial";
             Unverified::new(Some(id), subject, reason)
-        });
-        disks.chain(hand_overs).collect()
+        }))
     }
 
     fn unfinished(&self) -> impl Iterator<Item = &Relocation> {

@@ -32,7 +32,11 @@ pub(super) fn keep(
     let count = (1..).take_while(|&it| path(it).exists()).count();
     // The same targets may be executed again from other replicas.
     let latest = (count > 0).then(|| path(count));
-    if originals.is_empty() || latest.as_ref().is_some_and(|it| covers(it, &originals)) {
+    if originals.is_empty()
+        || latest
+            .as_ref()
+            .is_some_and(|it| covers(it, &originals, targets))
+    {
         return Ok(latest);
     }
     let (path, file) = (
@@ -47,14 +51,18 @@ pub(super) fn keep(
     }
 }
 
-/// Whether the file has the same replicas as `originals`. A drain may have changed their order.
-fn covers(path: &Path, originals: &[Assignment]) -> bool {
+/// Whether the file has the same replicas as `originals`. A drain may have changed their order,
+/// also that of a partition which already has its target replicas.
+fn covers(path: &Path, originals: &[Assignment], targets: &Targets) -> bool {
     let Ok(stored) = File::read(path).and_then(|it| it.targets(path)) else {
         return false;
     };
     originals.iter().all(|it| {
-        let replicas = stored.get(&it.partition).map(BTreeSet::from_iter);
-        replicas == Some(BTreeSet::from_iter(&it.replicas))
+        let is_in = |lists: &Targets| {
+            let list = lists.get(&it.partition).map(BTreeSet::from_iter);
+            list == Some(BTreeSet::from_iter(&it.replicas))
+        };
+        is_in(&stored) || stored.contains_key(&it.partition) && is_in(targets)
     })
 }
 
