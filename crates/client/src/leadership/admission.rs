@@ -30,7 +30,8 @@ use std::time::Duration;
 
 use klamm_plan::{Partition, View};
 
-pub(super) use self::compare::{Accepted, compare};
+use self::compare::compare_candidate;
+pub(super) use self::compare::{Accepted, compare, compare_settings};
 pub(super) use self::drains::{DrainRecord, Evacuation};
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep};
@@ -58,8 +59,8 @@ pub(super) struct Candidate {
     pub(super) search_time: Duration,
     /// The longest time for which an idle partition is tested, if one is.
     pub(super) idle_test: Option<Duration>,
-    /// Whether the broker has failed before, so that only a passed trial admits it.
-    pub(super) must_pass: bool,
+    /// Why only a passed trial admits the broker, if that is so.
+    pub(super) doubt: Option<String>,
     /// Whether a take-back may change a replica order.
     pub(super) may_reorder: bool,
 }
@@ -99,26 +100,32 @@ pub(super) enum Progress<'a> {
 pub(super) async fn admit<C: Command>(
     admin: &Admin,
     command: &mut C,
-    candidate: Candidate,
+    mut candidate: Candidate,
 ) -> Result<Option<Admission>, C::Error> {
-    let (view, broker) = (command.view(), candidate.broker);
+    let view = command.view();
     let search = Search::start(admin, view, &candidate).await;
-    let mut warnings = Vec::new();
-    if let Some(mut accepted) = candidate.accepted.clone() {
-        // The followers' own evidence rules out a firewall, and so allows a drain.
-        if let Ok(search) = &search
-            && search.has_traffic()
-        {
-            (accepted.listeners).extend(search.broker.inter_broker_listener().await);
-        }
-        let incoming = [(broker, candidate.partitions.clone())].into();
-        let comparison = compare(admin, view, &incoming, &accepted).await;
+    let (mut warnings, mut suspicion) = (Vec::new(), None);
+    if let Some(accepted) = &candidate.accepted {
+        // The trial decides about the inter-broker listener, because only its failure allows a drain.
+        let tested = match &search {
+            Ok(search) if search.has_traffic() => search.broker.inter_broker_listener().await,
+            _ => None,
+        };
+        let comparison;
+        (comparison, suspicion) =
+            compare_candidate(admin, view, &candidate, accepted, tested.as_deref()).await;
         if candidate.is_strict
-            && let Some(refusal) = comparison.refusal(broker)
+            && let Some(refusal) = comparison.refusal(candidate.broker)
         {
             return Ok(Some(refusal));
         }
         warnings = comparison.into_warnings();
+    }
+    if let Some(objection) = suspicion {
+        match candidate.is_strict {
+            true => candidate.doubt = Some(objection.detail),
+            false => warnings.push(objection.detail),
+        }
     }
     let admission = Box::pin(examine(admin, command, candidate, search)).await?;
     Ok(admission.map(|it| Admission { warnings, ..it }))

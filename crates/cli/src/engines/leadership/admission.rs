@@ -133,9 +133,13 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
             "{repair}, and then repeat this command. If no client uses that listener, omit \
              --strict, or give 'klamm elect' the flag --exclude-listener"
         )),
-        (None, _, Some(_)) => problem.next(format!(
-            "{repair}, and then repeat this command. If the difference is intended, omit --strict"
-        )),
+        (None, _, Some(_)) => problem
+            .next(
+                "if the difference is intended, omit --strict. Otherwise, drain the broker before \
+                 you correct it, because it must not lead until it has copied any deleted records \
+                 again; see docs/reference/admission.md",
+            )
+            .commands(vec![command::klamm(&drain_args(broker))]),
         (None, _, None) => problem.next(format!(
             "run 'klamm check', and check that all brokers can connect to the inter-broker \
              listener of broker {broker}; then repeat this command"
@@ -146,9 +150,6 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
 /// Returns the usual remedy for the fault of a refused broker.
 pub(crate) fn repair(admission: &Admission) -> &'static str {
     match admission.step {
-        Some(AdmissionStep::Settings) => {
-            "correct the setting, and let the broker copy its replicas again if it has deleted records"
-        }
         Some(AdmissionStep::Listeners) => {
             "correct its advertised listeners, certificate or firewall"
         }

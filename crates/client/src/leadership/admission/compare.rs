@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{BrokerStatus, Unverified, View};
 use klamm_protocol::SmallString;
 
-use super::{Admission, AdmissionResult, AdmissionStep};
+use super::{Admission, AdmissionResult, AdmissionStep, Candidate};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The differences that the operator has accepted.
@@ -54,22 +54,85 @@ pub(crate) async fn compare(
 ) -> Comparison {
     let pairs = find_pairs(view, incoming);
     let mut comparison = Comparison::default();
-    settings::compare(admin, view, &pairs, &accepted.keys, &mut comparison).await;
-    listeners::compare(admin, view, &pairs, &accepted.listeners, &mut comparison).await;
+    settings::compare(admin, view, &pairs, &accepted.keys, true, &mut comparison).await;
+    listeners::compare(
+        admin,
+        view,
+        &pairs,
+        &accepted.listeners,
+        None,
+        &mut comparison,
+    )
+    .await;
     comparison
 }
 
-/// A leader that does not respond is no standard. The view names it as unverified, or as faulty.
+/// Like [`compare`], but only for the settings, and safe to run on a schedule: in ZooKeeper mode, it
+/// assumes that the topics set nothing.
+pub(crate) async fn compare_settings(
+    admin: &Admin,
+    view: &View,
+    incoming: &BTreeMap<BrokerId, Vec<TopicPartition>>,
+    accepted: &Accepted,
+) -> Comparison {
+    let (pairs, reads_topics) = (find_pairs(view, incoming), !view.uses_zookeeper);
+    let mut comparison = Comparison::default();
+    settings::compare(
+        admin,
+        view,
+        &pairs,
+        &accepted.keys,
+        reads_topics,
+        &mut comparison,
+    )
+    .await;
+    comparison
+}
+
+/// Runs both steps for `candidate`. An objection to the `tested` listener, which its trial will use,
+/// is not awaited, and is returned separately.
+pub(super) async fn compare_candidate(
+    admin: &Admin,
+    view: &View,
+    candidate: &Candidate,
+    accepted: &Accepted,
+    tested: Option<&str>,
+) -> (Comparison, Option<Objection>) {
+    let incoming = [(candidate.broker, candidate.partitions.clone())].into();
+    let mut comparison = compare_settings(admin, view, &incoming, accepted).await;
+    let pairs = find_pairs(view, &incoming);
+    listeners::compare(
+        admin,
+        view,
+        &pairs,
+        &accepted.listeners,
+        tested,
+        &mut comparison,
+    )
+    .await;
+    let objections = comparison.objections.entry(candidate.broker).or_default();
+    let suspicion = objections
+        .extract_if(.., |it| tested == Some(&it.name))
+        .next();
+    (comparison, suspicion)
+}
+
+/// An in-sync follower stands in for a leader that does not respond.
 fn find_pairs(view: &View, incoming: &BTreeMap<BrokerId, Vec<TopicPartition>>) -> Pairs {
     let mut pairs = Pairs::new();
     for (&broker, names) in incoming {
+        let is_peer =
+            |id: &BrokerId| *id != broker && view.status(*id).is_some_and(BrokerStatus::responds);
         for name in names {
-            let partition = view.cluster.partition(&name.topic, name.partition.0);
-            if let Some(leader) = partition.and_then(|it| it.leader)
-                && leader != broker
-                && view.status(leader) == Some(BrokerStatus::Responding)
+            if let Some(partition) = view.cluster.partition(&name.topic, name.partition.0)
+                && partition.leader != Some(broker)
+                && let Some(&peer) = partition
+                    .leader
+                    .iter()
+                    .chain(&partition.isr)
+                    .find(|id| is_peer(id))
             {
-                let topics = pairs.entry(broker).or_default().entry(leader).or_default();
+                let topics = pairs.entry(broker).or_default().entry(peer).or_default();
                 topics.insert(name.topic.clone());
             }
         }
@@ -86,7 +149,7 @@ impl Comparison {
     /// Returns why a strict run defers `broker`, which must be the only one that was compared.
     pub(super) fn refusal(&self, broker: BrokerId) -> Option<Admission> {
         let deferred = |detail: &str| Admission::new(broker, AdmissionResult::Deferred, detail);
-        let Some(objections) = self.objections.get(&broker) else {
+        let Some(objections) = self.objections.get(&broker).filter(|it| !it.is_empty()) else {
             let item = self.unverified.first()?;
             return Some(deferred(&format!("not verified: {item}")));
         };

@@ -77,12 +77,11 @@ async fn prepare(
 
 /// Decides about a broker that could not be tested for `reason`.
 fn untested(candidate: &Candidate, reason: &str) -> Admission {
-    if !candidate.must_pass {
+    let Some(doubt) = &candidate.doubt else {
         return Admission::new(candidate.broker, AdmissionResult::Untested, reason);
-    }
+    };
     let detail = format!(
-        "it has failed a trial or a check, and cannot pass a trial now, because {reason}; an \
-         unpaced restore needs no trial"
+        "{doubt}, and it cannot pass a trial now, because {reason}; an unpaced command needs no trial"
     );
     Admission::new(candidate.broker, AdmissionResult::Deferred, detail)
 }

@@ -191,6 +191,7 @@ mod tests {
         (0..90).find_map(|at| {
             let (isr, high_watermark, ends) = state(at);
             let sample = Sample {
+                replicas: Vec::new(),
                 isr: (1..=isr).map(BrokerId).collect(),
                 high_watermark: high_watermark.map(Offset),
                 log_end: Offset(ends[0]),

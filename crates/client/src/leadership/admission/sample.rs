@@ -16,6 +16,7 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a partition, according to its leader and its followers.
 pub(super) struct Sample {
+    pub(super) replicas: Vec<BrokerId>,
     pub(super) isr: BTreeSet<BrokerId>,
     /// `None` while it is below the offset at which the leader's epoch began.
     pub(super) high_watermark: Option<Offset>,
@@ -48,10 +49,11 @@ impl Replica {
 
     /// Reads the name of the listener to which the broker's followers connect.
     pub(super) async fn inter_broker_listener(&self) -> Option<String> {
-        match self.setting("inter.broker.listener.name").await {
-            Some(name) if !name.is_empty() => Some(name),
-            _ => self.setting("security.inter.broker.protocol").await,
-        }
+        let name = match self.setting("inter.broker.listener.name").await {
+            Some(name) if !name.is_empty() => name,
+            _ => self.setting("security.inter.broker.protocol").await?,
+        };
+        Some(name.to_uppercase())
     }
 
     /// Reads the state of a partition, if this broker responds as its leader.
@@ -70,6 +72,7 @@ impl Replica {
             end.leader_epoch >= log_end.leader_epoch && cluster.brokers.contains_key(id)
         });
         Some(Sample {
+            replicas: partition.replicas.clone(),
             isr: partition.isr.iter().copied().collect(),
             high_watermark,
             log_end: log_end.offset,

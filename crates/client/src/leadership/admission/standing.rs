@@ -12,6 +12,7 @@ use super::POLL_INTERVAL;
 use super::sample::Replica;
 use super::traffic::growth;
 use crate::ReplicaOffsetKind::HighWatermark;
+use crate::leadership::read::view::{forwarder, read_reassignments};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The most partitions of one broker that are searched for a committed record.
@@ -107,6 +108,12 @@ pub(crate) fn isolated_leaders(view: &View) -> Vec<(BrokerId, String)> {
     }
     let evidence = |id| Some((id, view.missing_follower(id, &unproven)?));
     counts.into_keys().filter_map(evidence).collect()
+}
+
+/// Adds the running reassignments to `view`, because their new replicas are no missing followers. An
+/// election's view lacks them, and its user may not be allowed to list them.
+pub(crate) async fn mark_reassignments(admin: &Admin, view: &mut View) {
+    let _ = read_reassignments(&forwarder(admin), view).await;
 }
 
 /// Counts the partitions of each leader that have a follower in their ISR.

@@ -57,10 +57,16 @@ pub(super) async fn take_back(
         if latest.leader != Some(trial.broker()) {
             return Ok(TakeBack::Unnecessary);
         }
+        let (mut restored, mut successors) = (trial.before.clone(), successors.clone());
+        if trial.is_reordered(latest) {
+            // That may have been the drain of the previous leader.
+            restored.replicas.clone_from(&latest.replicas);
+            successors.sort_by_key(|id| latest.replicas.iter().position(|it| it == id));
+        }
         let Some(&successor) = successors.iter().find(|id| latest.isr.contains(id)) else {
             return Ok(TakeBack::NoSuccessor);
         };
-        let mut order = trial.before.replicas.clone();
+        let mut order = restored.replicas.clone();
         if order[0] != successor {
             if !may_reorder {
                 return Err("the election has no plan file".into());
@@ -70,8 +76,8 @@ pub(super) async fn take_back(
         }
         require_same_replicas(&admin, trial, latest).await?;
         // After a cancellation, the command's change must not count as done.
-        command.report(Progress::TakingBack(&trial.name, &trial.before));
-        let moved = elect_first(&admin, trial, &order).await;
+        command.report(Progress::TakingBack(&trial.name, &restored));
+        let moved = elect_first(&admin, trial, &order, &restored.replicas).await;
         if moved.is_err() {
             command.report(Progress::TakingBack(&trial.name, latest));
         }
@@ -125,20 +131,25 @@ async fn require_same_replicas(
     Ok(())
 }
 
-/// Elects the first replica of `order`, which the partition has only during that election.
-async fn elect_first(admin: &Admin, trial: &Trial, order: &[BrokerId]) -> Result<(), Failure> {
-    let (name, previous) = (&trial.name, &trial.before.replicas);
+/// Elects the first replica of `order`, and then gives the partition its `previous` order.
+async fn elect_first(
+    admin: &Admin,
+    trial: &Trial,
+    order: &[BrokerId],
+    previous: &[BrokerId],
+) -> Result<(), Failure> {
+    let name = &trial.name;
     set_order(admin, name, order).await?;
     let (names, outcomes) = (std::slice::from_ref(name), &mut BTreeMap::new());
     let elected = elect(admin, ElectionType::Preferred, names, false, outcomes).await;
-    if order != *previous {
+    if order != previous {
         set_order(admin, name, previous).await?;
     }
     elected?;
     if let Some(Outcome::Failed(error)) = outcomes.remove(name) {
         return Err(format!("the election failed with {error}").into());
     }
-    let is_done = |it: &Partition| it.leader != Some(trial.broker()) && it.replicas == *previous;
+    let is_done = |it: &Partition| it.leader != Some(trial.broker()) && it.replicas == previous;
     let source = trial.reaches(order[0]).then_some(order[0]);
     let mut poller = Poller::new(evidence_timeout(admin));
     while !find(&read_topic(admin, trial, source).await?, name).is_none_or(is_done) {

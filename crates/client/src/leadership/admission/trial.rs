@@ -91,6 +91,8 @@ pub(crate) struct Trial {
     followers: Vec<Replica>,
     /// The followers that [may lead](View::may_lead) in place of the broker.
     eligible: BTreeSet<BrokerId>,
+    /// The replica order in the first sample.
+    elected_order: Option<Vec<BrokerId>>,
     judge: Judge,
     /// How long the trial lasts without a result.
     duration: Duration,
@@ -132,6 +134,7 @@ impl Trial {
             leader,
             followers: Vec::from_iter(usable.filter_map(|id| Replica::new(admin, view, id))),
             eligible: those(&|id| view.may_lead(&name.topic, &elected, id).is_ok()),
+            elected_order: None,
             judge: Judge::new(conditions),
             duration: limits.min_duration.max(match traffic {
                 Traffic::Idle => Duration::ZERO,
@@ -150,6 +153,11 @@ impl Trial {
 
     pub(super) fn needs_election(&self) -> bool {
         self.before.leader != Some(self.leader.id)
+    }
+
+    /// Whether another tool has reordered the partition since its election.
+    pub(super) fn is_reordered(&self, latest: &Partition) -> bool {
+        (self.elected_order.as_ref()).is_some_and(|it| *it != latest.replicas)
     }
 
     /// Whether this client can connect to follower `id`.
@@ -180,6 +188,7 @@ impl Trial {
             return (elapsed >= self.sampled_after + max_stall).then(|| self.not_leading());
         };
         self.sampled_after = elapsed;
+        (self.elected_order).get_or_insert_with(|| sample.replicas.clone());
         if let Some(observation) = self.judge.observe(elapsed, sample) {
             return Some(self.interpret(observation));
         }

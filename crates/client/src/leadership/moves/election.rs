@@ -19,7 +19,7 @@ use super::health::{
 };
 use super::paced::{PacedWork, Pacer, Terms, preferred_leader, require_admitted, run_paced};
 use super::request::{Outcome, elect};
-use crate::leadership::admission::standing::isolated_leaders;
+use crate::leadership::admission::standing::{isolated_leaders, mark_reassignments};
 use crate::leadership::admission::{Accepted, DrainRecord};
 use crate::leadership::read::metadata::observe;
 use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
@@ -138,6 +138,9 @@ impl<'a> Election<'a> {
     async fn require_working_leaders(&mut self) -> Result<(), LeadershipError> {
         if self.view.is_none() {
             self.view = Some(self.read_view().await?);
+        }
+        if !isolated_leaders(self.view()).is_empty() {
+            mark_reassignments(self.admin, self.view_mut()).await;
         }
         let view = self.view();
         let mut leaders = view.cluster.leader_counts();

@@ -357,7 +357,7 @@ async fn read_controllers(
 }
 
 /// Must follow the metadata, so that a reassignment that starts in between is not missed.
-async fn read_reassignments(admin: &Admin, view: &mut View) -> Result<(), ClientError> {
+pub(crate) async fn read_reassignments(admin: &Admin, view: &mut View) -> Result<(), ClientError> {
     let running = admin.list_partition_reassignments(None, Default::default());
     for (id, running) in running.await? {
         if let Some(partition) = view.cluster.partition_mut(&id.topic, id.partition.0) {

@@ -74,7 +74,8 @@ impl Reassigner<'_> {
             ..Default::default()
         };
         options.batch_size = self.options.batch_size.unwrap_or(options.batch_size);
-        executor.accepted = Some(self.accepted());
+        // The brokers have just been compared, also with the topics' configs in ZooKeeper mode.
+        executor.accepted = None;
         let notify_of = |event| notify(ReassignEvent::HandOver(event));
         let result = executor.run(options, notify_of).await;
         let execution = executor.finish();

@@ -103,7 +103,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             traffic,
             search_time: options.settle.clamp(MIN_SEARCH, MAX_SEARCH),
             idle_test: tests_idle.then(|| options.shorten(Duration::MAX)),
-            must_pass: false,
+            doubt: None,
             may_reorder: true,
         }
     }

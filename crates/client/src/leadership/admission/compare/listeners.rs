@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{ListenerBaseline, ListenerFault, Listeners, Unverified, View};
+use klamm_plan::{BrokerStatus, ListenerBaseline, ListenerFault, Listeners, Unverified, View};
 use tokio::time::sleep;
 
 use super::{AdmissionStep, Comparison, Pairs, brokers_of};
@@ -14,13 +14,26 @@ use crate::{Admin, BrokerId};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Waits for each unreachable listener except the `unawaited` one.
 pub(super) async fn compare(
     admin: &Admin,
     view: &View,
     pairs: &Pairs,
     excluded: &BTreeSet<String>,
+    unawaited: Option<&str>,
     comparison: &mut Comparison,
 ) {
+    // One leader cannot show whether all brokers share an address, so it gets a second broker.
+    let mut pairs = pairs.clone();
+    for (broker, leaders) in pairs.iter_mut().filter(|(_, it)| it.len() == 1) {
+        let mut others = view.brokers.iter().filter(|(id, it)| {
+            it.status == BrokerStatus::Responding && *id != broker && !leaders.contains_key(id)
+        });
+        if let Some((&id, _)) = others.next() {
+            leaders.insert(id, BTreeSet::new());
+        }
+    }
+    let pairs = &pairs;
     let no_baseline = ListenerBaseline::default();
     let probe = |brokers| probe_brokers(admin, view, brokers, &no_baseline);
     let deadline = Deadline::after(LISTENER_TIMEOUT);
@@ -33,8 +46,7 @@ pub(super) async fn compare(
                 Some(own) => judge(broker, &own, &leaders.collect(), excluded),
                 None => Vec::new(),
             };
-            let may_recover =
-                |it: &Finding| matches!(it, Finding::Broken(_, ListenerFault::Unreachable, _));
+            let may_recover = |it: &Finding| matches!(it, Finding::Broken(name, ListenerFault::Unreachable, _) if unawaited != Some(name));
             if deadline.is_over() || !findings.iter().any(may_recover) {
                 break findings;
             }
@@ -93,6 +105,7 @@ fn judge(
             .iter()
             .filter(|(_, it)| it[name].address == listener.address);
         if let [(other, listeners)] = Vec::from_iter(sharing)[..]
+            && leaders.len() > 1
             && listeners[name].faults.is_empty()
         {
             let address = &listener.address;

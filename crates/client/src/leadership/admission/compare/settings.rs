@@ -44,6 +44,7 @@ pub(super) async fn compare(
     view: &View,
     pairs: &Pairs,
     accepted: &BTreeSet<String>,
+    reads_topics: bool,
     comparison: &mut Comparison,
 ) {
     let profiles = read_profiles(admin, view, None, &brokers_of(pairs)).await;
@@ -65,7 +66,10 @@ pub(super) async fn compare(
         }
     }
     let topics = differences.iter().flat_map(|(.., topics)| topics.iter());
-    let overrides = read_overrides(admin, topics.cloned().collect()).await;
+    let overrides = match reads_topics {
+        true => read_overrides(admin, topics.cloned().collect()).await,
+        false => Overrides::new(),
+    };
     for (broker, leader, change, topics) in differences {
         let inherits = |name: &&SmallString| {
             (overrides.get(*name)).is_none_or(|own| applies(&change.key, own))

@@ -7,9 +7,12 @@ use std::time::Duration;
 use klamm_plan::{DrainReason, Obstacle, Partition, Plan, View};
 
 use super::{PacedWork, Pacer, name_of};
-use crate::leadership::admission::standing::{doubtful_leaders, proven_leaders};
+use crate::leadership::admission::standing::{
+    doubtful_leaders, mark_reassignments, proven_leaders,
+};
 use crate::leadership::admission::{
     Accepted, Candidate, Command, DrainRecord, Evacuation, Progress, TrafficWatch, Trial, admit,
+    compare_settings,
 };
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Gate;
@@ -50,6 +53,13 @@ impl<N: FnMut(Event)> Pacer<N> {
                 incoming.entry(id).or_default().push(name_of::<W>(change));
             }
         }
+        // A follower in the ISR says nothing about the settings.
+        if self.terms.is_strict
+            && let Some(accepted) = &self.terms.accepted
+        {
+            let comparison = compare_settings(work.admin(), work.view(), &incoming, accepted).await;
+            proven.retain(|id| !comparison.objections.contains_key(id));
+        }
         let doubtful = doubtful_leaders(work.admin(), work.view(), incoming).await;
         self.terms.admitted.extend(&proven - &doubtful);
     }
@@ -78,6 +88,9 @@ impl<N: FnMut(Event)> Pacer<N> {
             skip(work, remaining, broker, Obstacle::NotAdmitted(broker));
             drain_refused(work, broker).await;
             return Ok(());
+        }
+        if (work.view().missing_follower(broker, &gate.ignored())).is_some() {
+            mark_reassignments(&work.admin().clone(), work.view_mut()).await;
         }
         let admission = match work.view().missing_follower(broker, &gate.ignored()) {
             Some(evidence) => Admission::new(broker, AdmissionResult::Deferred, evidence),
@@ -136,7 +149,8 @@ impl<N: FnMut(Event)> Pacer<N> {
             is_strict: self.terms.is_strict,
             search_time: SEARCH_TIME,
             idle_test: None,
-            must_pass: self.terms.failed.contains(&broker),
+            doubt: (self.terms.failed.contains(&broker))
+                .then(|| "it has failed a trial or a check".to_owned()),
             may_reorder: self.terms.may_reorder,
         };
         (self.notify)(Event::Admitting { broker });
