@@ -72,17 +72,17 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
         error: no bootstrap server specified
           next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config
 
-        $ klamm elect --bootstrap-server 127.0.0.1:1 --all-topic-partitions
-        error: the following required arguments were not provided:
-          --election-type <TYPE>
+        $ klamm elect --bootstrap-server 127.0.0.1:1
+        error: no partitions are selected
+          next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file. This command returns all partitions to their preferred leaders
+            klamm elect --all-topic-partitions --pace --plan elect.json --bootstrap-server 127.0.0.1:1
 
-        Usage: klamm elect --election-type <TYPE> --bootstrap-server <HOST:PORT,...> --all-topic-partitions
-
-        For more information, try '--help'.
-
-        $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred
+        $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type unclean
         error: no partitions are selected
           next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
+
+        $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type unclean --all-topic-partitions --skip-unavailable
+        error: --skip-unavailable requires --election-type preferred
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --topic a
         error: --topic a needs --partition
@@ -99,7 +99,7 @@ async fn usage_errors_exit_with_code_2_and_print_nothing_to_stdout() {
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --bootstrap-controller 127.0.0.1:1
         error: the argument '--bootstrap-server <HOST:PORT,...>' cannot be used with '--bootstrap-controller <HOST:PORT,...>'
 
-        Usage: klamm elect --election-type <TYPE> --bootstrap-server <HOST:PORT,...> --all-topic-partitions
+        Usage: klamm elect --bootstrap-server <HOST:PORT,...> --election-type <TYPE> --all-topic-partitions
 
         For more information, try '--help'.
 

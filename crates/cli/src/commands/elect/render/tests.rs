@@ -102,8 +102,8 @@ fn election_table_shows_partition_results_leader_counts_and_error_advice() {
               orders.eu-2: preferred broker 3 is down
               orders.us-0
               What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-              broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
-              then run the election again.
+              broker if it is down, wait until the replica is in the ISR ('klamm leaders --partitions
+              --under-replicated'), then run the election again.
             NOT_ASKED: 1 partition
               payments-9
               What to do: The command stopped before requesting these elections. Run it again; completed
@@ -194,8 +194,8 @@ fn coloured_election_table_is_truncated_to_the_terminal_width() {
               orders.eu-2: preferred broker 3 is down
               orders.us-0
               What to do: The preferred replica cannot lead: its broker
-              is down, or it is not in sync. Start the broker, wait
-              until the replica is in the ISR ('klamm leaders
+              is down, or it is not in sync. Start the broker if it is
+              down, wait until the replica is in the ISR ('klamm leaders
               --partitions --under-replicated'), then run the election
               again.
             ^[31mNOT_ASKED: 1 partition^[0m
@@ -280,8 +280,8 @@ fn json_election_output_is_one_object_on_one_line() {
         Format::Json,
         Look::default(),
         &expect![[r#"
-        {"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":1},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":1,"leader_after":null},{"topic":"orders.eu","partition":2,"result":"failed","error_code":80,"error_name":"PREFERRED_LEADER_NOT_AVAILABLE","error_message":null,"detail":"preferred broker 3 is down","advice":"The preferred replica cannot lead: its broker is down, or it is not in sync. Start the broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'), then run the election again.","leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":10,"leaders_after":12},{"broker":2,"leaders_before":4,"leaders_after":2},{"broker":3,"leaders_before":0,"leaders_after":0}]}
-    "#]],
+            {"election_type":"preferred","dry_run":false,"interrupted":false,"counts":{"elected":1,"not_needed":1,"failed":1},"partitions":[{"topic":"orders.eu","partition":0,"result":"elected","error_code":0,"error_name":"NONE","error_message":null,"detail":null,"advice":null,"leader_before":2,"leader_after":1},{"topic":"orders.eu","partition":1,"result":"not_needed","error_code":84,"error_name":"ELECTION_NOT_NEEDED","error_message":null,"detail":null,"advice":null,"leader_before":1,"leader_after":null},{"topic":"orders.eu","partition":2,"result":"failed","error_code":80,"error_name":"PREFERRED_LEADER_NOT_AVAILABLE","error_message":null,"detail":"preferred broker 3 is down","advice":"The preferred replica cannot lead: its broker is down, or it is not in sync. Start the broker if it is down, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'), then run the election again.","leader_before":2,"leader_after":2}],"brokers":[{"broker":1,"leaders_before":10,"leaders_after":12},{"broker":2,"leaders_before":4,"leaders_after":2},{"broker":3,"leaders_before":0,"leaders_after":0}]}
+        "#]],
     );
     let empty = Report {
         rows: Vec::new(),

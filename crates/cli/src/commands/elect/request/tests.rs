@@ -99,7 +99,7 @@ fn elect_validates_partition_selection_flags_like_kafka_leader_election_sh() {
         &expect![[r#"
 
               error: no partitions are selected
-              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file. This command returns all partitions to their preferred leaders
             --all-topic-partitions
               All
             --topic a --partition 0
