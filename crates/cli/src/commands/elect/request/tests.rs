@@ -43,7 +43,7 @@ fn check(lines: &[&str], expected: &Expect) {
 }
 
 #[test]
-fn election_type_is_required_and_case_insensitive() {
+fn election_type_defaults_to_preferred_and_is_case_insensitive() {
     for (text, election) in [
         ("preferred", ElectionType::Preferred),
         ("PREFERRED", ElectionType::Preferred),
@@ -53,7 +53,7 @@ fn election_type_is_required_and_case_insensitive() {
         assert_eq!(args.map(|args| args.election_type), Ok(election));
     }
     let error = args("--election-type wrong --all-topic-partitions")
-        .expect_err("invalid or missing --election-type should be rejected");
+        .expect_err("an invalid --election-type should be rejected");
     expect![[r#"
         error: invalid value 'wrong' for '--election-type <TYPE>'
           [possible values: preferred, unclean]
@@ -61,17 +61,8 @@ fn election_type_is_required_and_case_insensitive() {
         For more information, try '--help'.
     "#]]
     .assert_eq(&error);
-    let error = args("--all-topic-partitions")
-        .expect_err("invalid or missing --election-type should be rejected");
-    expect![[r#"
-        error: the following required arguments were not provided:
-          --election-type <TYPE>
-
-        Usage: klamm elect --election-type <TYPE> --all-topic-partitions
-
-        For more information, try '--help'.
-    "#]]
-    .assert_eq(&error);
+    let default = args("--all-topic-partitions").map(|args| args.election_type);
+    assert_eq!(default, Ok(ElectionType::Preferred));
 }
 
 #[test]
