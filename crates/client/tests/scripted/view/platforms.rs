@@ -12,6 +12,8 @@ use super::large::set_isr;
 use super::offsets::{LATEST, set_offset_with_feature};
 use super::*;
 
+const BROKER_RESOURCE: i8 = 4;
+
 fn without(api: ApiKey) -> Cluster {
     healthy(&modern_but(api, VersionRange::NONE), 1)
 }
@@ -158,4 +160,25 @@ async fn scheduled_check_assumes_the_min_isr_only_in_zookeeper_mode() {
         assert_eq!(outcome.view.assumes_default_min_isr, is_assumed);
         assert_eq!(outcome.view.is_critical(kind), !is_assumed);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn view_for_a_plan_describes_no_topic_in_zookeeper_mode() {
+    let cluster = healthy(&zookeeper_mode(), 1);
+    set_isr(&cluster, 0, &[1]);
+    let resource_types = Arc::new(Mutex::new(Vec::new()));
+    for server in &cluster.brokers {
+        let resource_types = resource_types.clone();
+        server.on(move |_, request: DescribeConfigsRequest| {
+            let types = request.resources.iter().map(|it| it.resource_type);
+            resource_types.lock().unwrap().extend(types);
+            Reply::Answer(DescribeConfigsResponse::default())
+        });
+    }
+    let admin = cluster.admin().await;
+    read_view(&admin, ViewOptions::METADATA).await.unwrap();
+    // Each broker is asked only for its own configuration.
+    let mut resource_types = resource_types.lock().unwrap().clone();
+    resource_types.dedup();
+    assert_eq!(resource_types, [BROKER_RESOURCE]);
 }

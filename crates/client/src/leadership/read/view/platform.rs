@@ -72,7 +72,10 @@ pub(super) async fn require_supported(
     if options.for_changes {
         require_change_apis(admin)?;
     }
-    if (options.for_changes || options.health) && options.reads_topic_configs(view) {
+    // While ZooKeeper is down, each scheduled election would block another request handler. A view
+    // for a health check describes the topics anyway.
+    let needs_placements = options.health || options.for_changes && !view.uses_zookeeper;
+    if needs_placements && options.reads_topic_configs(view) {
         require_no_observers(admin, &view.cluster, query).await?;
     }
     Ok(())
