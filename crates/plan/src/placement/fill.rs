@@ -200,13 +200,15 @@ impl<'a> Filler<'a> {
     /// Returns the lists in which each old broker has something to give, the best one last.
     ///
     /// Short lists are best, because a single replica cannot move without its leadership. Lists
-    /// without a new broker are next, because they leave a choice of leaderships.
+    /// without a new broker are next, because they leave a choice of leaderships. Ties rotate with
+    /// the topic, so that topics with the same layout do not all offer the same leaderships.
     fn offers(&self, scope: &Scope, measure: Measure) -> BTreeMap<BrokerId, Vec<usize>> {
         let mut indexes = Vec::from_iter(scope.lists.clone());
         indexes.sort_by_cached_key(|&index| {
             let replicas = &self.lists[index].replicas;
             let new = replicas.iter().filter(|&&id| !self.is_old(id)).count();
-            Reverse((replicas.len(), new, index))
+            let turn = (index + scope.load) % scope.lists.len();
+            Reverse((replicas.len(), new, turn))
         });
         let mut offers: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for index in indexes {

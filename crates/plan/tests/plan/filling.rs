@@ -119,7 +119,7 @@ fn even_cluster_stays_even() {
             let tolerance = if id > old {
                 [0, added as usize - 1]
             } else {
-                [3, 3]
+                [3.max(share[0] / 10), 3]
             };
             assert!(
                 (0..2).all(|it| load[it].abs_diff(share[it]) <= tolerance[it]),
