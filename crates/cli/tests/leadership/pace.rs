@@ -139,11 +139,13 @@ async fn idle_partitions_wait_for_no_backoff() {
     // A round of written partitions would outlast the test.
     let properties = [("replica.fetch.backoff.ms", "3600000")];
     let f = Fixture::with(&[&[1, 2, 3] as &[i32]; 120], &properties).await;
-    let dry_run = klamm(&f.line("drain 1 --plan @p --pace --dry-run")).await;
-    assert!(
-        dry_run.stderr.contains(" s, apart from the admission"),
-        "{dry_run}"
-    );
+    // A log that the broker has not created yet counts as written.
+    eventually("an expected time of seconds", async || {
+        let dry_run = klamm(&f.line("drain 1 --pace --dry-run")).await;
+        let is_quick = dry_run.stderr.contains(" s, apart from the admission");
+        is_quick.then_some(()).ok_or(dry_run.stderr)
+    })
+    .await;
     f.run("drain 1 --plan @p --pace").await;
     assert_eq!(f.counts().await, [0, 60, 60]);
 }

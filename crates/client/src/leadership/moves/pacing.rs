@@ -204,7 +204,7 @@ impl Rounds {
         match self.activity {
             Activity::Quiet => times(self.most_gained, QUIET_TIME),
             Activity::Written if pacing.has_large_rounds() => {
-                let rounds = self.most_gained.div_ceil(self.size);
+                let rounds = 1 + self.most_gained.saturating_sub(MIN_ROUND) / self.size;
                 // The last round is not followed by the pause for the clients.
                 times(rounds, ROUND_TIME + 3 * pacing.backoff) - 2 * pacing.backoff
             }
