@@ -131,7 +131,7 @@ pub(crate) fn refusal_problem(admission: &Admission) -> Problem {
         )),
         (None, _, Some(AdmissionStep::Listeners)) => problem.next(format!(
             "{repair}, and then repeat this command. If no client uses that listener, omit \
-             --strict, or give 'klamm elect' the flag --exclude-listener"
+             --strict, or use the flag --exclude-listener of an election"
         )),
         (None, _, Some(_)) => problem
             .next(
