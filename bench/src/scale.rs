@@ -66,7 +66,7 @@ enum Scenario {
     ElectShort,
     /// `roll` of one broker, at the sizes of `check`
     Roll,
-    /// `reassignments --generate --add-broker` for a 31st broker, with 10,000 and 100,000 partitions
+    /// `reassignments --generate --add-broker` for a 31st broker, at 10,000 and 100,000 partitions
     Generate,
     /// The download rate of a waiting `roll`, at 100 brokers and 100,000 partitions
     Waiting,

@@ -4,8 +4,8 @@
 //! backslash is literal unless it precedes `:` or `=`. `java.util.Properties` would drop a
 //! password's backslashes, or join the next line to it.
 //!
-//! Every line of a file for librdkafka has that syntax. In a file for both clients, only librdkafka's
-//! own keys do. Such lines are rewritten in Java's syntax, so line numbers stay the same.
+//! Every line of a file for librdkafka has that syntax. In a file for both clients, only
+//! librdkafka's own keys do. Such lines are rewritten in Java's syntax, which keeps line numbers.
 
 use std::collections::BTreeSet;
 

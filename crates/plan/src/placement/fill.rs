@@ -24,8 +24,8 @@ pub struct Filling {
     pub short_of_space: BTreeSet<BrokerId>,
 }
 
-/// Returns the replica lists that give `brokers` their share of the selected partitions, or else all
-/// partitions that cannot be reassigned, by obstacle.
+/// Returns the replica lists that give `brokers` their share of the selected partitions, or else
+/// all partitions that cannot be reassigned, by obstacle.
 ///
 /// Only `brokers` get new replicas and preferred leaderships, and they take them from the brokers
 /// that have the most. A share is the average of all brokers, rounded down. A broker gets less if

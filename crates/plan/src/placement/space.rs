@@ -40,7 +40,7 @@ impl DiskSpace {
     }
 
     /// Estimates the percentage of the fullest directory that is in use once the broker has also
-    /// received `incoming_bytes`, in equal parts for its directories. Returns it if it is 90 or more.
+    /// received `incoming_bytes`, in equal parts for its directories. Returns it from 90 up.
     pub fn nearly_full_percent(&self, incoming_bytes: u64) -> Option<u128> {
         let incoming = u128::from(self.pending_bytes) + u128::from(incoming_bytes);
         let used = u128::from(self.volume_bytes.saturating_sub(self.least_free_bytes));

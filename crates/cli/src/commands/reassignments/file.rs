@@ -110,7 +110,7 @@ impl File {
         Ok(targets)
     }
 
-    /// Fails unless every log directory that the file names is the one that its replica gets anyway.
+    /// Fails unless every log directory that the file names is one that its replica gets anyway.
     /// Kafka's tool names them in the rollback file that it prints.
     pub(super) fn require_no_directory_move(
         &self,
@@ -139,7 +139,8 @@ impl File {
                          not support"
                     );
                     return Err(entry.invalid(path, &cause).next(
-                        "remove log_dirs to let the brokers choose, or use kafka-reassign-partitions.sh",
+                        "remove log_dirs to let the brokers choose, or use \
+                         kafka-reassign-partitions.sh",
                     ));
                 }
             }
