@@ -35,8 +35,8 @@ impl Reassignment {
         (partition.leader.into_iter().chain(awaited)).find_map(|id| fault(view, partition, id))
     }
 
-    /// Says why cancelling this reassignment of partition `id` is unsafe, if it is. If a new replica
-    /// is in sync, `view` must have the topic's min ISR.
+    /// Says why cancelling this reassignment of partition `id` is unsafe, if it is. If a new
+    /// replica is in sync, `view` must have the topic's min ISR.
     ///
     /// A cancellation deletes the new replicas even if they have the best surviving logs. Kafka
     /// refuses that only if unclean elections are disabled, and only once the other brokers have

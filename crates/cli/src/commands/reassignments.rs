@@ -100,7 +100,8 @@ pub(crate) struct ReassignmentsArgs {
     /// Execute a reassignment file, wait for the copy, and clean up.
     ///
     /// Compares the new brokers with the present leaders, writes a rollback file, and copies a few
-    /// partitions at a time. A leader's replica is removed only after its successor has been tested.
+    /// partitions at a time. A leader's replica is removed only after its successor has been
+    /// tested.
     ///
     /// Throttles the copy, and lowers min.insync.replicas only where writes would otherwise fail.
     /// Both are restored afterwards. Repeat the command to continue an interrupted run.

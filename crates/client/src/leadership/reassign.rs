@@ -2,8 +2,8 @@
 //! requests.
 //!
 //! - `prepare` validates the targets, the new brokers, the permissions and the config changes.
-//! - `run` then repeats one round: read the cluster, update the journal and the `configs`, start the
-//!   copies that fit, and `finish` those that are in sync.
+//! - `run` then repeats one round: read the cluster, update the journal and the `configs`, start
+//!   the copies that fit, and `finish` those that are in sync.
 //!
 //! The journal is stored before each change, and each round skips what the cluster already shows. A
 //! second run therefore continues an interrupted one.
@@ -143,7 +143,8 @@ pub enum ReassignError {
     /// Another tool has twice reset a config that a copy needs.
     #[error("another tool keeps resetting {0}")]
     ConfigReset(TemporaryConfig),
-    /// A hand-over has changed no leader, for example for this partition and reason. A run retries it.
+    /// A hand-over has changed no leader, for example for this partition and reason. A run retries
+    /// it.
     #[error("failed to move the leadership of {0}: {1}")]
     HandOver(TopicPartition, String),
 }
@@ -222,8 +223,8 @@ impl<'a> Reassigner<'a> {
         &self.foreign_rates
     }
 
-    /// Returns the assignments that undo the plan's unfinished partitions. To keep a way back, store
-    /// them before [`Self::start`].
+    /// Returns the assignments that undo the plan's unfinished partitions. To keep a way back,
+    /// store them before [`Self::start`].
     pub fn originals(&self) -> Vec<Assignment> {
         self.schedule.originals()
     }

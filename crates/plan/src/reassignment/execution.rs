@@ -20,7 +20,8 @@ pub struct ReassignmentPlan {
     ///
     /// Kafka caps the min ISR at the number of assigned replicas, including those that are being
     /// added. A single replica with `min.insync.replicas=2` therefore accepts writes with
-    /// `acks=all`, but rejects them from the start of a reassignment until a new replica is in sync.
+    /// `acks=all`, but rejects them from the start of a reassignment until a new replica is in
+    /// sync.
     pub min_isrs: BTreeMap<SmallString, usize>,
 }
 

@@ -1,8 +1,9 @@
 //! The configs that reassignments have changed and not yet restored, and the replica lists of the
 //! partitions that are underway.
 //!
-//! The journal records no progress. The cluster alone shows whether a config is still needed, so any
-//! later run can restore it, whichever step was interrupted and whichever file that run executes.
+//! The journal records no progress. The cluster alone shows whether a config is still needed, so
+//! any later run can restore it, whichever step was interrupted and whichever file that run
+//! executes.
 //!
 //! klamm takes back only what it wrote: its own items of a list, and a value that is still its own.
 //!

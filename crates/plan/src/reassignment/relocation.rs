@@ -147,7 +147,8 @@ impl Relocation {
     }
 
     /// Whether leadership must move before the target is requested. Otherwise the controller would
-    /// elect a successor, or its rebalancing a new broker, while no old replica is left to return to.
+    /// elect a successor, or its rebalancing a new broker, while no old replica is left to return
+    /// to.
     pub(super) fn needs_hand_over(&self, now: &Partition) -> bool {
         let (Some(leader), first) = (now.leader, self.target[0]) else {
             return false;

@@ -40,7 +40,8 @@ type Obstacles = BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>;
 pub struct ScheduleOptions {
     /// The bytes per second that each broker sends, and that each receives.
     pub throttle: u64,
-    /// Whether to copy in windows, and to hand leadership over before a leader's replica is removed.
+    /// Whether to copy in windows, and to hand leadership over before a leader's replica is
+    /// removed.
     pub pace: bool,
     /// The most copies in which one broker takes part at once.
     pub batch_size: Option<NonZeroUsize>,

@@ -51,8 +51,8 @@ pub(super) async fn open<'a>(
 pub(super) fn mention(args: &ReassignmentsArgs, cluster_id: &str, out: &Output) {
     if let Some(path) = existing(args, cluster_id) {
         out.note(&format!(
-            "--execute has yet to restore the configs, or to finish the partitions, in {}; unless it \
-             is still running, repeat it",
+            "--execute has yet to restore the configs, or to finish the partitions, in {}; unless \
+             it is still running, repeat it",
             path.display()
         ));
     }

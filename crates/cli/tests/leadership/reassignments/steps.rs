@@ -1,4 +1,5 @@
-//! The steps of `klamm reassignments --execute`: compare, copy, hand over, remove, and the way back.
+//! The steps of `klamm reassignments --execute`: compare, copy, hand over, remove, and the way
+//! back.
 
 use super::execute::{CANCEL, COPYING, EXECUTE};
 use super::*;

@@ -14,7 +14,8 @@ use crate::{
 /// Cancels running reassignments, whichever tool has started them. Requires ALTER on the cluster.
 ///
 /// Kafka deletes the new replicas, and does not restore the order of the original ones. For the
-/// partitions and the configs of a journal, see [`Reassigner::back_out`](super::Reassigner::back_out).
+/// partitions and the configs of a journal, see
+/// [`Reassigner::back_out`](super::Reassigner::back_out).
 #[derive(Debug)]
 pub struct Cancellation {
     admin: Admin,
@@ -80,7 +81,8 @@ impl Cancellation {
         &self.results
     }
 
-    /// Cancels the pending reassignments, and waits until the metadata shows their original replicas.
+    /// Cancels the pending reassignments, and waits until the metadata shows their original
+    /// replicas.
     pub async fn run(&mut self) -> Result<(), LeadershipError> {
         // The controller's limit on records per operation applies to reassignments as well.
         for batch in self

@@ -17,7 +17,8 @@ use crate::retry::Deadline;
 
 /// The removals of partitions without writes in one round.
 const QUIET_ROUND: usize = 250;
-/// The removals of written partitions for each leader in one [large](Pacing::has_large_rounds) round.
+/// The removals of written partitions for each leader in one [large](Pacing::has_large_rounds)
+/// round.
 const LARGE_ROUND: usize = 50;
 /// The minimum pause after a round, in which the leader and the followers fsync the new epoch.
 const MIN_GAP: Duration = Duration::from_millis(30);

@@ -12,8 +12,8 @@ use crate::leadership::{LeadershipError, read_min_isr, require_alter, topic_part
 use crate::{Admin, BrokerId};
 
 impl Reassigner<'_> {
-    /// Like [`Self::prepare_with`], for a run without [pacing](ReassignOptions::pace), at `throttle`
-    /// bytes per second for each broker.
+    /// Like [`Self::prepare_with`], for a run without [pacing](ReassignOptions::pace), at
+    /// `throttle` bytes per second for each broker.
     pub async fn prepare(
         &mut self,
         targets: &BTreeMap<PartitionId, Vec<BrokerId>>,
@@ -30,8 +30,8 @@ impl Reassigner<'_> {
     /// Plans the reassignments to `targets`, and changes nothing. Without targets, it continues the
     /// reassignments in the journal's topics.
     ///
-    /// A failover can elect any replica, so each broker that gets one must have the present leader's
-    /// retention, limits and listeners.
+    /// A failover can elect any replica, so each broker that gets one must have the present
+    /// leader's retention, limits and listeners.
     pub async fn prepare_with(
         &mut self,
         targets: &BTreeMap<PartitionId, Vec<BrokerId>>,

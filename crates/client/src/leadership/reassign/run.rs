@@ -54,8 +54,8 @@ impl Reassigner<'_> {
         self.run(timeout, notify).await
     }
 
-    /// Continues the [started](Self::start) run for up to `timeout`, and restores the configs. A copy
-    /// can outlast an outage of the cluster, so failed requests are retried.
+    /// Continues the [started](Self::start) run for up to `timeout`, and restores the configs. A
+    /// copy can outlast an outage of the cluster, so failed requests are retried.
     ///
     /// If a broker is refused as a leader, or another tool keeps resetting a config, the unfinished
     /// partitions return to their original replicas before the call fails.

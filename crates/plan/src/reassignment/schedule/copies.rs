@@ -33,8 +33,9 @@ struct Capacity {
 }
 
 impl ReassignmentSchedule {
-    /// Returns the replica lists to request next: the copies that fit, and the changes of order. The
-    /// caller must first [update](Self::update_journal) the journal, and apply [`Self::configs`].
+    /// Returns the replica lists to request next: the copies that fit, and the changes of order.
+    /// The caller must first [update](Self::update_journal) the journal, and apply
+    /// [`Self::configs`].
     pub fn next_requests(&mut self, view: &View, journal: &ReassignmentJournal) -> Lists {
         if self.is_overruled() {
             return Lists::new();

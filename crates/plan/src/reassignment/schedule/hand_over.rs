@@ -179,8 +179,8 @@ impl ReassignmentSchedule {
         }
     }
 
-    /// Returns the brokers that this run has admitted, or that lead a partition which has a follower
-    /// and is not underway.
+    /// Returns the brokers that this run has admitted, or that lead a partition which has a
+    /// follower and is not underway.
     fn trusted_leaders(&self, view: &View) -> BTreeSet<BrokerId> {
         let mut trusted = self.admitted.clone();
         for (name, _, partition) in view.cluster.partitions() {

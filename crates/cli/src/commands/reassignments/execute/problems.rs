@@ -102,7 +102,8 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
     }
     let next = match report.unrestored.is_empty() && report.underway.is_empty() {
         true => {
-            "the journal has nothing to restore; resolve the causes, run 'klamm check', and repeat this command"
+            "the journal has nothing to restore; resolve the causes, run 'klamm check', and \
+             repeat this command"
         }
         false => CONTINUE,
     };
