@@ -31,7 +31,7 @@ pub(super) fn note_hidden_settings(args: &RollArgs, roll: &Roll<'_>, out: &Outpu
     let keys = BTreeSet::from_iter(baselines.flat_map(NodeProfile::hidden_keys));
     if !args.expect.is_empty() && !keys.is_empty() {
         out.note(&format!(
-            "Kafka hides the values of {}, so --expect cannot compare them; test them with --verify",
+            "Kafka hides the values of {}, so --expect cannot compare them; use --verify",
             Vec::from_iter(keys).join(", ")
         ));
     }
