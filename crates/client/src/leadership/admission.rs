@@ -86,6 +86,8 @@ pub(super) trait Command {
 
 /// What an admission is doing.
 pub(super) enum Progress<'a> {
+    /// This step has found a difference that does not defer the broker.
+    Differs(AdmissionStep),
     /// The trial of this partition has no result yet.
     Watching(&'a TopicPartition),
     /// The partition is being taken back to this state, or has kept it because that has failed.
@@ -118,6 +120,9 @@ pub(super) async fn admit<C: Command>(
             && let Some(refusal) = comparison.refusal(candidate.broker)
         {
             return Ok(Some(refusal));
+        }
+        if let Some(objection) = comparison.objections.values().flatten().next() {
+            command.report(Progress::Differs(objection.step));
         }
         warnings = comparison.into_warnings();
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_plan::{FindingKind, Obstacle};
 
-use super::Pacing;
+use super::{AdmissionStep, Pacing};
 use crate::BrokerId;
 
 /// A progress notification.
@@ -70,6 +70,15 @@ pub enum Event {
     Admitting {
         /// The broker.
         broker: BrokerId,
+    },
+    /// A broker differs from the present leaders, and the run continues because it is not strict.
+    /// [`Admission::warnings`](super::Admission::warnings) will have the details.
+    #[non_exhaustive]
+    Differs {
+        /// The broker.
+        broker: BrokerId,
+        /// The step that has found the difference.
+        step: AdmissionStep,
     },
     /// A broker is [tested](super::Admission) as the leader of one partition. A run that is
     /// cancelled before [`Self::TrialEnded`] can leave that partition with a broken leader.

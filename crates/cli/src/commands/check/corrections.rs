@@ -33,14 +33,15 @@ fn describe(correction: &Correction) -> Option<(&'static str, Option<String>)> {
     let (advice, command) = match correction {
         Correction::Elect => (
             "if a roll is unfinished, continue it. Otherwise, preview a preferred election, and \
-             then replace --dry-run with --pace --plan FILE, which tests an idle broker first:",
+             then replace --dry-run with --pace --strict --plan FILE, which tests an idle broker \
+             first:",
             command::klamm("elect --election-type preferred --all-topic-partitions --dry-run"),
         ),
         Correction::Reorder => (
             "a broker may be drained for maintenance, or because it failed as a leader. Once it is \
              ready, continue its roll, or restore its plan file with --pace. If there is no such \
              file, preview a balance, with --exclude-broker for brokers that must stay drained, \
-             and then replace --dry-run with --pace --plan FILE:",
+             and then replace --dry-run with --pace --strict --plan FILE:",
             command::klamm("balance --dry-run"),
         ),
         Correction::RemoveThrottle(id) => (

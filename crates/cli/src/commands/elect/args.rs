@@ -17,14 +17,14 @@ use crate::ui::patterns::TopicArg;
 Examples:
   Give every partition back to its preferred leader, while applications run:
     klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions \\
-        --pace --plan elect.json
+        --pace --strict --plan elect.json
 
   See what that would do:
     klamm elect --bootstrap-server kafka-1:9092 --all-topic-partitions --dry-run
 
   All partitions of some topics (quote patterns, or the shell expands them):
-    klamm elect --bootstrap-server kafka-1:9092 --pace --plan elect.json \\
-        --topic 'orders.*' --topic payments
+    klamm elect --bootstrap-server kafka-1:9092 --pace --strict \\
+        --plan elect.json --topic 'orders.*' --topic payments
 
   One leaderless partition, accepting that records may be lost:
     klamm elect --bootstrap-server kafka-1:9092 --election-type unclean \\

@@ -236,7 +236,8 @@ fn missing_selection(args: &ElectArgs) -> Problem {
     if args.election_type == ElectionType::Unclean || command::is_for_controllers() {
         return problem.next(SELECT_ONE);
     }
-    let mut recommended = "elect --all-topic-partitions --pace --plan elect.json".to_owned();
+    let mut recommended =
+        "elect --all-topic-partitions --pace --strict --plan elect.json".to_owned();
     for pattern in &args.exclude_topic {
         recommended += &format!(" --exclude-topic {}", quoted(&pattern.to_string()));
     }

@@ -55,6 +55,17 @@ impl<'a> Trials<'a> {
             Event::Trial { .. } | Event::TrialEnded => {
                 self.is_running.send_replace(event != Event::TrialEnded);
             }
+            Event::Differs { broker, step, .. } => {
+                *progress = Progress::new(self.out);
+                let harm = match step {
+                    AdmissionStep::Settings => "would delete or reject records",
+                    _ => "has a broken listener",
+                };
+                self.out.warn(&format!(
+                    "broker {broker} {harm}, and is elected nevertheless; to refuse it, interrupt \
+                     this command and add --strict"
+                ));
+            }
             Event::Stranded { broker, .. } => {
                 // This erases the progress line.
                 *progress = Progress::new(self.out);

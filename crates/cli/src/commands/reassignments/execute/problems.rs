@@ -21,7 +21,8 @@ use crate::ui::escape::quoted;
 pub(super) const UNFINISHED: &str =
     "the reassignment is unfinished, and its throttles and any lowered min ISR may remain";
 pub(super) const CONTINUE: &str = "repeat this command to continue, or back out with 'klamm \
-    reassignments --cancel --topic NAME', adding any --journal. Either restores the configs";
+    reassignments --cancel --topic NAME' for each topic, adding any --journal. Either restores \
+    the configs";
 const STOPPED: &str = "the reassignment was stopped";
 const DENIED: [ErrorCode; 2] = [
     ErrorCode::CLUSTER_AUTHORIZATION_FAILED,

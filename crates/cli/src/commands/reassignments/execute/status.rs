@@ -26,6 +26,8 @@ const STALLED: &str = "the copy has not gained on the writes for a minute; unles
 pub(super) struct Status<'a> {
     out: &'a Output,
     trials: &'a Trials<'a>,
+    /// The lines about stuck partitions from the previous report.
+    stuck: Vec<String>,
     /// The terminal region of the bar, while it is shown.
     area: Option<Area>,
     /// The progress of a hand-over, which replaces the bar while it lasts.
@@ -49,6 +51,7 @@ impl<'a> Status<'a> {
         Self {
             out,
             trials,
+            stuck: Vec::new(),
             area: None,
             hand_over: None,
             started: Instant::now(),
@@ -71,7 +74,9 @@ impl<'a> Status<'a> {
         self.hand_over = None;
         match event {
             ReassignEvent::Progress(report) => {
-                let mut warnings = stuck(&report);
+                // One view can have an ISR from before a copy's end, and no reassignment.
+                let mut warnings = std::mem::replace(&mut self.stuck, stuck(&report));
+                warnings.retain(|it| self.stuck.contains(it));
                 warnings.extend(hazards(&report));
                 warnings.extend(report.is_stalled.then(|| STALLED.to_owned()));
                 self.warn(warnings);

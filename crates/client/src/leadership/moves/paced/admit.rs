@@ -234,11 +234,16 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
     }
 
     fn report(&mut self, progress: Progress<'_>) {
-        if let Progress::TakingBack(name, state) = progress {
-            (self.work).skip(self.changes[name], Obstacle::NotAdmitted(self.broker));
-            let cluster = &mut self.work.view_mut().cluster;
-            if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
-                partition.clone_from(state);
+        let broker = self.broker;
+        match progress {
+            Progress::Differs(step) => (self.pacer.notify)(Event::Differs { broker, step }),
+            Progress::Watching(_) => {}
+            Progress::TakingBack(name, state) => {
+                (self.work).skip(self.changes[name], Obstacle::NotAdmitted(broker));
+                let cluster = &mut self.work.view_mut().cluster;
+                if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
+                    partition.clone_from(state);
+                }
             }
         }
     }
