@@ -22,7 +22,8 @@ pub(crate) const LARGE_SCALE: usize = 20_000;
 /// The key and the value that a roll adds to the properties files.
 pub(crate) const NEW_SETTING: (&str, &str) = ("message.max.bytes", "4000000");
 
-/// The value of a sensitive setting. The model returns it, as a faulty proxy might.
+pub(crate) const SECRET_KEY: &str = "ssl.key.password";
+/// The value of that sensitive setting. The model returns it, as a faulty proxy might.
 pub(crate) const SECRET: &str = "hunter2";
 
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";

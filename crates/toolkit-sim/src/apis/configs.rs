@@ -14,7 +14,7 @@ use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigs
 use super::{Context, Handler};
 use crate::cluster::{LISTENER, MIN_ISR};
 use crate::fault::BadChange;
-use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET};
+use crate::scenario::{Change, DeniedApi, NEW_SETTING, SECRET, SECRET_KEY};
 use crate::steps::StepKind;
 
 const DYNAMIC_TOPIC_SOURCE: i8 = 1;
@@ -144,7 +144,7 @@ fn broker_configs(context: &Context<'_>, name: &str) -> Configs {
         ("broker.id", name.to_owned()),
         (key, value.to_owned()),
         ("log.retention.ms", node.retention_ms().to_string()),
-        ("ssl.key.password", format!("{SECRET}-{}", node.incarnation)),
+        (SECRET_KEY, format!("{SECRET}-{}", node.incarnation)),
         ("node.id", name.to_owned()),
         ("process.roles", roles.to_owned()),
         ("advertised.listeners", listeners),

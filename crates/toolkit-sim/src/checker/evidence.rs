@@ -10,7 +10,7 @@ use super::{Check, Checker};
 use crate::cluster::Cluster;
 use crate::fault::{BadChange, Fault};
 use crate::report::Milestone;
-use crate::scenario::{Access, DeniedApi};
+use crate::scenario::{Access, DeniedApi, SECRET_KEY};
 use crate::traffic::Traffic;
 
 /// A fact about a node that the toolkit may be unable to verify.
@@ -55,6 +55,7 @@ impl Checker {
         });
         let is_founded = match named {
             _ if cluster.spec.access == Access::Tunnel => true,
+            None if warning.subject == format!("the values of {SECRET_KEY}") => true,
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
             None => cluster.spec.denied.is_some() || cluster.was_disturbed_since(since),

@@ -144,7 +144,8 @@ impl RelocationRules {
 }
 
 fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [BrokerId]> {
-    Some(targets.get(&(partition.topic.as_str().into(), partition.index))?)
+    let id = (partition.topic.as_str().into(), partition.index);
+    targets.get(&id).map(Vec::as_slice)
 }
 
 /// Whether a partition has these replicas, in this order unless the rival has reordered them.

@@ -51,6 +51,8 @@ struct History {
     /// The nodes for which a restart command has had a working host.
     located: BTreeSet<BrokerId>,
     restart_calls: usize,
+    /// The nodes whose restart with the current change the roll has confirmed.
+    confirmed: BTreeSet<BrokerId>,
     /// The running nodes whose latest restart command did nothing.
     missed: BTreeSet<BrokerId>,
     /// The incarnation of each of those for which it failed as in a reboot.
@@ -89,6 +91,7 @@ impl Drop for AdvisingRoll<'_> {
         let mut history = self.history.borrow_mut();
         let advice = self.roll.advice();
         history.unchecked.extend(&advice.failed);
+        history.confirmed.retain(|id| !advice.failed.contains(id));
         history.advice = Some(advice);
         history.drained = self.roll.drained();
     }
@@ -162,6 +165,7 @@ impl<'a> Deployment<'a> {
             _ => self.options.again.clone(),
         };
         history.replaced.retain(|id, _| !again.contains(id));
+        history.confirmed.retain(|id| !again.contains(id));
         self.operator.world.checker().stop_rules.again = again;
     }
 
@@ -356,6 +360,12 @@ impl<'a> Deployment<'a> {
 
     fn check_restart(&self, checker: &mut Checker, cluster: &mut Cluster, node: &RollNode) {
         let id = node.id;
+        let is_due = !self.history.borrow().confirmed.contains(&id)
+            || self.options.again.contains(&id)
+            || self.spec.is_external;
+        let is_selected = self.operator.scenario.nodes.contains(&id);
+        let detail = format_args!("node {id} needs no restart");
+        checker.require(cluster, Check::Preparation, is_due && is_selected, detail);
         let located = &mut self.history.borrow_mut().located;
         if node.is_reachable && node.host.is_some() {
             located.insert(id);
@@ -498,6 +508,7 @@ impl<'a> Deployment<'a> {
                     _ => {}
                 }
             }),
+            RollEvent::Restarted(id) => _ = history.confirmed.insert(*id),
             RollEvent::Restarting(step) => operator.world.check(|checker, cluster| {
                 history.run.last_step.clone_from(step);
                 if step.len() > 1 {
