@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use klamm_plan::{BrokerStatus, Cluster, PartitionId, RecoveryJournal, RecoveryObstacle};
 use klamm_protocol::{BrokerId, ErrorCode};
+use tokio::time::Instant;
 
 use super::{PartitionRecovery, Recovery, RecoveryOutcome, find_all, topic_partition};
 use crate::client::Route;
@@ -22,6 +23,9 @@ use crate::{
 
 /// How long a wave waits for every broker's metadata to show its result.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a slower reorder, the replicas are read again. The request may have waited for the planned
+/// leader itself, and once that broker is fenced, the election would choose a worse replica.
+const MAX_PLAN_AGE: Duration = Duration::from_secs(3);
 
 type Orders = BTreeMap<PartitionId, Vec<BrokerId>>;
 
@@ -45,7 +49,11 @@ impl Work for Recovery<'_> {
         for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
             let mut open: Vec<_> = batch.iter().copied().cloned().collect();
             self.check_plans(&mut open).await?;
+            let checked_at = Instant::now();
             self.reorder(&mut open).await?;
+            if checked_at.elapsed() > MAX_PLAN_AGE && !open.is_empty() {
+                self.check_plans(&mut open).await?;
+            }
             self.elect(&mut open).await?;
             let led = self.verify_leaders(open).await?;
             self.restore_orders(&led).await?;
