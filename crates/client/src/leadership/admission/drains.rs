@@ -30,6 +30,13 @@ impl DrainRecord<'_> {
         }
     }
 
+    /// Returns the partitions of the drains that no restore has begun to undo.
+    pub(crate) fn listed(&self) -> BTreeSet<PartitionId> {
+        let moves = self.plan().filter(|it| !it.is_restore()).map(Plan::moves);
+        let moves = moves.into_iter().flatten();
+        moves.map(|it| (it.topic.clone(), it.partition)).collect()
+    }
+
     /// Records and returns a drain of the selected partitions.
     pub(crate) fn begin(
         &mut self,

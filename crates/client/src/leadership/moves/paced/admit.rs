@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{DrainReason, Obstacle, Partition, Plan, View};
+use klamm_plan::{DrainReason, Obstacle, Partition, View};
 
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::admission::standing::{
@@ -249,11 +249,26 @@ impl<N: FnMut(Event), W: PacedWork> Command for PacedRun<'_, '_, N, W> {
     }
 }
 
+/// Completes the drains of brokers that still lead a partition which the file lists. Their
+/// followers may be stalled, and then no election gets as far as their admission.
+pub(super) async fn complete_drains(work: &mut impl PacedWork) {
+    let listed = work.drains().map(|it| it.listed()).unwrap_or_default();
+    let mut leaders = BTreeSet::new();
+    for (topic, index) in &listed {
+        leaders.extend((work.view().cluster.partition(topic, *index)).and_then(|it| it.leader));
+    }
+    let refused = Vec::from_iter(work.admissions().iter().map(|it| it.broker));
+    for broker in refused.into_iter().filter(|id| leaders.contains(id)) {
+        drain_refused(work, broker).await;
+    }
+}
+
 /// Drains a broker that has failed, if the run has a file for that, and notes the result in the
 /// broker's admission.
 ///
 /// A later run completes an interrupted drain. The broker may have been repaired by then, so that
-/// run takes only the leaderships from it that the file lists already.
+/// run takes only the leaderships from it that the file lists already, and those of a trial's second
+/// partition, which has the same topic.
 async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
     let (reason, has_just_failed) = match refusal_of(work, broker).result {
         AdmissionResult::Failed => (DrainReason::FailedTrial, true),
@@ -269,12 +284,13 @@ async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
         is_urgent: true,
         lagging: BTreeSet::new(),
     };
-    let moves = record.plan().filter(|it| !it.is_restore()).map(Plan::moves);
-    let listed = BTreeSet::from_iter(
-        (moves.into_iter().flatten()).map(|it| (it.topic.clone(), it.partition)),
-    );
+    let listed = record.listed();
+    let topics = BTreeSet::from_iter(listed.iter().map(|(topic, _)| topic.as_str()));
     let is_selected = |topic: &str, it: &Partition| {
-        has_just_failed || it.leader != Some(broker) || listed.contains(&(topic.into(), it.index))
+        has_just_failed
+            || it.leader != Some(broker)
+            || listed.contains(&(topic.into(), it.index))
+            || it.is_led_by_preferred() && topics.contains(topic)
     };
     let cause = match evacuation.run(&admin, record, &latest, is_selected).await {
         Ok(execution) => execution.as_ref().and_then(first_omission),
