@@ -195,17 +195,15 @@ impl Handler for AlterPartitionReassignmentsRequest {
             ..
         } = context;
         cluster.trace("klamm sends AlterPartitionReassignments");
-        checker.check_reorder(cluster, &self, sent_at);
+        let decision = alter_partition_reassignments(&cluster.controller.view(), &self);
+        checker.check_reorder(cluster, &self, &decision.response, sent_at);
         let partitions = self.topics.iter().flat_map(|it| &it.partitions);
         let preferred = partitions.filter_map(|it| Some(BrokerId(*it.replicas.as_ref()?.first()?)));
         for id in preferred.clone() {
             cluster.cross(Boundary::Reorder, id);
         }
         steps.take(cluster, StepKind::Reorder, preferred.min());
-        cluster.commit(alter_partition_reassignments(
-            &cluster.controller.view(),
-            &self,
-        ))
+        cluster.commit(decision)
     }
 }
 

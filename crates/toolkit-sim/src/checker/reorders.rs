@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_protocol::BrokerId;
-use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use klamm_protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+};
+use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, Reorder};
@@ -14,6 +16,7 @@ impl Checker {
         &mut self,
         cluster: &mut Cluster,
         request: &AlterPartitionReassignmentsRequest,
+        response: &AlterPartitionReassignmentsResponse,
         sent_at: Duration,
     ) {
         let (mut findings, mut reorders) = (Vec::new(), Vec::new());
@@ -26,6 +29,16 @@ impl Checker {
             let Some(change) = changes.find(|it| it.partition_index == partition.index) else {
                 continue;
             };
+            // A reorder may rely on the controller to reject a new replication factor.
+            let results = response
+                .responses
+                .iter()
+                .filter(|it| *it.name == partition.topic);
+            let mut results = results.flat_map(|it| &it.partitions);
+            let refusal = ErrorCode::INVALID_REPLICATION_FACTOR.0;
+            if results.any(|it| it.partition_index == partition.index && it.error_code == refusal) {
+                continue;
+            }
             let reorder = Reorder {
                 at: cluster.now,
                 is_rivals: self.is_rival,

@@ -83,8 +83,10 @@ impl Cluster {
                 partition.elected_by = Some(change.why);
             }
             if change.from == partition.assignment[0] {
-                partition.has_failed_over =
-                    change.why != Why::PreferredRequested && !self.nodes[change.from].is_restarting;
+                // A roll must return the leadership after its restart, but a repair need not.
+                let is_repair = self.spec.defect.is_some_and(|it| it.0 == change.from);
+                let is_rolled = self.nodes[change.from].is_restarting && !is_repair;
+                partition.has_failed_over = change.why != Why::PreferredRequested && !is_rolled;
             }
         }
         let has_changes = !decision.records.is_empty();

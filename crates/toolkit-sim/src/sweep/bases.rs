@@ -200,19 +200,21 @@ fn reassignments() -> Vec<Base> {
     ) = (1, 2);
     let mut bases = vec![
         base("reassign", 1.0, &replace, |it| it.prompt = PROMPT),
-        base("reassign-unpaced", 1.0, &replace, |it| it.pace = false),
-        base("reassign-batch", 0.3, &replace, |it| {
+        base("reassign-unpaced", 0.3, &replace, |it| it.pace = false),
+        base("reassign-batch", 0.15, &replace, |it| {
             (it.batch_size, it.strict) = (NonZeroUsize::MIN, true);
         }),
-        base("reassign-extend", 0.5, &replace, |it| {
+        base("reassign-extend", 0.2, &replace, |it| {
             it.command = Command::Reassign(Placement::Extend);
+            // klamm refuses a rollback to fewer replicas than the min ISR.
+            it.cluster.topics[1].min_isr = 1;
         }),
         // If all copies ran at once, their in-sync followers would use up the rate.
         base("reassign-busy", 0.05, &replace, |it| {
             it.cluster.topics.truncate(1);
             it.cluster.topics[0].partitions = 12;
         }),
-        base("reassign-small-disk", 0.3, &replace, |it| {
+        base("reassign-small-disk", 0.15, &replace, |it| {
             for topic in &mut it.cluster.topics {
                 topic.traffic = Traffic::Ending(START - PROMPT);
             }
@@ -252,9 +254,9 @@ fn good_rolls() -> Vec<Base> {
     });
     let failing = roll(&[1], |it| it.failure = Some((0, CommandFailure::Error)));
     vec![
-        base("roll", 1.0, &plain, |_| {}),
+        base("roll", 0.3, &plain, |_| {}),
         base("roll-drain", 1.0, &drain, |_| {}),
-        base("roll-idle", 1.0, &drain, make_idle),
+        base("roll-idle", 0.4, &drain, make_idle),
         base("roll-expect", 0.3, &expect, |it| it.strict = true),
         base("roll-upgrade", 0.1, &expect, |it| {
             it.cluster.change = Change::Release;
@@ -296,7 +298,7 @@ fn bad_rolls() -> Vec<Base> {
                 it.spares_first = corrects;
             });
             let name = format!("roll-{change:?}-{ending}");
-            bases.push(base(&name, 0.04, &scenario, |it| {
+            bases.push(base(&name, 0.03, &scenario, |it| {
                 it.cluster.is_combined = change == BadChange::ClosesControllerPort;
                 it.cluster.has_second_listener = change == BadChange::ClosesSecondPort;
             }));
