@@ -89,14 +89,15 @@ fn elections() -> Vec<Base> {
         base("elect-plan", 8.0, &elect, |it| it.strict = true),
         base("elect-idle", 2.0, &elect, make_idle),
         base("elect-sticky", 1.0, &elect, make_sticky),
+        // The brokers share no partition, because an urgent drain does not test its successors.
         base("elect-two-brokers", 1.0, &elect, |it| {
-            it.cluster.brokers = 4;
-            it.cluster.topics.truncate(2);
-            for topic in &mut it.cluster.topics {
-                (topic.partitions, topic.is_imbalanced) = (2, true);
+            it.cluster.brokers = 6;
+            for (topic, first) in it.cluster.topics.iter_mut().zip([1, 4, 4]) {
+                (topic.partitions, topic.is_imbalanced) = (1, true);
+                topic.first_broker = BrokerId(first);
             }
             it.inject(Fault::FollowerCut, 1, Duration::ZERO, WHOLE_RUN);
-            it.inject(Fault::LinkCut, 2, Duration::ZERO, WHOLE_RUN);
+            it.inject(Fault::LinkCut, 4, Duration::ZERO, WHOLE_RUN);
             it.command = command(2, true);
         }),
     ];
