@@ -2,8 +2,8 @@
 //!
 //! A violation has three excuses, and each is counted: its cause is more recent than
 //! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, or another
-//! fault than the one under test coincided with an outage. A warning or a refusal is itself a violation unless the model
-//! has a reason for it.
+//! fault than the one under test coincided with an outage. A warning or a refusal is itself a
+//! violation unless the model has a reason for it.
 
 mod changes;
 mod elections;
@@ -62,8 +62,8 @@ pub(crate) enum Check {
     Outage,
     /// A new replica list only reorders the current one, and replaces no reassignment.
     Reorder,
-    /// A reassignment copies under a throttle, within its batch and the disks, keeps every min ISR,
-    /// and hands leadership over before it removes a leader.
+    /// A reassignment copies under a throttle, within its batch and the disks, keeps every min
+    /// ISR, and hands leadership over before it removes a leader.
     Relocation,
     /// An unclean election chooses the running replica with the most committed records.
     Recovery,

@@ -18,7 +18,7 @@ Without an option, runs the default seeds and sample 0 of the sweep, and stops a
 
   --seed N                shows the run of one seed
   --seeds FIRST..END      runs these seeds
-  --case NAME             shows one case of the sweep, such as drain/3/Kill-Undo, or a base with its steps
+  --case NAME             shows a case of the sweep, such as drain/3/Kill-Undo, or a base's steps
   --cases PATTERN         runs the matching cases, such as 'roll*/*/Kill*'
   --sample N              runs the sample of the sweep that this seed draws
   --producers FIRST..END  reports how often each kind of producers stops a good roll";

@@ -212,7 +212,7 @@ impl Operator {
         Ok(admin.simulating_scale(self.scenario.scale))
     }
 
-    /// Judges the last command, and waits until the faults and the rival have had their last effect.
+    /// Judges the last command, and waits for the last effects of the faults and of the rival.
     async fn end_faults(&self) {
         self.world.check(Checker::end_command);
         self.interruptions.take();

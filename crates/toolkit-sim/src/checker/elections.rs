@@ -154,7 +154,7 @@ impl ElectionRules {
             |&id: &BrokerId| id != leader && lags(id).is_none() && works(&cluster.nodes[id]);
         let is_last_resort =
             self.drained.contains(&leader) && !partition.state.isr().iter().any(is_better);
-        lags(id).filter(|_| !is_last_resort)
+        if is_last_resort { None } else { lags(id) }
     }
 }
 

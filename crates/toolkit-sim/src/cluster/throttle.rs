@@ -1,7 +1,7 @@
 //! Dynamic configs, and the rate at which they let a reassignment copy its new replicas.
 //!
-//! As in Apache Kafka, a throttle applies to the replicas that a topic lists, on a broker that has a
-//! rate. In-sync replicas are never delayed, but their traffic counts against the rate.
+//! As in Apache Kafka, a throttle applies to the replicas that a topic lists, on a broker that has
+//! a rate. In-sync replicas are never delayed, but their traffic counts against the rate.
 
 use std::collections::BTreeMap;
 

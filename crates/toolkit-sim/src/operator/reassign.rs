@@ -18,8 +18,8 @@ use crate::scenario::{Placement, Reaction};
 const WAIT: Duration = Duration::from_secs(180);
 
 impl Operator {
-    /// Executes a file, and then the rollback file. The way back from an unfinished run is to cancel
-    /// it first, or else to execute the rollback file at once.
+    /// Executes a file, and then the rollback file. The way back from an unfinished run is to
+    /// cancel it first, or else to execute the rollback file at once.
     pub(super) async fn reassign(&self, placement: Placement) {
         let targets = self.targets(placement);
         self.set_election_rules(true, [].into());

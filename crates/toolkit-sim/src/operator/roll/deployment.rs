@@ -187,7 +187,10 @@ impl<'a> Deployment<'a> {
     /// Returns the broker that is to copy replicas again, and their names.
     pub(super) fn incomplete_replicas(&self) -> Option<(BrokerId, Vec<String>)> {
         let history = self.history.borrow();
-        let advice = history.advice.as_ref().filter(|_| history.run.is_planned)?;
+        if !history.run.is_planned {
+            return None;
+        }
+        let advice = history.advice.as_ref()?;
         let &RollChoice::Recopy(id) = advice.choices.first()? else {
             return None;
         };
@@ -417,7 +420,8 @@ impl<'a> Deployment<'a> {
             };
             history.run.has_hidden_restart |=
                 spec.restart == Restart::Instant && cluster.nodes[id].faults().any(hides_session);
-            let change = spec.change.filter(|_| call > 0 || !spec.spares_first);
+            let is_spared = call == 0 && spec.spares_first;
+            let change = if is_spared { None } else { spec.change };
             cluster.nodes[id].has_new_file = !self.is_revert;
             cluster.restart_after(spec.delay, id, spec.restart, change);
         } else if !cluster.nodes[id].is_down() {

@@ -267,8 +267,8 @@ pub(super) async fn complete_drains(work: &mut impl PacedWork) {
 /// broker's admission.
 ///
 /// A later run completes an interrupted drain. The broker may have been repaired by then, so that
-/// run takes only the leaderships from it that the file lists already, and those of a trial's second
-/// partition, which has the same topic.
+/// run takes only the leaderships from it that the file lists already, and those of a trial's
+/// second partition, which has the same topic.
 async fn drain_refused(work: &mut impl PacedWork, broker: BrokerId) {
     let (reason, has_just_failed) = match refusal_of(work, broker).result {
         AdmissionResult::Failed => (DrainReason::FailedTrial, true),
