@@ -47,7 +47,7 @@ async fn preferred_election_of_all_partitions_reports_elected_and_failed_partiti
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR
+          broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
           election again.
 
@@ -235,7 +235,7 @@ async fn election_dry_run_changes_nothing() {
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR
+          broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
           election again.
 
@@ -265,7 +265,7 @@ async fn batched_election_prints_a_progress_line_per_batch_if_stderr_is_not_a_te
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR
+          broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server 127.0.0.1:PORT'), then run the
           election again.
         preferred election: 2 elected, 0 not needed, 1 failed
@@ -342,7 +342,7 @@ async fn election_through_bootstrap_controller_works_without_the_metadata_api() 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
-          broker, wait until the replica is in the ISR
+          broker if it is down, wait until the replica is in the ISR
           ('klamm leaders --partitions --under-replicated --bootstrap-server HOST:PORT'), then run the
           election again.
 

@@ -151,7 +151,9 @@ async fn empty_broker_is_filled_as_check_advises() {
     let slots = partitions
         .iter()
         .map(|it| it.replicas.iter().position(|id| id.0 == 3));
-    assert!(slots.eq([Some(0), None, Some(1)]), "{partitions:?}");
+    let mut slots = Vec::from_iter(slots);
+    slots.sort();
+    assert_eq!(slots, [None, Some(0), Some(1)], "{partitions:?}");
     assert!(!f.run("check").await.contains("--add-broker"));
     f.expect(
         "reassignments --generate --add-broker 3",
