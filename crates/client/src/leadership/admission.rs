@@ -127,6 +127,8 @@ pub(super) async fn admit<C: Command>(
         warnings = comparison.into_warnings();
     }
     if let Some(objection) = suspicion {
+        // The trial must not wait, because the ISRs of any partitions that it leads will soon shrink.
+        candidate.traffic = None;
         match candidate.is_strict {
             true => candidate.doubt = Some(objection.detail),
             false => warnings.push(objection.detail),
