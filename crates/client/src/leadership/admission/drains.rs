@@ -105,9 +105,17 @@ impl Evacuation {
             return Ok(None);
         }
         let kept = self.kept(latest);
+        // A broker that has failed earlier is no better as the leader.
+        let failed = &record.plan().map(Plan::failed_leaders).unwrap_or_default() - &brokers;
+        let falls_to_failed = |it: &Partition| {
+            let mut successors = it.isr.iter().filter(|id| !brokers.contains(id)).peekable();
+            it.leader.is_some_and(|id| brokers.contains(&id))
+                && successors.peek().is_some()
+                && successors.all(|id| failed.contains(id))
+        };
         let plan = record.begin(cluster, &brokers, self.reason, |topic, index| {
             let partition = cluster.partition(topic, index);
-            partition.is_some_and(|it| is_selected(topic, it))
+            partition.is_some_and(|it| is_selected(topic, it) && !falls_to_failed(it))
                 && !kept.contains(&(topic.into(), index))
         })?;
         let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
